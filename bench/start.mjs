@@ -35,7 +35,7 @@ function generate(folder) {
 async function compile() {
   rmSync(dist, { recursive: true, force: true });
   mkdirSync(dist);
-  const ownFiles = { include: [`../${name}`, '../../src/util/buffer-methods.d.ts'], exclude: [`../${name}/generate.ts`] };
+  const ownFiles = { include: [`../${name}`, '../../src/base/util/buffer-methods.d.ts'], exclude: [`../${name}/generate.ts`] };
   // `calls` takes all files of bench/tsconfig.json, which also checks the types of the benchmarks that run uncompiled.
   writeFileSync(join(dist, 'tsconfig.json'), JSON.stringify({ extends: '../tsconfig.json', ...(name !== 'calls' && ownFiles) }));
   runStep(join(bench, '../node_modules/typescript/bin/tsc'), '-p', dist);

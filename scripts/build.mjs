@@ -47,8 +47,8 @@ async function writeCommonJs() {
 /** With the one library that the page uses, and its licence. */
 function copyPage() {
   mkdirSync('dist/page', { recursive: true });
-  for (const name of readdirSync('src/page')) {
-    if (/\.(?:html|css|js|svg)$/.test(name)) copyFileSync(`src/page/${name}`, `dist/page/${name}`);
+  for (const name of readdirSync('src/observability/live-page')) {
+    if (/\.(?:html|css|js|svg)$/.test(name)) copyFileSync(`src/observability/live-page/${name}`, `dist/page/${name}`);
   }
   const library = readFileSync('node_modules/lit-html/lit-html.js', 'utf8');
   // Its source map is not published here.

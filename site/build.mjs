@@ -10,7 +10,7 @@ const LANGUAGES = { '': 'docker', '.service': 'ini' };
 const added = new Set();
 
 rmSync(PAGES, { recursive: true, force: true });
-cpSync('src/page/icon.svg', `${PAGES}/public/icon.svg`);
+cpSync('src/observability/live-page/icon.svg', `${PAGES}/public/icon.svg`);
 writeFileSync(`${PAGES}/index.md`, readFileSync('site/index.md', 'utf8').replaceAll('](../', '](/'));
 addPage('README.md');
 await writeReference();

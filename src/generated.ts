@@ -5,9 +5,11 @@
  */
 import './deprecated/rpc.ts';
 
+export { RpcError } from './base/errors/rpc-error.ts';
+export type { AllowUndefined } from './base/util/allow-undefined.ts';
+export type { ByteReader, MalformedBytesError } from './base/util/byte-reader.ts';
+export type { ByteWriter } from './base/util/byte-writer.ts';
 export type { Caller } from './deprecated/caller.ts';
-export { RpcError } from './errors/rpc-error.ts';
-export type { TypedArrayName } from './layout/typed-array-names.ts';
 export { Server } from './node/server.ts';
 export type { CallOptions, Channel, StreamOptions } from './rpc/channel.ts';
 export { Client } from './rpc/client/client.ts';
@@ -18,12 +20,10 @@ export type { ServerOptions } from './rpc/server/server-options.ts';
 export type { CallContext, MethodRegistration, ServiceRegistration } from './rpc/service.ts';
 export type { StreamSource } from './rpc/streams/request-source.ts';
 export { resumingUpload, splitParameters, withParameters } from './rpc/streams/upload.ts';
-export type { AllowUndefined } from './util/allow-undefined.ts';
-export type { ByteReader, MalformedBytesError } from './util/byte-reader.ts';
-export type { ByteWriter } from './util/byte-writer.ts';
-export type { AnyMethod, Codec, MethodDescriptor, MethodLayout } from './wire/method.ts';
-export { isBytes, isDate } from './wire/values/built-ins.ts';
-export { type Collisions, watchCollisions } from './wire/values/collisions.ts';
+export type { AnyMethod, Codec, MethodDescriptor, MethodLayout } from './rpc/wire/method.ts';
+export type { TypedArrayName } from './rpc/wire/type-layout/typed-array-names.ts';
+export { isBytes, isDate } from './rpc/wire/values/built-ins.ts';
+export { type Collisions, watchCollisions } from './rpc/wire/values/collisions.ts';
 export {
   areDistinctFloats,
   checkDistinct,
@@ -49,10 +49,10 @@ export {
   skipPresence,
   tupleLength,
   unknownVariant,
-} from './wire/values/containers.ts';
-export { DescribedTypes, type Untyped } from './wire/values/described.ts';
-export { type Json, readJson, writeJson } from './wire/values/json.ts';
-export { forgetCombinations, matchesPattern, takeCombination } from './wire/values/legacy.ts';
+} from './rpc/wire/values/containers.ts';
+export { DescribedTypes, type Untyped } from './rpc/wire/values/described.ts';
+export { type Json, readJson, writeJson } from './rpc/wire/values/json.ts';
+export { forgetCombinations, matchesPattern, takeCombination } from './rpc/wire/values/legacy.ts';
 export {
   createTypedError,
   type Expected,
@@ -66,7 +66,7 @@ export {
   toEncodeError,
   type ValueMismatch,
   within,
-} from './wire/values/mismatch.ts';
+} from './rpc/wire/values/mismatch.ts';
 export {
   readBigint,
   readFloat32,
@@ -83,7 +83,7 @@ export {
   writeSigned,
   writeUint64,
   writeUnsigned,
-} from './wire/values/numbers.ts';
+} from './rpc/wire/values/numbers.ts';
 export {
   emptyCodec,
   isLiteral,
@@ -98,6 +98,6 @@ export {
   writeDate,
   writeLiteral,
   writeNull,
-} from './wire/values/scalars.ts';
-export { isLongerThan, isShorterThan, readText, writeText } from './wire/values/text.ts';
-export { isTypedArray, readTypedArray, type TypedArrayOf, writeTypedArray } from './wire/values/typed-arrays.ts';
+} from './rpc/wire/values/scalars.ts';
+export { isLongerThan, isShorterThan, readText, writeText } from './rpc/wire/values/text.ts';
+export { isTypedArray, readTypedArray, type TypedArrayOf, writeTypedArray } from './rpc/wire/values/typed-arrays.ts';

@@ -4,8 +4,8 @@
  * @packageDocumentation
  */
 
-export type { DownloadOptions } from './http/download.ts';
-export { HttpGateway, type HttpGatewayOptions } from './http/http-gateway.ts';
-export type { UploadedFile } from './http/multipart-form.ts';
-export type { ChooseOptions, HttpCall, HttpCallOptions, RouteOptions } from './http/route.ts';
+export type { DownloadOptions } from './gateways/http/download.ts';
+export { HttpGateway, type HttpGatewayOptions } from './gateways/http/http-gateway.ts';
+export type { UploadedFile } from './gateways/http/multipart-form.ts';
+export type { ChooseOptions, HttpCall, HttpCallOptions, RouteOptions } from './gateways/http/route.ts';
 export { oneAtATime } from './rpc/one-at-a-time.ts';

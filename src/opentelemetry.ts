@@ -4,5 +4,5 @@
  * @packageDocumentation
  */
 
-export { type MetricProducer, rpcNetMetrics } from './opentelemetry/rpcnet-metrics.ts';
-export { type TracingOptions, traceRpcNet } from './opentelemetry/trace-rpcnet.ts';
+export { type MetricProducer, rpcNetMetrics } from './observability/opentelemetry/rpcnet-metrics.ts';
+export { type TracingOptions, traceRpcNet } from './observability/opentelemetry/trace-rpcnet.ts';

@@ -5,6 +5,7 @@
  */
 import './deprecated/cluster.ts';
 
+export type { NameResolver, ServiceRecord } from './base/interfaces/environment.ts';
 export {
   type ActiveRule,
   AdaptedSimulation as ClusterSimulation,
@@ -42,7 +43,6 @@ export {
   seededRandom,
   type Transport,
 } from './deprecated/testing.ts';
-export type { NameResolver, ServiceRecord } from './ports/environment.ts';
 export { FakeClock, type FakeClockOptions } from './testing/fake-clock.ts';
 export { type TestHost, TestNetwork, type TestNetworkOptions } from './testing/test-network.ts';
 export type { MemoryConditions } from './transports/memory/memory-connection.ts';

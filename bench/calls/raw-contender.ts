@@ -1,4 +1,4 @@
-import type { Lane } from '../../src/ports/transport.ts';
+import type { Lane } from '../../src/base/interfaces/transport.ts';
 import { type BenchIdentity, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from '../shared/contender.ts';
 import { RawFrames } from './raw-frames.ts';
 

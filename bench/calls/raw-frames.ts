@@ -1,4 +1,4 @@
-import type { Lane, LaneHandler } from '../../src/ports/transport.ts';
+import type { Lane, LaneHandler } from '../../src/base/interfaces/transport.ts';
 
 /** Who hears of what arrives on a lane of raw frames. */
 export interface RawFramesHandler {

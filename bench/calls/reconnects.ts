@@ -1,6 +1,6 @@
 import { connect, createServer, type Socket } from 'node:net';
+import type { Transport } from '../../src/base/interfaces/transport.ts';
 import { Client, Server } from '../../src/index.ts';
-import type { Transport } from '../../src/ports/transport.ts';
 import { quicTransport } from '../../src/transports/quic/quic-transport.ts';
 import { tlsTransport } from '../../src/transports/tls/tls-transport.ts';
 import { startUdpProxy } from '../../test/support/udp-proxy.ts';

@@ -1,7 +1,7 @@
 import type { ClusterMembership } from '../../src/cluster/cluster-membership.ts';
-import type { PhiOptions } from '../../src/detector/phi.ts';
+import type { PhiOptions } from '../../src/cluster/failure-detector/phi.ts';
+import type { SwimStats } from '../../src/cluster/swim/swim.ts';
 import { Server } from '../../src/index.ts';
-import type { SwimStats } from '../../src/swim/swim.ts';
 import type { BenchIdentity } from '../shared/contender.ts';
 import type { Observations } from './observations.ts';
 import { sharedNow } from './shared-clock.ts';

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
-import { systemClock, systemRandom } from '../../src/system/system-clock.ts';
+import { systemClock, systemRandom } from '../../src/base/system/system-clock.ts';
 import { createMemoryNetwork } from '../../src/transports/memory/memory-network.ts';
 import { percentile } from '../cluster/percentile.ts';
 import type { ContenderClient } from '../shared/contender.ts';

@@ -1,13 +1,13 @@
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from 'node:tls';
+import { ByteWriter } from '../../src/base/util/byte-writer.ts';
 import { type Client, RpcError } from '../../src/index.ts';
-import { ByteWriter } from '../../src/util/byte-writer.ts';
-import { FrameBuffer, FrameFlag, FrameType } from '../../src/wire/frame.ts';
-import { writeHelloFrames } from '../../src/wire/hello.ts';
-import { NO_METADATA } from '../../src/wire/metadata.ts';
-import type { AnyMethod } from '../../src/wire/method.ts';
-import { writeRequestHead } from '../../src/wire/payloads.ts';
+import { FrameBuffer, FrameFlag, FrameType } from '../../src/rpc/wire/frame.ts';
+import { writeHelloFrames } from '../../src/rpc/wire/hello.ts';
+import { NO_METADATA } from '../../src/rpc/wire/metadata.ts';
+import type { AnyMethod } from '../../src/rpc/wire/method.ts';
+import { writeRequestHead } from '../../src/rpc/wire/payloads.ts';
 import { victimMethods as methods } from './generated/victim/index.ts';
 import type { VictimAddresses } from './victim-process.ts';
 

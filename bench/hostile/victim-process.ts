@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { HttpGateway } from '../../src/http.ts';
 import { type Interceptor, Server } from '../../src/index.ts';
-import type { AnyMethod } from '../../src/wire/method.ts';
+import type { AnyMethod } from '../../src/rpc/wire/method.ts';
 import { answerCommands } from '../shared/answer-commands.ts';
 import { type VictimHandler, victimMethods, victimService } from './generated/victim/index.ts';
 

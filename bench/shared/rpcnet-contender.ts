@@ -1,6 +1,6 @@
 import { once } from 'node:events';
+import type { Connection, Transport } from '../../src/base/interfaces/transport.ts';
 import { type Channel, Client, Server } from '../../src/index.ts';
-import type { Connection, Transport } from '../../src/ports/transport.ts';
 import { type Connector, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from './contender.ts';
 import { type EchoHandler, echoMethods, echoService } from './echo-service.ts';
 

@@ -1,7 +1,7 @@
-import { createDevelopmentCertificates } from '../../src/certs/development-certificates.ts';
 import { type ClusterNode, joinCluster } from '../../src/node/join-cluster.ts';
 import { defineService } from '../../src/rpc/defined-service.ts';
-import type { StandardSchema } from '../../src/wire/standard-schema.ts';
+import type { StandardSchema } from '../../src/rpc/wire/standard-schema.ts';
+import { createDevelopmentCertificates } from '../../src/transports/certs/development-certificates.ts';
 
 const input: StandardSchema<{ room: string }> = {
   '~standard': { version: 1, validate: (value) => ({ value: value as { room: string } }) },

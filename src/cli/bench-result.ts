@@ -1,5 +1,5 @@
-import { RpcError } from '../errors/rpc-error.ts';
-import type { CallStatus } from '../meters/call-meter.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import type { CallStatus } from '../rpc/meters/call-meter.ts';
 
 /** The figures of a benchmark, as `rpcnet bench --json` prints them. */
 export interface BenchFigures {

@@ -1,9 +1,9 @@
-import { expiryNoticeMs } from '../certs/chain-end.ts';
 import type { ClusterStatus, NodeStatus } from '../cluster/admin/admin-protocol.ts';
 import { tagsText } from '../cluster/admin/event-text.ts';
 import { isModelRow } from '../cluster/admin/model-tags.ts';
-import type { CallRate } from '../monitoring/call-rates.ts';
-import type { ServiceRate } from '../monitoring/service-rates.ts';
+import type { CallRate } from '../observability/monitoring/call-rates.ts';
+import type { ServiceRate } from '../observability/monitoring/service-rates.ts';
+import { expiryNoticeMs } from '../transports/certs/chain-end.ts';
 import type { Cell, CellStyle } from './screen.ts';
 
 /** The rows of `rpcnet cluster nodes`, the head first. They have a column for services if a node has one. */

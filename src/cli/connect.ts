@@ -2,13 +2,13 @@ import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Command } from 'commander';
-import { describe, invalidSecret } from '../errors/expect.ts';
-import { RpcError } from '../errors/rpc-error.ts';
-import { mayBeSecret } from '../errors/secrets.ts';
-import type { Peer, Transport } from '../ports/transport.ts';
+import { describe, invalidSecret } from '../base/errors/expect.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import { mayBeSecret } from '../base/errors/secrets.ts';
+import type { Peer, Transport } from '../base/interfaces/transport.ts';
+import { parseAddress } from '../base/util/address.ts';
 import type { Client } from '../rpc/client/client.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
-import { parseAddress } from '../util/address.ts';
 
 /** How a command reaches a server. */
 export interface ConnectionFlags {

@@ -1,5 +1,5 @@
 // The library's messages advise its options. A user of `rpcnet gateway` or `rpcnet expose` has flags instead.
-import type { LogFields, Logger } from '../ports/environment.ts';
+import type { LogFields, Logger } from '../base/interfaces/environment.ts';
 
 /** Returns a message with the flag in place of each option that it names. */
 export function withFlagNames(message: string): string {

@@ -1,10 +1,10 @@
 // API keys are no flags, because other users of a machine can read command lines.
 import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
-import { RpcError, textOf } from '../errors/rpc-error.ts';
-import { hasFileExtension, mayBeSecret } from '../errors/secrets.ts';
-import { type ApiKey, isKey, withoutQuotes } from '../models/api-keys.ts';
-import type { Logger } from '../ports/environment.ts';
+import { RpcError, textOf } from '../base/errors/rpc-error.ts';
+import { hasFileExtension, mayBeSecret } from '../base/errors/secrets.ts';
+import type { Logger } from '../base/interfaces/environment.ts';
+import { type ApiKey, isKey, withoutQuotes } from '../gateways/models/api-keys.ts';
 
 /**
  * Reads the keys of a file, one on each line, or without a file those of an environment variable, with commas between them. The comment

@@ -1,7 +1,7 @@
-import type { LayoutField, LayoutType, LayoutTypes } from '../layout/layout.ts';
-import { layoutLiteralText, layoutText, readLayoutType, resolveReference } from '../layout/layout.ts';
-import { layoutTypes } from '../wire/dynamic/dynamic-method.ts';
-import type { MethodKind, MethodLayout } from '../wire/method.ts';
+import { layoutTypes } from '../rpc/wire/dynamic/dynamic-method.ts';
+import type { MethodKind, MethodLayout } from '../rpc/wire/method.ts';
+import type { LayoutField, LayoutType, LayoutTypes } from '../rpc/wire/type-layout/layout.ts';
+import { layoutLiteralText, layoutText, readLayoutType, resolveReference } from '../rpc/wire/type-layout/layout.ts';
 
 /** The types of a method as TypeScript text. */
 export interface MethodText {

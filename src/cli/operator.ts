@@ -1,17 +1,17 @@
-import { toPeerCertificate } from '../certs/peer-certificate.ts';
-import { parseCertificates } from '../certs/pem.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import type { Peer, Pem } from '../base/interfaces/transport.ts';
+import { ANY_NODE, namesAnyNode, namesNode, nodeIdIn, nodeName } from '../base/util/node-names.ts';
 import { type NodeStatus, viewMethod } from '../cluster/admin/admin-protocol.ts';
 import { tagsText } from '../cluster/admin/event-text.ts';
 import { proofFor } from '../cluster/security/join-tokens.ts';
 import { NODE_ID_KEY } from '../cluster/security/peer-guard.ts';
-import { RpcError } from '../errors/rpc-error.ts';
-import type { Peer, Pem } from '../ports/transport.ts';
+import type { Tags } from '../cluster/swim/node-info.ts';
 import type { CallOptions } from '../rpc/channel.ts';
 import type { Client } from '../rpc/client/client.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
 import type { Interceptor } from '../rpc/interceptors.ts';
-import type { Tags } from '../swim/node-info.ts';
-import { ANY_NODE, namesAnyNode, namesNode, nodeIdIn, nodeName } from '../util/node-names.ts';
+import { toPeerCertificate } from '../transports/certs/peer-certificate.ts';
+import { parseCertificates } from '../transports/certs/pem.ts';
 import { connect } from './connect.ts';
 
 /** Whom an operator calls as. */

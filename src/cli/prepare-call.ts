@@ -1,12 +1,12 @@
 import { readFileSync, statSync } from 'node:fs';
 import { type Command, InvalidArgumentError } from 'commander';
+import { RpcError, textOf } from '../base/errors/rpc-error.ts';
 import { decodeFile } from '../codegen/api/decode-file.ts';
 import { printable } from '../codegen/diagnostic.ts';
-import { RpcError, textOf } from '../errors/rpc-error.ts';
 import type { CallOptions } from '../rpc/channel.ts';
 import type { Client } from '../rpc/client/client.ts';
-import type { Metadata } from '../wire/metadata.ts';
-import { layoutMethod, type ServedLayout } from '../wire/method-layout.ts';
+import type { Metadata } from '../rpc/wire/metadata.ts';
+import { layoutMethod, type ServedLayout } from '../rpc/wire/method-layout.ts';
 import { type ConnectionFlags, withConnectionOptions } from './connect.ts';
 import { readRequest } from './read-request.ts';
 

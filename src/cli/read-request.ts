@@ -1,8 +1,8 @@
+import { RpcError } from '../base/errors/rpc-error.ts';
+import { shorten } from '../base/util/shorten.ts';
 import { decodeFile } from '../codegen/api/decode-file.ts';
-import { RpcError } from '../errors/rpc-error.ts';
-import { shorten } from '../util/shorten.ts';
-import { type FieldValue, readFields, readOneValue } from '../wire/dynamic/read-fields.ts';
-import type { MethodLayout } from '../wire/method.ts';
+import { type FieldValue, readFields, readOneValue } from '../rpc/wire/dynamic/read-fields.ts';
+import type { MethodLayout } from '../rpc/wire/method.ts';
 
 /** The files that arguments can name, and the terminal. */
 export interface RequestSources {

@@ -1,8 +1,8 @@
 import { closeSync, createReadStream, fstatSync, openSync, type ReadStream } from 'node:fs';
-import { RpcError, textOf } from '../errors/rpc-error.ts';
-import { type LayoutType, layoutText, readLayoutType, resolveReference } from '../layout/layout.ts';
-import { layoutTypes } from '../wire/dynamic/dynamic-method.ts';
-import type { MethodLayout } from '../wire/method.ts';
+import { RpcError, textOf } from '../base/errors/rpc-error.ts';
+import { layoutTypes } from '../rpc/wire/dynamic/dynamic-method.ts';
+import type { MethodLayout } from '../rpc/wire/method.ts';
+import { type LayoutType, layoutText, readLayoutType, resolveReference } from '../rpc/wire/type-layout/layout.ts';
 
 /** The two parts of the request of a method that takes a stream beside other parameters. */
 export interface UploadLayout {

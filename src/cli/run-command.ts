@@ -1,8 +1,8 @@
 import { type Command, CommanderError } from 'commander';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import { withoutKeys } from '../base/errors/secrets.ts';
+import { VERSION } from '../base/util/version.ts';
 import { printable } from '../codegen/diagnostic.ts';
-import { RpcError } from '../errors/rpc-error.ts';
-import { withoutKeys } from '../errors/secrets.ts';
-import { VERSION } from '../util/version.ts';
 import { jsonText } from './screen.ts';
 
 /** Where a command prints to. */

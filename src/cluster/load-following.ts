@@ -1,9 +1,9 @@
-import { invalidArgument } from '../errors/expect.ts';
-import type { LoadBalancer, LoadReport } from '../pool/routing/node-source.ts';
-import type { ScheduledTask } from '../ports/environment.ts';
+import { invalidArgument } from '../base/errors/expect.ts';
+import type { ScheduledTask } from '../base/interfaces/environment.ts';
 import type { Runtime } from '../rpc/runtime.ts';
-import { MAX_FOLLOWED } from '../swim/load-follower.ts';
 import { callListener } from './events/event-hub.ts';
+import type { LoadBalancer, LoadReport } from './pool/routing/node-source.ts';
+import { MAX_FOLLOWED } from './swim/load-follower.ts';
 
 /** Passes on the loads that nodes report, and keeps those fresh that balancers need: asks each balancer once a second which ones. */
 export class LoadFollowing {

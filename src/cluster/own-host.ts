@@ -1,7 +1,7 @@
-import { RpcError } from '../errors/rpc-error.ts';
-import type { DatagramNetwork } from '../ports/environment.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import type { DatagramNetwork } from '../base/interfaces/environment.ts';
+import { formatAddress, type HostPort, parseAddress } from '../base/util/address.ts';
 import type { Runtime } from '../rpc/runtime.ts';
-import { formatAddress, type HostPort, parseAddress } from '../util/address.ts';
 import { type Seed, SeedResolver } from './seeds/seed-targets.ts';
 
 interface OwnHostOptions {

@@ -1,6 +1,6 @@
 import { serviceOf } from '../rpc/reflection.ts';
-import { MAX_SERVICE_LOADS, type ServiceLoads, serviceHash } from '../swim/service-loads.ts';
 import type { HostServer } from './host-server.ts';
+import { MAX_SERVICE_LOADS, type ServiceLoads, serviceHash } from './swim/service-loads.ts';
 
 /** What a node reads from its server to report its load. */
 export type LoadedServer = Pick<HostServer, 'inFlight' | 'inFlightByMethod' | 'services'>;

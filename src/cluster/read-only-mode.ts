@@ -1,6 +1,6 @@
-import type { Swim } from '../swim/swim.ts';
 import type { HostServer } from './host-server.ts';
 import type { SeedJoiner } from './seeds/seed-joiner.ts';
+import type { Swim } from './swim/swim.ts';
 
 interface ReadOnlyModeOptions {
   readonly server: HostServer;

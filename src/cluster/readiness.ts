@@ -1,7 +1,7 @@
-import { expectInteger, expectNames } from '../errors/expect.ts';
-import { RpcError } from '../errors/rpc-error.ts';
-import type { Clock } from '../ports/environment.ts';
-import { Deferred, waitFor } from '../util/wait.ts';
+import { expectInteger, expectNames } from '../base/errors/expect.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import type { Clock } from '../base/interfaces/environment.ts';
+import { Deferred, waitFor } from '../base/util/wait.ts';
 import type { EventHub } from './events/event-hub.ts';
 
 /** When a cluster counts as ready. */

@@ -1,7 +1,7 @@
-import { notServingTags } from '../pool/routing/worker.ts';
 import { DEFAULT_MAX_SERVER_CALLS } from '../rpc/server/server-options.ts';
-import type { Tags } from '../swim/node-info.ts';
 import type { HostServer } from './host-server.ts';
+import { notServingTags } from './pool/routing/worker.ts';
+import type { Tags } from './swim/node-info.ts';
 
 /** What a server tells its callers through tags: its capacities, so that they hold back what is above them, and what is not ready. */
 export function serverTags({ settings: { maxServerCalls }, capacities, health }: HostServer): Tags {

@@ -1,4 +1,4 @@
-import { TYPED_ARRAY_NAMES, type TypedArrayName } from '../layout/typed-array-names.ts';
+import { TYPED_ARRAY_NAMES, type TypedArrayName } from '../rpc/wire/type-layout/typed-array-names.ts';
 import type { Declaration } from './definition-files.ts';
 import type { AliasModel, Field, LiteralValue, Scalar, Shape, TypeModel, WrittenType } from './model.ts';
 

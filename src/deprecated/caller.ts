@@ -1,5 +1,5 @@
 import type { CallOptions, Channel } from '../rpc/channel.ts';
-import type { AnyMethod, MethodDescriptor } from '../wire/method.ts';
+import type { AnyMethod, MethodDescriptor } from '../rpc/wire/method.ts';
 
 /** Makes calls, with a method for each kind of call. @deprecated Use `Channel`, and generate the clients again. */
 export interface Caller extends CallerMethods {

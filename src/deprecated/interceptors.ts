@@ -2,8 +2,8 @@ import type { CallOptions, Channel } from '../rpc/channel.ts';
 import { expectChannel } from '../rpc/client-source.ts';
 import { type InterceptedCall, type Interceptor, intercept as interceptChannel, type Next } from '../rpc/interceptors.ts';
 import type { CallContext } from '../rpc/service.ts';
-import type { Metadata } from '../wire/metadata.ts';
-import type { AnyMethod } from '../wire/method.ts';
+import type { Metadata } from '../rpc/wire/metadata.ts';
+import type { AnyMethod } from '../rpc/wire/method.ts';
 import { CALLER_METHODS, type Caller, toChannel } from './caller.ts';
 
 /** Surrounds the calls of a client: `unary` those with one response, `stream` the others. @deprecated Use `Interceptor`. */

@@ -2,15 +2,16 @@
  * The deprecated members of classes and options. The sources are compiled without this file, so the core cannot use what only the adapters provide;
  * `scripts/declarations.mjs` adds it to the published types. Some members are internal ones of the core that an earlier release made public.
  */
+
+import type { DatagramNetwork } from '../base/interfaces/environment.ts';
+import type { Transport } from '../base/interfaces/transport.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
+import type { PhiOptions } from '../cluster/failure-detector/phi.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
-import type { PhiOptions } from '../detector/phi.ts';
+import type { WorkerOutcome } from '../cluster/pool/broadcast.ts';
+import type { LoadBalancer, LoadReport } from '../cluster/pool/routing/node-source.ts';
+import type { TagFilterInput } from '../cluster/pool/routing/tag-filter.ts';
 import type { Server } from '../node/server.ts';
-import type { WorkerOutcome } from '../pool/broadcast.ts';
-import type { LoadBalancer, LoadReport } from '../pool/routing/node-source.ts';
-import type { TagFilterInput } from '../pool/routing/tag-filter.ts';
-import type { DatagramNetwork } from '../ports/environment.ts';
-import type { Transport } from '../ports/transport.ts';
 import type { CallOptions, Channel } from '../rpc/channel.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import type { ServerSettings } from '../rpc/server/server-options.ts';
@@ -18,7 +19,7 @@ import type { Caller, CallerMethods } from './caller.ts';
 import type { ClientInterceptor, ServerInterceptor } from './interceptors.ts';
 import type { CertificateUpdate, GossipOptions, PartitionOptions, SwimSettingsOptions } from './options.ts';
 
-declare module '../util/adapters.ts' {
+declare module '../base/util/adapters.ts' {
   interface DeprecatedForms {
     caller: Caller;
     clientInterceptor: ClientInterceptor;
@@ -102,7 +103,7 @@ declare module '../rpc/health.ts' {
   }
 }
 
-declare module '../ports/transport.ts' {
+declare module '../base/interfaces/transport.ts' {
   interface Transport {
     /** @deprecated Leave it out. To share a connection, share the `Client`. */
     readonly sharing?: string;
@@ -124,7 +125,7 @@ declare module '../cluster/options.ts' {
   }
 }
 
-declare module '../swim/settings.ts' {
+declare module '../cluster/swim/settings.ts' {
   interface SwimSettings {
     /** @deprecated Use `reliablePing`. */
     readonly isReliablePingOn?: boolean;
@@ -157,7 +158,7 @@ declare module '../cluster/cluster-membership.ts' {
 
 type KeyedCall = [method: string, request: Uint8Array, filter: TagFilterInput | undefined, options: CallOptions & { readonly key: string }];
 
-declare module '../pool/cluster-client.ts' {
+declare module '../cluster/pool/cluster-client.ts' {
   interface ClusterClient {
     /** @deprecated Use `channel`, and the option `affinity` of a call in place of `key`. */
     caller(filter?: TagFilterInput, defaults?: { readonly key?: string }): Caller & Channel;
@@ -168,7 +169,7 @@ declare module '../pool/cluster-client.ts' {
   }
 }
 
-declare module '../pool/worker-registry.ts' {
+declare module '../cluster/pool/worker-registry.ts' {
   interface WorkerRegistry {
     /** @deprecated Keep the cluster that you passed. */
     readonly cluster: ClusterMembership;
@@ -184,14 +185,14 @@ declare module '../pool/worker-registry.ts' {
   }
 }
 
-declare module '../pool/routing/node-registry.ts' {
+declare module '../cluster/pool/routing/node-registry.ts' {
   interface NodeRegistry {
     /** @deprecated Leave it out: the registry is always current. */
     refresh(): void;
   }
 }
 
-declare module '../pool/routing/node-source.ts' {
+declare module '../cluster/pool/routing/node-source.ts' {
   interface NodeSource {
     /** @deprecated Leave it out: a `NodeRegistry` reads `nodes()` whenever it is asked. */
     onSilentChange?(listener: () => void): () => void;
@@ -202,7 +203,7 @@ declare module '../pool/routing/node-source.ts' {
   }
 }
 
-declare module '../pool/routing/strategies.ts' {
+declare module '../cluster/pool/routing/strategies.ts' {
   interface Candidate {
     /** A number. @deprecated Use `callsInFlight`. */
     // biome-ignore lint/suspicious/noExplicitAny: programs must be able to read it as a number, and to write a candidate without it

@@ -1,7 +1,7 @@
-import { parseCertificates } from '../certs/pem.ts';
+import type { Pem } from '../base/interfaces/transport.ts';
+import { namesNode } from '../base/util/node-names.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
-import type { Pem } from '../ports/transport.ts';
-import { namesNode } from '../util/node-names.ts';
+import { parseCertificates } from '../transports/certs/pem.ts';
 
 /**
  * `rpcnet certs` of commit 4b71be8 wrote one certificate for all nodes, which names none. A node that has it takes the holders of that very certificate for

@@ -1,11 +1,12 @@
 /** Earlier spellings of options. Where a program gives both spellings, the current one counts. The core checks the values. */
+
+import { expectNames, invalidArgument } from '../base/errors/expect.ts';
+import type { ListenerIdentity } from '../base/interfaces/transport.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
-import { expectNames, invalidArgument } from '../errors/expect.ts';
-import type { ListenerIdentity } from '../ports/transport.ts';
+import type { Profile, SwimSettings } from '../cluster/swim/settings.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
 import type { ServerOptions } from '../rpc/server/server-options.ts';
-import type { Profile, SwimSettings } from '../swim/settings.ts';
-import type { MethodOptions } from '../wire/method.ts';
+import type { MethodOptions } from '../rpc/wire/method.ts';
 import { CLIENT_SIDE, SERVER_SIDE, type Side, toInterceptors } from './interceptors.ts';
 
 /** @deprecated Use `MethodOptions`. */

@@ -4,11 +4,12 @@
  *
  * This file adapts clients and servers. It must not load the cluster.
  */
+
+import type { ListenerIdentity } from '../base/interfaces/transport.ts';
+import { ADAPTERS } from '../base/util/adapters.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
 import { Server } from '../node/server.ts';
-import type { ListenerIdentity } from '../ports/transport.ts';
 import { Client } from '../rpc/client/client.ts';
-import { ADAPTERS } from '../util/adapters.ts';
 import { addMembers } from './add-members.ts';
 import { CALLER_METHODS, toChannel } from './caller.ts';
 import { withSharedCertificate } from './node-certificate.ts';

@@ -1,7 +1,7 @@
 /** What `rpcnet/testing` exports beside `TestNetwork`: the network in memory by itself, and the simulator of the membership. */
-import type * as environment from '../ports/environment.ts';
-import type * as transport from '../ports/transport.ts';
-import type * as health from '../swim/health.ts';
+import type * as environment from '../base/interfaces/environment.ts';
+import type * as transport from '../base/interfaces/transport.ts';
+import type * as health from '../cluster/swim/health.ts';
 import * as clock from '../testing/fake-clock.ts';
 import * as checker from '../testing/simulation/bounds-checker.ts';
 import * as simulation from '../testing/simulation/cluster-simulation.ts';

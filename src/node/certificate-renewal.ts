@@ -1,8 +1,8 @@
-import type { Identity } from '../certs/load-identity.ts';
-import { parseCertificates } from '../certs/pem.ts';
-import { RpcError } from '../errors/rpc-error.ts';
-import type { ScheduledTask } from '../ports/environment.ts';
-import type { ListenerIdentity } from '../ports/transport.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import type { ScheduledTask } from '../base/interfaces/environment.ts';
+import type { ListenerIdentity } from '../base/interfaces/transport.ts';
+import type { Identity } from '../transports/certs/load-identity.ts';
+import { parseCertificates } from '../transports/certs/pem.ts';
 import type { Server } from './server.ts';
 
 /**

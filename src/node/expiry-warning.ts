@@ -1,7 +1,7 @@
-import { type ChainEnd, expiryNoticeMs } from '../certs/chain-end.ts';
-import type { ScheduledTask } from '../ports/environment.ts';
+import type { ScheduledTask } from '../base/interfaces/environment.ts';
 import type { Runtime } from '../rpc/runtime.ts';
 import { LogThrottle } from '../rpc/throttled-log.ts';
+import { type ChainEnd, expiryNoticeMs } from '../transports/certs/chain-end.ts';
 
 /** Warns once a day while a process's own certificate, or an authority that has issued it, expires soon or has expired. */
 export class ExpiryWarning {

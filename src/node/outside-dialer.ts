@@ -1,16 +1,16 @@
-import { type ChainEnd, findChainEnd } from '../certs/chain-end.ts';
-import { type Identity, loadCallerIdentity } from '../certs/load-identity.ts';
-import { findSelfSigned } from '../certs/self-signed.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import type { Connection, ConnectOptions, ListenerIdentity, Transport } from '../base/interfaces/transport.ts';
+import { onAbort } from '../base/util/abort.ts';
+import { withoutUndefined } from '../base/util/allow-undefined.ts';
 import type { RemoteView } from '../cluster/outside/remote-view.ts';
 import { FIRST_VIEW_SECONDS } from '../cluster/outside/view-follower.ts';
-import { RpcError } from '../errors/rpc-error.ts';
-import type { Connection, ConnectOptions, ListenerIdentity, Transport } from '../ports/transport.ts';
 import { Client } from '../rpc/client/client.ts';
 import { CLUSTER_NAME, type ClientOptions } from '../rpc/client/client-options.ts';
 import { type Destination, guardedTransport } from '../rpc/client/connection-pool.ts';
+import { type ChainEnd, findChainEnd } from '../transports/certs/chain-end.ts';
+import { type Identity, loadCallerIdentity } from '../transports/certs/load-identity.ts';
+import { findSelfSigned } from '../transports/certs/self-signed.ts';
 import { tlsTransport } from '../transports/tls/tls-transport.ts';
-import { onAbort } from '../util/abort.ts';
-import { withoutUndefined } from '../util/allow-undefined.ts';
 import { expectSameTrust, isSameIdentity, RENEWAL_FAILED } from './certificate-renewal.ts';
 import { ExpiryWarning } from './expiry-warning.ts';
 

@@ -4,12 +4,13 @@
  *
  * `pm2 reload` starts a process before it stops the old one. So in such a worker, a port or name that is in use may soon be free.
  */
+
+import { changedError, RpcError } from '../base/errors/rpc-error.ts';
+import { parseAddress } from '../base/util/address.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
-import { changedError, RpcError } from '../errors/rpc-error.ts';
-import type { AdminPort } from '../monitoring/admin-port.ts';
+import type { AdminPort } from '../observability/monitoring/admin-port.ts';
 import { isClusterWorker } from '../transports/shared-port.ts';
-import { parseAddress } from '../util/address.ts';
 import type { Server } from './server.ts';
 
 /**

@@ -1,10 +1,10 @@
+import { expectInteger, expectNames } from '../base/errors/expect.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import type { AllowUndefined } from '../base/util/allow-undefined.ts';
+import { Deferred, waitFor } from '../base/util/wait.ts';
 import type { ClusterMembership } from '../cluster/cluster-membership.ts';
-import { expectInteger, expectNames } from '../errors/expect.ts';
-import { RpcError } from '../errors/rpc-error.ts';
-import type { AdminPort } from '../monitoring/admin-port.ts';
+import type { AdminPort } from '../observability/monitoring/admin-port.ts';
 import type { Runtime } from '../rpc/runtime.ts';
-import type { AllowUndefined } from '../util/allow-undefined.ts';
-import { Deferred, waitFor } from '../util/wait.ts';
 
 /** How a server is closed. */
 export interface CloseOptions {

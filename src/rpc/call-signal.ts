@@ -4,7 +4,7 @@
  * - Options that the library makes for its own channels have the internal option `lazySignal`. Interceptors never see it.
  * - Options that an application gets have a getter `signal`. It may copy, replace or delete that like any property.
  */
-import { type AnySignal, LazySignal } from '../util/abort.ts';
+import { type AnySignal, LazySignal } from '../base/util/abort.ts';
 import { type CallOptions, NO_OPTIONS } from './channel.ts';
 
 /** Returns the signal that ends a call. Code on the path of every call reads it here, and not from `options.signal`. */

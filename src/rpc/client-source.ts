@@ -1,8 +1,8 @@
 /** Typed clients: what they are made from, and the channel that they call. */
-import { invalidArgument } from '../errors/expect.ts';
-import type { AllowUndefined } from '../util/allow-undefined.ts';
-import type { MethodDescriptor } from '../wire/method.ts';
+import { invalidArgument } from '../base/errors/expect.ts';
+import type { AllowUndefined } from '../base/util/allow-undefined.ts';
 import type { CallOptions, Channel, RequestOrStream, StreamOptions } from './channel.ts';
+import type { MethodDescriptor } from './wire/method.ts';
 
 /** A generated client class, or a service of `defineService`. */
 export type ClientSource<TClient> = (new (channel: Channel) => TClient) | { client(channel: Channel): TClient };

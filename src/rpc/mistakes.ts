@@ -1,8 +1,8 @@
 /** Warnings about likely mistakes. They cannot be errors, because released versions accept these values, and some may be meant. */
-import { describe } from '../errors/expect.ts';
-import type { Logger } from '../ports/environment.ts';
-import type { AnyMethod } from '../wire/method.ts';
+import { describe } from '../base/errors/expect.ts';
+import type { Logger } from '../base/interfaces/environment.ts';
 import type { CallOptions } from './channel.ts';
+import type { AnyMethod } from './wire/method.ts';
 
 /** `wrapped` is the program's own logger, behind the wrapper that each client or server makes of it. */
 type Log = Pick<Logger, 'warn'> & { readonly wrapped?: Logger };

@@ -1,17 +1,17 @@
-import type { IncomingCall } from '../call/server-call.ts';
-import type { RpcError } from '../errors/rpc-error.ts';
-import { countedError, type MethodMeter } from '../meters/call-meter.ts';
-import type { CallTap, TappedCall } from '../meters/call-tap.ts';
-import type { ServiceMeter } from '../meters/service-meter.ts';
-import type { Clock, LogFields, Logger } from '../ports/environment.ts';
-import { traceIdOf } from '../wire/metadata.ts';
-import type { AnyMethod } from '../wire/method.ts';
+import type { RpcError } from '../base/errors/rpc-error.ts';
+import type { Clock, LogFields, Logger } from '../base/interfaces/environment.ts';
 import type { CallOptions } from './channel.ts';
 import { UnaryCall } from './client/outgoing-call.ts';
 import { StreamingCall } from './client/streaming-call.ts';
+import type { IncomingCall } from './engine/server-call.ts';
+import { countedError, type MethodMeter } from './meters/call-meter.ts';
+import type { CallTap, TappedCall } from './meters/call-tap.ts';
+import type { ServiceMeter } from './meters/service-meter.ts';
 import { HandlerCall } from './server/handler-call.ts';
 import type { MethodRegistration } from './service.ts';
 import type { ThrottledLog } from './throttled-log.ts';
+import { traceIdOf } from './wire/metadata.ts';
+import type { AnyMethod } from './wire/method.ts';
 
 /*
  * The calls that are counted or logged. The others have no part of this, so that they pay nothing for it.

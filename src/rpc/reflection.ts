@@ -1,14 +1,14 @@
-import type { MethodSlot } from '../call/method-table.ts';
-import { RpcError } from '../errors/rpc-error.ts';
-import { adapt, type Deprecated } from '../util/adapters.ts';
-import type { AllowUndefined } from '../util/allow-undefined.ts';
-import { toDynamicMethod } from '../wire/dynamic/dynamic-method.ts';
-import type { AnyMethod, MethodDescriptor, MethodKind, MethodTypes } from '../wire/method.ts';
-import { layoutMethod } from '../wire/method-layout.ts';
-import { jsonCodec, jsonList, jsonProperty, jsonText } from '../wire/values/json.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import { adapt, type Deprecated } from '../base/util/adapters.ts';
+import type { AllowUndefined } from '../base/util/allow-undefined.ts';
 import type { CallOptions, Channel } from './channel.ts';
 import { type ClientChannel, expectChannel } from './client-source.ts';
+import type { MethodSlot } from './engine/method-table.ts';
 import type { ServiceRegistration } from './service.ts';
+import { toDynamicMethod } from './wire/dynamic/dynamic-method.ts';
+import type { AnyMethod, MethodDescriptor, MethodKind, MethodTypes } from './wire/method.ts';
+import { layoutMethod } from './wire/method-layout.ts';
+import { jsonCodec, jsonList, jsonProperty, jsonText } from './wire/values/json.ts';
 
 /** A service as its server describes it. */
 export interface ServiceDescription {

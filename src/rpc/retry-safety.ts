@@ -1,8 +1,8 @@
-import { RpcError } from '../errors/rpc-error.ts';
-import type { AnyMethod } from '../wire/method.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
 import { asTaken } from './client/outgoing-call.ts';
 import type { InterceptedCall, Interceptor } from './interceptors.ts';
 import { DONE, isStream, iteratorOf, streamsResponses } from './streams/iteration.ts';
+import type { AnyMethod } from './wire/method.ts';
 
 /**
  * Clears `notTaken` once the call was forwarded, so that callers do not retry a call that may have run. An interceptor of a client may

@@ -1,6 +1,6 @@
-import type { Clock, LogFields, Logger } from '../ports/environment.ts';
-import { keepRecent } from '../util/lists.ts';
-import { shorten } from '../util/shorten.ts';
+import type { Clock, LogFields, Logger } from '../base/interfaces/environment.ts';
+import { keepRecent } from '../base/util/lists.ts';
+import { shorten } from '../base/util/shorten.ts';
 
 /**
  * Logs an event that may repeat: the first time, and then once a minute with the number of repetitions. Each message has its own

@@ -1,6 +1,6 @@
-import type { Clock, Random, ScheduledTask } from '../ports/environment.ts';
-import type { AllowUndefined } from '../util/allow-undefined.ts';
-import { partitionPoint } from '../util/lists.ts';
+import type { Clock, Random, ScheduledTask } from '../base/interfaces/environment.ts';
+import type { AllowUndefined } from '../base/util/allow-undefined.ts';
+import { partitionPoint } from '../base/util/lists.ts';
 
 export interface FakeClockOptions {
   /** What {@link FakeClock.now} starts with. Default 0. */

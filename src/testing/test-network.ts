@@ -1,16 +1,16 @@
 import { setImmediate } from 'node:timers';
+import type { Clock, DatagramNetwork, Logger, Random, ScheduledTask } from '../base/interfaces/environment.ts';
+import type { ListenerIdentity, PeerCertificate, Transport } from '../base/interfaces/transport.ts';
+import { createConsoleLogger } from '../base/system/console-logger.ts';
+import { type AllowUndefined, withoutUndefined } from '../base/util/allow-undefined.ts';
+import { DeadlineTimer } from '../base/util/deadlines.ts';
+import { Scheduler } from '../base/util/scheduler.ts';
 import { ClusterMembership } from '../cluster/cluster-membership.ts';
-import { ClientMeter } from '../meters/call-meter.ts';
-import type { Clock, DatagramNetwork, Logger, Random, ScheduledTask } from '../ports/environment.ts';
-import type { ListenerIdentity, PeerCertificate, Transport } from '../ports/transport.ts';
+import { ClientMeter } from '../rpc/meters/call-meter.ts';
 import type { Runtime } from '../rpc/runtime.ts';
-import { createConsoleLogger } from '../system/console-logger.ts';
 import { canonicalAddress, type MemoryConditions } from '../transports/memory/memory-connection.ts';
 import { createMemoryNetwork, type MemoryNames, type MemoryNetwork } from '../transports/memory/memory-network.ts';
 import { nextTick } from '../transports/next-tick.ts';
-import { type AllowUndefined, withoutUndefined } from '../util/allow-undefined.ts';
-import { DeadlineTimer } from '../util/deadlines.ts';
-import { Scheduler } from '../util/scheduler.ts';
 import { FakeClock, seededRandom } from './fake-clock.ts';
 
 export interface TestNetworkOptions extends MemoryConditions {

@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto';
 import { createSecureContext } from 'node:tls';
-import { checkKeyPair, parseCertificates } from '../certs/pem.ts';
-import { pemText, rawText } from '../certs/pem-text.ts';
-import { findSelfSigned } from '../certs/self-signed.ts';
-import { systemAuthorities } from '../certs/system-authorities.ts';
-import { expectInteger, expectText, invalidArgument } from '../errors/expect.ts';
-import { isError, RpcError } from '../errors/rpc-error.ts';
-import type { ConnectOptions, ListenerIdentity, ListenOptions, Pem } from '../ports/transport.ts';
-import { formatAddress, type HostPort, parseAddress } from '../util/address.ts';
-import { keepRecent } from '../util/lists.ts';
+import { expectInteger, expectText, invalidArgument } from '../base/errors/expect.ts';
+import { isError, RpcError } from '../base/errors/rpc-error.ts';
+import type { ConnectOptions, ListenerIdentity, ListenOptions, Pem } from '../base/interfaces/transport.ts';
+import { formatAddress, type HostPort, parseAddress } from '../base/util/address.ts';
+import { keepRecent } from '../base/util/lists.ts';
+import { checkKeyPair, parseCertificates } from './certs/pem.ts';
+import { pemText, rawText } from './certs/pem-text.ts';
+import { findSelfSigned } from './certs/self-signed.ts';
+import { systemAuthorities } from './certs/system-authorities.ts';
 
 /** The options of `listen`, checked and with defaults. */
 export interface CheckedListenOptions {

@@ -1,4 +1,4 @@
-import type { ListenOptions } from '../ports/transport.ts';
+import type { ListenOptions } from '../base/interfaces/transport.ts';
 
 /** Whether other processes may listen on the port of a listener with these options. */
 export async function isPortShared({ exclusive, reusePort }: Pick<ListenOptions, 'exclusive' | 'reusePort'>): Promise<boolean> {

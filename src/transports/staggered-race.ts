@@ -1,8 +1,8 @@
 import { clearTimeout, setImmediate, setTimeout } from 'node:timers';
-import { RpcError } from '../errors/rpc-error.ts';
-import type { Connection } from '../ports/transport.ts';
-import { formatAddress } from '../util/address.ts';
-import { Deferred, type WaitLimits, waitFor } from '../util/wait.ts';
+import { RpcError } from '../base/errors/rpc-error.ts';
+import type { Connection } from '../base/interfaces/transport.ts';
+import { formatAddress } from '../base/util/address.ts';
+import { Deferred, type WaitLimits, waitFor } from '../base/util/wait.ts';
 import { expectAddress } from './checked-options.ts';
 import { resolveHost } from './system-names.ts';
 

@@ -1,9 +1,9 @@
 import dns from 'node:dns';
 import { lookup, Resolver } from 'node:dns/promises';
 import { isIP } from 'node:net';
-import { isError, RpcError } from '../errors/rpc-error.ts';
-import type { NameResolver, ServiceRecord } from '../ports/environment.ts';
-import { Deferred } from '../util/wait.ts';
+import { isError, RpcError } from '../base/errors/rpc-error.ts';
+import type { NameResolver, ServiceRecord } from '../base/interfaces/environment.ts';
+import { Deferred } from '../base/util/wait.ts';
 
 /** Replacements for the system's lookups, for tests. */
 export interface SystemNamesOptions {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { RawFrames } from '../../bench/calls/raw-frames.ts';
-import type { LaneHandler } from '../../src/ports/transport.ts';
+import type { LaneHandler } from '../../src/base/interfaces/transport.ts';
 
 test('raw frames and blocks arrive whole and in order, however the transport cuts them', async () => {
   const message = fc.record({ isBlock: fc.boolean(), bytes: fc.uint8Array({ minLength: 1, maxLength: 300 }) }, { noNullPrototype: true });

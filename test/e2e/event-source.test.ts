@@ -4,9 +4,9 @@ import { existsSync } from 'node:fs';
 import { after, before, describe, it } from 'node:test';
 import { type Browser, chromium, type Page } from 'playwright-core';
 import { z } from 'zod';
+import { Deferred } from '../../src/base/util/wait.ts';
 import { HttpGateway } from '../../src/http.ts';
 import { type CallContext, defineService, RpcError, stream } from '../../src/index.ts';
-import { Deferred } from '../../src/util/wait.ts';
 
 const CHROMIUM = '/usr/bin/chromium';
 const news = defineService('News', {

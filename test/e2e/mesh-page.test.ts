@@ -8,7 +8,7 @@ import { after, before, describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { type Browser, chromium, type Page } from 'playwright-core';
-import { LivePage } from '../../src/monitoring/live-page.ts';
+import { LivePage } from '../../src/observability/monitoring/live-page.ts';
 import type { Client } from '../../src/rpc/client/client.ts';
 import { freePorts } from '../support/free-ports.ts';
 import { SteadyLoad } from '../support/steady-load.ts';

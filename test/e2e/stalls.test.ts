@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { before, describe, type TestContext, test } from 'node:test';
+import { RpcError } from '../../src/base/errors/rpc-error.ts';
 import { ClusterClient, type ClusterMembership, type ClusterOptions, WorkerRegistry } from '../../src/cluster.ts';
-import { RpcError } from '../../src/errors/rpc-error.ts';
 import { Server } from '../../src/node/server.ts';
 import { createTrust, eventually, type Trust } from '../support/cluster-nodes.ts';
 import { type ClusterProcess, type Stall, startClusterProcesses } from '../support/cluster-processes.ts';

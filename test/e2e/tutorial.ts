@@ -2,7 +2,7 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { ProgramProcess } from '../../examples/cluster/demo/program-process.ts';
-import { createDevelopmentCertificates } from '../../src/certs/development-certificates.ts';
+import { createDevelopmentCertificates } from '../../src/transports/certs/development-certificates.ts';
 
 /** Programs of the cluster tutorial for one test file, with certificates in a temporary folder and ports chosen by the system. */
 export class Tutorial {

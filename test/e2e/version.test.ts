@@ -9,7 +9,7 @@ const VERSIONED = [
   'examples/embedding-pool/package-lock.json',
   'package-lock.json',
   'package.json',
-  'src/util/version.ts',
+  'src/base/util/version.ts',
 ];
 
 /** Returns what runs a command in a repository with this changelog. */

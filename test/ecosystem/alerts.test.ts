@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { ERROR_CODES, type ErrorCode } from '../../src/errors/codes.ts';
-import type { CallStatus } from '../../src/meters/call-meter.ts';
-import { SERVER_FAULTS } from '../../src/meters/call-meter.ts';
+import { ERROR_CODES, type ErrorCode } from '../../src/base/errors/codes.ts';
+import type { CallStatus } from '../../src/rpc/meters/call-meter.ts';
+import { SERVER_FAULTS } from '../../src/rpc/meters/call-meter.ts';
 import { generatorProject } from '../support/generator-project.ts';
 import { readDocument } from '../unit/docs/markdown.ts';
 import { needs, shell } from './shell.ts';

@@ -1,5 +1,5 @@
-import { FrameDecoder } from '../../src/wire/frame-decoder.ts';
-import type { AnyMethod } from '../../src/wire/method.ts';
+import { FrameDecoder } from '../../src/rpc/wire/frame-decoder.ts';
+import type { AnyMethod } from '../../src/rpc/wire/method.ts';
 import { CallPair } from '../support/call-pair.ts';
 import type { FakeConnection } from '../support/fake-wire.ts';
 import { Dice } from './dice.ts';

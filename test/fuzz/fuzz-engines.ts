@@ -1,6 +1,6 @@
-import { CloseCode } from '../../src/call/close-code.ts';
-import type { CallConnection } from '../../src/call/connection.ts';
-import { FULL_FRAME_CHARGE } from '../../src/wire/frame.ts';
+import { CloseCode } from '../../src/rpc/engine/close-code.ts';
+import type { CallConnection } from '../../src/rpc/engine/connection.ts';
+import { FULL_FRAME_CHARGE } from '../../src/rpc/wire/frame.ts';
 import { CallPair } from '../support/call-pair.ts';
 import type { Conversation, LaneFrame } from './corpus.ts';
 import type { Dice } from './dice.ts';

@@ -1,13 +1,13 @@
-import { PartitionDetector } from '../../src/detector/partition.ts';
-import { PhiDetector } from '../../src/detector/phi.ts';
-import type { SwimEffect, SwimTimer } from '../../src/swim/effects.ts';
-import { type JoinRequest, joinReplyCodec, joinRequestCodec, syncReplyCodec, syncRequestCodec } from '../../src/swim/exchange.ts';
-import { resolveSwimSettings } from '../../src/swim/settings.ts';
-import { Swim } from '../../src/swim/swim.ts';
+import { ByteWriter } from '../../src/base/util/byte-writer.ts';
+import { PartitionDetector } from '../../src/cluster/failure-detector/partition.ts';
+import { PhiDetector } from '../../src/cluster/failure-detector/phi.ts';
+import type { SwimEffect, SwimTimer } from '../../src/cluster/swim/effects.ts';
+import { type JoinRequest, joinReplyCodec, joinRequestCodec, syncReplyCodec, syncRequestCodec } from '../../src/cluster/swim/exchange.ts';
+import { resolveSwimSettings } from '../../src/cluster/swim/settings.ts';
+import { Swim } from '../../src/cluster/swim/swim.ts';
+import type { Codec } from '../../src/rpc/wire/method.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';
 import { hashTags } from '../../src/testing/simulation/simulated-node.ts';
-import { ByteWriter } from '../../src/util/byte-writer.ts';
-import type { Codec } from '../../src/wire/method.ts';
 
 /** What a small cluster said: datagrams before encryption, and the messages of joins and exchanges. */
 export interface GossipCorpus {

@@ -1,4 +1,4 @@
-import { ByteWriter } from '../../src/util/byte-writer.ts';
+import { ByteWriter } from '../../src/base/util/byte-writer.ts';
 import type { LaneFrame } from './corpus.ts';
 import type { Dice } from './dice.ts';
 

@@ -9,7 +9,7 @@ import { REPOSITORY } from '../unit/docs/markdown.ts';
 const LEAKING = `import { createServer } from 'node:net';
 import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { expectText } from '${import.meta.resolve('../../src/errors/expect.ts')}';
+import { expectText } from '${import.meta.resolve('../../src/base/errors/expect.ts')}';
 await sleep(300);
 describe('a suite', () => {
   it('leaves a server open', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { SwimEffect } from '../../src/swim/effects.ts';
-import type { NodeInfo, NodeState } from '../../src/swim/node-info.ts';
+import type { SwimEffect } from '../../src/cluster/swim/effects.ts';
+import type { NodeInfo, NodeState } from '../../src/cluster/swim/node-info.ts';
 import { InvariantError } from '../../src/testing/simulation/bounds-checker.ts';
 import { ClusterSimulation } from '../../src/testing/simulation/cluster-simulation.ts';
 import type { SimulatedNode } from '../../src/testing/simulation/simulated-node.ts';

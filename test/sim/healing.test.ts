@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { readDatagram } from '../../src/swim/messages.ts';
+import { readDatagram } from '../../src/cluster/swim/messages.ts';
 import { ClusterSimulation } from '../../src/testing/simulation/cluster-simulation.ts';
 import type { SimulatedNode } from '../../src/testing/simulation/simulated-node.ts';
 import { simulate } from './seeds.ts';

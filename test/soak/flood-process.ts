@@ -1,7 +1,7 @@
 import { createSocket } from 'node:dgram';
+import { parseAddress } from '../../src/base/util/address.ts';
 import { Server } from '../../src/node/server.ts';
 import { quicTransport } from '../../src/transports/quic/quic-transport.ts';
-import { parseAddress } from '../../src/util/address.ts';
 import { scenarioInput } from '../support/child-scenario.ts';
 import type { Trust } from '../support/cluster-nodes.ts';
 import { hostileDatagrams } from '../support/hostile-datagrams.ts';

@@ -1,4 +1,4 @@
-import { RpcError } from '../../src/errors/rpc-error.ts';
+import { RpcError } from '../../src/base/errors/rpc-error.ts';
 import { Server } from '../../src/node/server.ts';
 import { Client } from '../../src/rpc/client/client.ts';
 import { caseSeed, Dice } from '../fuzz/dice.ts';

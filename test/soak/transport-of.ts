@@ -1,4 +1,4 @@
-import type { Transport } from '../../src/ports/transport.ts';
+import type { Transport } from '../../src/base/interfaces/transport.ts';
 import { quicTransport } from '../../src/transports/quic/quic-transport.ts';
 import { tlsTransport } from '../../src/transports/tls/tls-transport.ts';
 

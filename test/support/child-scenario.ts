@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { fileURLToPath } from 'node:url';
-import { RpcError } from '../../src/errors/rpc-error.ts';
+import { RpcError } from '../../src/base/errors/rpc-error.ts';
 import { within } from './watched-connection.ts';
 
 /** A process that runs a script of `test/support`. */

@@ -1,9 +1,9 @@
 import { createInterface } from 'node:readline';
 import type { ClusterOptions } from '../../src/cluster/options.ts';
+import type { MembershipEvent } from '../../src/cluster/swim/effects.ts';
+import type { NodeInfo } from '../../src/cluster/swim/node-info.ts';
+import type { SwimStats } from '../../src/cluster/swim/swim.ts';
 import { Server } from '../../src/node/server.ts';
-import type { MembershipEvent } from '../../src/swim/effects.ts';
-import type { NodeInfo } from '../../src/swim/node-info.ts';
-import type { SwimStats } from '../../src/swim/swim.ts';
 import { scenarioInput } from './child-scenario.ts';
 
 /** What a test hands to this script. */

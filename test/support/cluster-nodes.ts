@@ -1,9 +1,9 @@
-import { createDevelopmentCertificates } from '../../src/certs/development-certificates.ts';
+import type { DatagramNetwork } from '../../src/base/interfaces/environment.ts';
 import { ClusterMembership } from '../../src/cluster/cluster-membership.ts';
 import type { ClusterOptions } from '../../src/cluster/options.ts';
 import { Server } from '../../src/node/server.ts';
-import type { DatagramNetwork } from '../../src/ports/environment.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
+import { createDevelopmentCertificates } from '../../src/transports/certs/development-certificates.ts';
 import { udpNetwork } from '../../src/transports/udp/udp-network.ts';
 
 /** What a node of a test cluster is made from. */

@@ -1,4 +1,4 @@
-import { RpcError } from '../../src/errors/rpc-error.ts';
+import { RpcError } from '../../src/base/errors/rpc-error.ts';
 import { A, EMPTY_REQUEST, type EvolutionCase, refused, withError, withMethods } from './evolution-case.ts';
 
 /** A value of every kind. */

@@ -7,7 +7,7 @@ import { emitCodec } from '../../src/codegen/emit/emit-codec.ts';
 import { FileWriter } from '../../src/codegen/emit/file-writer.ts';
 import { ServiceNames } from '../../src/codegen/emit/names.ts';
 import type { Field, MethodModel, ServiceModel, Shape, ShapeBody, TypeModel } from '../../src/codegen/model.ts';
-import type { AnyMethod, Codec } from '../../src/wire/method.ts';
+import type { AnyMethod, Codec } from '../../src/rpc/wire/method.ts';
 
 /** A place in a source that nobody looks at. */
 export const NOWHERE: SourceRange = { file: { path: '/model.rpc.ts', text: '' }, start: 0, end: 0 };

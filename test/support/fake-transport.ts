@@ -1,9 +1,9 @@
-import { RpcError } from '../../src/errors/rpc-error.ts';
-import { ClientMeter } from '../../src/meters/call-meter.ts';
+import { RpcError } from '../../src/base/errors/rpc-error.ts';
+import type { Connection, Listener, ListenOptions, Transport } from '../../src/base/interfaces/transport.ts';
 import { Server } from '../../src/node/server.ts';
-import type { Connection, Listener, ListenOptions, Transport } from '../../src/ports/transport.ts';
 import { Client } from '../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../src/rpc/client/client-options.ts';
+import { ClientMeter } from '../../src/rpc/meters/call-meter.ts';
 import type { Runtime } from '../../src/rpc/runtime.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
 import { seededRandom } from '../../src/testing/fake-clock.ts';

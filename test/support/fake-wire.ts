@@ -1,8 +1,8 @@
-import type { CallEnvironment } from '../../src/call/call-settings.ts';
-import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, Peer } from '../../src/ports/transport.ts';
+import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, Peer } from '../../src/base/interfaces/transport.ts';
+import { DeadlineTimer } from '../../src/base/util/deadlines.ts';
+import { Scheduler } from '../../src/base/util/scheduler.ts';
+import type { CallEnvironment } from '../../src/rpc/engine/call-settings.ts';
 import { FakeClock } from '../../src/testing/fake-clock.ts';
-import { DeadlineTimer } from '../../src/util/deadlines.ts';
-import { Scheduler } from '../../src/util/scheduler.ts';
 
 /**
  * Two connected ends without any network: bytes wait until {@link deliver} moves them, cut into pieces as the test likes, and the tick ends when

@@ -1,4 +1,4 @@
-import { RpcError } from '../../src/errors/rpc-error.ts';
+import { RpcError } from '../../src/base/errors/rpc-error.ts';
 import { Server } from '../../src/node/server.ts';
 import type { Runtime } from '../../src/rpc/runtime.ts';
 import { TestCluster, type TestNode } from './test-cluster.ts';

@@ -1,12 +1,12 @@
 import cluster from 'node:cluster';
-import type { Identity } from '../../src/certs/load-identity.ts';
-import { RpcError } from '../../src/errors/rpc-error.ts';
-import { startGateway } from '../../src/models/gateway/gateway.ts';
-import { exposeServer } from '../../src/models/worker/expose.ts';
-import { serveModel } from '../../src/models/worker/serve-model.ts';
+import { RpcError } from '../../src/base/errors/rpc-error.ts';
+import type { Logger } from '../../src/base/interfaces/environment.ts';
+import { startGateway } from '../../src/gateways/models/gateway/gateway.ts';
+import { exposeServer } from '../../src/gateways/models/worker/expose.ts';
+import { serveModel } from '../../src/gateways/models/worker/serve-model.ts';
 import { type JoinOptions, joinCluster } from '../../src/node/join-cluster.ts';
 import { Server } from '../../src/node/server.ts';
-import type { Logger } from '../../src/ports/environment.ts';
+import type { Identity } from '../../src/transports/certs/load-identity.ts';
 import { tlsTransport } from '../../src/transports/tls/tls-transport.ts';
 import { scenarioInput } from './child-scenario.ts';
 

@@ -1,4 +1,4 @@
-import type { Lane, LaneHandler } from '../../src/ports/transport.ts';
+import type { Lane, LaneHandler } from '../../src/base/interfaces/transport.ts';
 
 /** Messages over a lane for tests: 4 bytes of length, then the message. It keeps to the rule of `write` and `onDrain`. */
 export class FramedLane implements LaneHandler {

@@ -1,6 +1,6 @@
 import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
-import type { Connection, ConnectOptions, Listener } from '../../src/ports/transport.ts';
+import type { Connection, ConnectOptions, Listener } from '../../src/base/interfaces/transport.ts';
 import { codeOf, scenarioInput } from './child-scenario.ts';
 import { processResources, settledResources } from './process-resources.ts';
 import { createTransport, type TransportName } from './transport-by-name.ts';

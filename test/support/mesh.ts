@@ -1,9 +1,9 @@
 import { z } from 'zod';
+import { waitFor } from '../../src/base/util/wait.ts';
 import { defineService, RpcError, type ServiceRegistration, stream } from '../../src/index.ts';
 import { createPool, type Pool, type PoolOptions } from '../../src/node/create-pool.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../src/node/join-cluster.ts';
 import { TestNetwork } from '../../src/testing.ts';
-import { waitFor } from '../../src/util/wait.ts';
 
 const METHODS = {
   /** Takes so many milliseconds, and returns the name of its node. */

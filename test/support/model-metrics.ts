@@ -1,6 +1,6 @@
-import { ModelUsage } from '../../src/meters/model-usage.ts';
 import { metricsText } from '../../src/node/metrics-text.ts';
 import { Server } from '../../src/node/server.ts';
+import { ModelUsage } from '../../src/rpc/meters/model-usage.ts';
 import { createSelfSigned } from './test-certificates.ts';
 import { TestCluster } from './test-cluster.ts';
 

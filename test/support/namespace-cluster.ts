@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { createDevelopmentAuthority } from '../../src/certs/development-certificates.ts';
 import type { ClusterTuning } from '../../src/cluster/options.ts';
-import type { Profile } from '../../src/swim/settings.ts';
+import type { Profile } from '../../src/cluster/swim/settings.ts';
+import { createDevelopmentAuthority } from '../../src/transports/certs/development-certificates.ts';
 import { type ChildScenario, startScenario } from './child-scenario.ts';
 import type { ClusterNodeInput, ClusterNodeReport, ClusterNodeRequest, ToldEvent } from './cluster-node-process.ts';
 import { NamespaceNetwork } from './namespace-network.ts';

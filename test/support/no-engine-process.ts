@@ -1,4 +1,4 @@
-import { RpcError } from '../../src/errors/rpc-error.ts';
+import { RpcError } from '../../src/base/errors/rpc-error.ts';
 import { Client, Server } from '../../src/index.ts';
 import { scenarioInput } from './child-scenario.ts';
 

@@ -1,9 +1,9 @@
 import { z } from 'zod';
+import { waitFor } from '../../src/base/util/wait.ts';
 import { type DefinedService, defineService, type ServiceClient, type StreamSchema, stream } from '../../src/index.ts';
 import { createPool, type Pool, type PoolOptions } from '../../src/node/create-pool.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../src/node/join-cluster.ts';
 import { type TestHost, TestNetwork, type TestNetworkOptions } from '../../src/testing.ts';
-import { waitFor } from '../../src/util/wait.ts';
 
 type Methods = {
   run: { input: z.ZodNumber; output: z.ZodString };

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { copyFileSync, existsSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { VERSION } from '../../src/util/version.ts';
+import { VERSION } from '../../src/base/util/version.ts';
 
 const REPOSITORY = fileURLToPath(new URL('../..', import.meta.url));
 const NAME = `rpcnet-${VERSION}.tgz`;

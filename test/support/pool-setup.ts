@@ -2,8 +2,8 @@ import type { ClusterNode, JoinOptions } from '../../src/node/join-cluster.ts';
 import { joinCluster } from '../../src/node/join-cluster.ts';
 import type { CallOptions } from '../../src/rpc/channel.ts';
 import type { CallContext, ServiceRegistration } from '../../src/rpc/service.ts';
+import { rawMethod } from '../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../src/testing/test-network.ts';
-import { rawMethod } from '../../src/wire/method.ts';
 
 /** Gateways and workers of the service `Model`, on virtual time. A call takes as many milliseconds as its request says. */
 export class Pool {

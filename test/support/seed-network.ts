@@ -1,5 +1,5 @@
+import type { Transport } from '../../src/base/interfaces/transport.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../src/node/join-cluster.ts';
-import type { Transport } from '../../src/ports/transport.ts';
 import { TestNetwork } from '../../src/testing.ts';
 
 /** Whole nodes on virtual time, with addresses that lead to other addresses, as those of NAT and load balancers do. Nodes listen on port 1. */

@@ -3,7 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises';
 import { isMainThread, parentPort, threadId, Worker } from 'node:worker_threads';
 import { Server } from '../../src/node/server.ts';
 import type { ServerOptions } from '../../src/rpc/server/server-options.ts';
-import { rawMethod } from '../../src/wire/method.ts';
+import { rawMethod } from '../../src/rpc/wire/method.ts';
 import { codeOf, scenarioInput } from './child-scenario.ts';
 
 /** What a test hands to this script. */

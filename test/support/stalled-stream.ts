@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { Deferred } from '../../src/util/wait.ts';
+import { Deferred } from '../../src/base/util/wait.ts';
 
 /** The default `callCreditBytes`: the flow-control window with which a stream begins. */
 export const INITIAL_WINDOW_BYTES: number = 256 * 1024;

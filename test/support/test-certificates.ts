@@ -5,7 +5,7 @@ import {
   type DevelopmentAuthority,
   loadX509Library,
   type MadeCertificate,
-} from '../../src/certs/development-certificates.ts';
+} from '../../src/transports/certs/development-certificates.ts';
 
 /** Everything that tests of TLS need: two authorities that know nothing of each other, and good and bad certificates. */
 export interface TestCertificates {

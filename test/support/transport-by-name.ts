@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import type { Transport } from '../../src/ports/transport.ts';
+import type { Transport } from '../../src/base/interfaces/transport.ts';
 import { autoTransport } from '../../src/transports/auto/auto-transport.ts';
 import { quicTransport } from '../../src/transports/quic/quic-transport.ts';
 import { tlsTransport } from '../../src/transports/tls/tls-transport.ts';

@@ -1,5 +1,5 @@
 import { createSocket, type RemoteInfo, type Socket } from 'node:dgram';
-import type { Random } from '../../src/ports/environment.ts';
+import type { Random } from '../../src/base/interfaces/environment.ts';
 
 /** How the proxy treats datagrams, in both directions. */
 export interface UdpProxyConditions {

@@ -1,5 +1,5 @@
-import type { CloseInfo, Connection, Lane } from '../../src/ports/transport.ts';
-import { Deferred } from '../../src/util/wait.ts';
+import type { CloseInfo, Connection, Lane } from '../../src/base/interfaces/transport.ts';
+import { Deferred } from '../../src/base/util/wait.ts';
 
 /** A connection whose end a test can wait for. */
 export interface WatchedConnection {

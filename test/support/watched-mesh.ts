@@ -1,8 +1,8 @@
 import { z } from 'zod';
-import { RpcError } from '../../src/errors/rpc-error.ts';
+import { RpcError } from '../../src/base/errors/rpc-error.ts';
 import { defineService } from '../../src/index.ts';
-import type { OverviewSource } from '../../src/monitoring/live-overview.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../src/node/join-cluster.ts';
+import type { OverviewSource } from '../../src/observability/monitoring/live-overview.ts';
 import { Client } from '../../src/rpc/client/client.ts';
 import { TestNetwork } from '../../src/testing/test-network.ts';
 

@@ -1,5 +1,5 @@
+import type { Connection, Lane } from '../../../src/base/interfaces/transport.ts';
 import { quicTransport } from '../../../src/index.ts';
-import type { Connection, Lane } from '../../../src/ports/transport.ts';
 import type { BenchIdentity, Contender, ContenderServer } from '../../shared/contender.ts';
 import { rawContender } from '../raw-contender.ts';
 

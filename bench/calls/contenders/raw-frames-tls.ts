@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { connect as connectTls, createServer, type TLSSocket } from 'node:tls';
-import type { Lane, LaneHandler } from '../../../src/ports/transport.ts';
+import type { Lane, LaneHandler } from '../../../src/base/interfaces/transport.ts';
 import type { BenchIdentity, Contender, ContenderServer } from '../../shared/contender.ts';
 import { rawContender } from '../raw-contender.ts';
 

@@ -1,17 +1,17 @@
 import { mkdir, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Command, InvalidArgumentError } from 'commander';
+import { invalidSecret } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { hasKeyText } from '../../base/errors/secrets.ts';
+import { ANY_NODE } from '../../base/util/node-names.ts';
 import {
   authorityOf,
   createDevelopmentAuthority,
   type DevelopmentAuthority,
   type DevelopmentCertificateOptions,
-} from '../../certs/development-certificates.ts';
-import { certificateFileName } from '../../certs/load-identity.ts';
-import { invalidSecret } from '../../errors/expect.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import { hasKeyText } from '../../errors/secrets.ts';
-import { ANY_NODE } from '../../util/node-names.ts';
+} from '../../transports/certs/development-certificates.ts';
+import { certificateFileName } from '../../transports/certs/load-identity.ts';
 
 /** `rpcnet certs`: writes a certificate authority for development, and certificates that it signed. */
 export function certsCommand(): Command {

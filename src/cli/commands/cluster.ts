@@ -2,6 +2,7 @@ import { clearScreenDown, cursorTo } from 'node:readline';
 import { createInterface } from 'node:readline/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command, InvalidArgumentError } from 'commander';
+import { RpcError } from '../../base/errors/rpc-error.ts';
 import {
   type AdminAction,
   actMethod,
@@ -17,10 +18,10 @@ import {
 import type { DrillOptions } from '../../cluster/admin/drill.ts';
 import { eventText, tagsText } from '../../cluster/admin/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
+import type { Tags } from '../../cluster/swim/node-info.ts';
 import { printable } from '../../codegen/diagnostic.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import { type CallRate, madeBetween, ratesBetween } from '../../monitoring/call-rates.ts';
-import { withGatewayFailures } from '../../monitoring/model-servers.ts';
+import { type CallRate, madeBetween, ratesBetween } from '../../observability/monitoring/call-rates.ts';
+import { withGatewayFailures } from '../../observability/monitoring/model-servers.ts';
 import {
   avoidedWorkers,
   type ServiceRate,
@@ -28,13 +29,12 @@ import {
   servicesBetween,
   servicesOfNodes,
   withoutRelayRow,
-} from '../../monitoring/service-rates.ts';
+} from '../../observability/monitoring/service-rates.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
 import type { Client } from '../../rpc/client/client.ts';
 import type { ClientOptions } from '../../rpc/client/client-options.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
-import type { Tags } from '../../swim/node-info.ts';
-import type { MethodDescriptor } from '../../wire/method.ts';
+import type { MethodDescriptor } from '../../rpc/wire/method.ts';
 import { type CheckedNode, countOf, nodeRows, problemsIn, rateRows, serviceRows, summaryText } from '../cluster-text.ts';
 import { type ConnectionFlags, readIdentity, splitAddress, withConnectionOptions } from '../connect.ts';
 import { connectAsOperator, hasTags, type OperatorFlags, operatorOptions, readTag } from '../operator.ts';

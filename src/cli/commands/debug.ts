@@ -1,10 +1,10 @@
 import { writeFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { VERSION } from '../../base/util/version.ts';
 import { reportMethod, settingsMethod, viewMethod } from '../../cluster/admin/admin-protocol.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import { VERSION } from '../../util/version.ts';
-import type { MethodDescriptor } from '../../wire/method.ts';
+import type { MethodDescriptor } from '../../rpc/wire/method.ts';
 import { problemsIn } from '../cluster-text.ts';
 import { jsonText, lineText } from '../screen.ts';
 import { cannotWrite } from './certs.ts';

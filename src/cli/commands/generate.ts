@@ -1,12 +1,12 @@
 import { relative } from 'node:path';
 import { Command, Option } from 'commander';
+import { RpcError } from '../../base/errors/rpc-error.ts';
 import { type CheckBreakingResult, checkBreaking } from '../../codegen/api/check-breaking.ts';
 import { loadConfig } from '../../codegen/api/config-file.ts';
 import { DEFAULT_OUTPUT, GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generate } from '../../codegen/api/generate.ts';
 import { watchDefinitions } from '../../codegen/api/watch.ts';
 import { type Diagnostic, type DiagnosticStyle, formatDiagnostic, printable } from '../../codegen/diagnostic.ts';
 import { changeText } from '../../codegen/evolution/compare-services.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
 import { type CommandOutput, failureText, runCommand } from '../run-command.ts';
 
 /** Where `rpcnet-gen` runs. */

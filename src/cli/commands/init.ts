@@ -5,8 +5,8 @@ import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { dirname, join, relative, resolve } from 'node:path';
 import { Command, Option } from 'commander';
+import { RpcError } from '../../base/errors/rpc-error.ts';
 import { generate } from '../../codegen/api/generate.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
 import { cannotWrite, refuseExisting, writeCertificates } from './certs.ts';
 
 /** `rpcnet init`: makes a project with a running cluster. */

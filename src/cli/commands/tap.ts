@@ -1,8 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Command } from 'commander';
+import { RpcError } from '../../base/errors/rpc-error.ts';
 import { tapMethod, viewMethod } from '../../cluster/admin/admin-protocol.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { TappedCall } from '../../meters/call-tap.ts';
+import type { TappedCall } from '../../rpc/meters/call-tap.ts';
 import { jsonText, lineText, paintForOutput } from '../screen.ts';
 import { activeIn, askEach, type ClusterFlags, expectNodes, type Operator, operatorCommand, readCount } from './cluster.ts';
 

@@ -1,4 +1,4 @@
-import { expectInteger, expectNames, invalidArgument } from '../../errors/expect.ts';
+import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 
 /** What a drill is like, and how long it lasts, in milliseconds and at most 600,000. */

@@ -1,6 +1,6 @@
-import type { Clock } from '../../ports/environment.ts';
-import type { NodeState } from '../../swim/node-info.ts';
+import type { Clock } from '../../base/interfaces/environment.ts';
 import type { ClusterEvent } from '../events/net-events.ts';
+import type { NodeState } from '../swim/node-info.ts';
 import { eventText, subjectOf } from './event-text.ts';
 import { type ModelServerStatus, modelServerOf, serverAddressOf, type TaggedNode } from './model-server-status.ts';
 

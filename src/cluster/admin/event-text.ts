@@ -1,5 +1,5 @@
-import type { NodeState, Tags } from '../../swim/node-info.ts';
 import type { ClusterEvent } from '../events/net-events.ts';
+import type { NodeState, Tags } from '../swim/node-info.ts';
 import { labelOf, modelServerOf, type TaggedNode } from './model-server-status.ts';
 
 /** An event, whether it happened here or was told by another node. */

@@ -1,5 +1,5 @@
-import { isActive, type NodeInfo, type Tags } from '../../swim/node-info.ts';
-import { tagBytes } from '../../swim/tags.ts';
+import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
+import { tagBytes } from '../swim/tags.ts';
 
 /**
  * The nodes, with as many of their tags and services as fit into a response to an operator. They may take 64 MB in all, and six times that

@@ -1,7 +1,7 @@
-/** Reads what the tags of a node say about the model server behind it. `src/models` sets these tags. */
+/** Reads what the tags of a node say about the model server behind it. `src/gateways/models` sets these tags. */
 
-import { isServing, NOT_RESPONDING_TAG } from '../../pool/routing/worker.ts';
-import type { Tags } from '../../swim/node-info.ts';
+import { isServing, NOT_RESPONDING_TAG } from '../pool/routing/worker.ts';
+import type { Tags } from '../swim/node-info.ts';
 import { FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG, SERVER_TAG } from './model-tags.ts';
 
 /** A model server as operators see it. */

@@ -1,4 +1,4 @@
-/** The names by which a node announces its model server. `src/models` sets and routes by them, and operators' tools read them. */
+/** The names by which a node announces its model server. `src/gateways/models` sets and routes by them, and operators' tools read them. */
 
 /** The service by which gateways call model servers. */
 export const MODEL_SERVICE = 'ModelServer';

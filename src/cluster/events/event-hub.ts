@@ -1,12 +1,12 @@
 import { AsyncResource } from 'node:async_hooks';
-import { expectInteger, expectNames, expectNumber, invalidArgument } from '../../errors/expect.ts';
-import { explain } from '../../errors/explain.ts';
-import type { Clock, Logger, ScheduledTask } from '../../ports/environment.ts';
+import { expectInteger, expectNames, expectNumber, invalidArgument } from '../../base/errors/expect.ts';
+import { explain } from '../../base/errors/explain.ts';
+import type { Clock, Logger, ScheduledTask } from '../../base/interfaces/environment.ts';
+import { Queue } from '../../base/util/lists.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 import { settleQuietly } from '../../rpc/streams/iteration.ts';
-import type { MembershipEvent } from '../../swim/effects.ts';
-import type { NodeInfo } from '../../swim/node-info.ts';
-import { Queue } from '../../util/lists.ts';
+import type { MembershipEvent } from '../swim/effects.ts';
+import type { NodeInfo } from '../swim/node-info.ts';
 import { type ClusterEvent, isAboutPresence, netEvents } from './net-events.ts';
 
 /** How a listener gets events. */

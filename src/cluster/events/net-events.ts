@@ -1,6 +1,6 @@
-import type { MembershipEvent } from '../../swim/effects.ts';
-import { isActive } from '../../swim/node-info.ts';
-import { hasSameTags } from '../../swim/tags.ts';
+import type { MembershipEvent } from '../swim/effects.ts';
+import { isActive } from '../swim/node-info.ts';
+import { hasSameTags } from '../swim/tags.ts';
 
 /**
  * An event as subscribers get it. `version` counts the changes of this node's view: it never decreases, differs between nodes, and restarts with the process. No

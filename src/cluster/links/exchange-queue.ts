@@ -1,7 +1,7 @@
-import type { Clock, Random, ScheduledTask } from '../../ports/environment.ts';
+import type { Clock, Random, ScheduledTask } from '../../base/interfaces/environment.ts';
 import { destinationKey, type NodeDestination } from '../../rpc/client/connection-pool.ts';
-import { shuffled } from '../../swim/member.ts';
-import { isActive, type NodeInfo } from '../../swim/node-info.ts';
+import { shuffled } from '../swim/member.ts';
+import { isActive, type NodeInfo } from '../swim/node-info.ts';
 
 /** What an {@link ExchangeQueue} needs. */
 interface ExchangeQueueOptions {

@@ -1,11 +1,11 @@
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { ScheduledTask } from '../../ports/environment.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { ScheduledTask } from '../../base/interfaces/environment.ts';
+import { Deferred, waitFor } from '../../base/util/wait.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
-import { shuffled } from '../../swim/member.ts';
-import { isActive, type NodeInfo } from '../../swim/node-info.ts';
-import type { SwimSettings } from '../../swim/settings.ts';
-import type { Swim } from '../../swim/swim.ts';
-import { Deferred, waitFor } from '../../util/wait.ts';
+import { shuffled } from '../swim/member.ts';
+import { isActive, type NodeInfo } from '../swim/node-info.ts';
+import type { SwimSettings } from '../swim/settings.ts';
+import type { Swim } from '../swim/swim.ts';
 import type { SwimDriver } from '../swim-driver.ts';
 import { gossipMethod, type InternalCalls, type UdpState, udpMethod } from './internal-calls.ts';
 import { type Echo, encodeEcho } from './udp-echo.ts';

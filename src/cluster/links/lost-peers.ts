@@ -1,7 +1,7 @@
-import type { Clock, ScheduledTask } from '../../ports/environment.ts';
+import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts';
+import { keepRecent } from '../../base/util/lists.ts';
 import type { NodeDestination } from '../../rpc/client/connection-pool.ts';
-import type { NodeInfo } from '../../swim/node-info.ts';
-import { keepRecent } from '../../util/lists.ts';
+import type { NodeInfo } from '../swim/node-info.ts';
 
 /** What {@link LostPeers} need. */
 interface LostPeersOptions {

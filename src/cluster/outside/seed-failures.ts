@@ -1,6 +1,6 @@
-import type { ErrorCode } from '../../errors/codes.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import { keepRecent } from '../../util/lists.ts';
+import type { ErrorCode } from '../../base/errors/codes.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { keepRecent } from '../../base/util/lists.ts';
 import type { Seed } from '../seeds/seed-targets.ts';
 
 /** Remembers why each seed has sent no view, for the error of the calls that wait for one. Pure. */

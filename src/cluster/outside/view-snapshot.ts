@@ -1,6 +1,6 @@
-import type { NodeInfo } from '../../swim/node-info.ts';
-import { hasSameServices, withServices } from '../../swim/services.ts';
-import { hasSameTags } from '../../swim/tags.ts';
+import type { NodeInfo } from '../swim/node-info.ts';
+import { hasSameServices, withServices } from '../swim/services.ts';
+import { hasSameTags } from '../swim/tags.ts';
 import type { ViewedNode, ViewPart, ViewStatus } from './view-protocol.ts';
 
 /** A node's view at one moment. It encodes the update from an earlier snapshot once, for all callers that have that one. Pure. */

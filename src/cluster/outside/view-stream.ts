@@ -1,7 +1,7 @@
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Demand } from '../../meters/outside-demand.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { Deferred } from '../../base/util/wait.ts';
 import type { Client } from '../../rpc/client/client.ts';
-import { Deferred } from '../../util/wait.ts';
+import type { Demand } from '../../rpc/meters/outside-demand.ts';
 import { poolViewMethod, type ViewedNode, type ViewPart, type ViewStatus } from './view-protocol.ts';
 
 /** A node's view after a complete update. Its maps are valid until the next update is read. */

@@ -1,11 +1,11 @@
-import { invalidArgument } from '../../errors/expect.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { ScheduledTask } from '../../ports/environment.ts';
+import { invalidArgument } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { ScheduledTask } from '../../base/interfaces/environment.ts';
+import { ANY_NODE } from '../../base/util/node-names.ts';
+import { waitFor } from '../../base/util/wait.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
-import type { NodeInfo } from '../../swim/node-info.ts';
-import { expectNodeId } from '../../swim/wire-fields.ts';
-import { ANY_NODE } from '../../util/node-names.ts';
-import { waitFor } from '../../util/wait.ts';
+import type { NodeInfo } from '../swim/node-info.ts';
+import { expectNodeId } from '../swim/wire-fields.ts';
 import { type Expulsion, isFollowed, MAX_EXPELLED, MAX_REASON_CHARACTERS } from './expulsions.ts';
 import type { CipherRefusal, GossipCipher } from './gossip-cipher.ts';
 import { compareKeyrings, type KeyPhase, type Keyring, PHASES, validKeys } from './keyring.ts';

@@ -1,5 +1,5 @@
-import type { Clock } from '../../ports/environment.ts';
-import { keepRecent } from '../../util/lists.ts';
+import type { Clock } from '../../base/interfaces/environment.ts';
+import { keepRecent } from '../../base/util/lists.ts';
 import { type Expulsion, MAX_EXPELLED } from './expulsions.ts';
 
 /** What other nodes decided, as {@link ExpulsionLimit} sees it. */

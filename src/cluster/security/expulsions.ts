@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
-import { RpcError } from '../../errors/rpc-error.ts';
-import { metadataText } from '../../wire/metadata.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { metadataText } from '../../rpc/wire/metadata.ts';
 
 /** A node that was expelled, or readmitted after that. */
 export interface Expulsion {

@@ -1,5 +1,5 @@
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto';
-import { MAX_DATAGRAM_BYTES } from '../../swim/settings.ts';
+import { MAX_DATAGRAM_BYTES } from '../swim/settings.ts';
 import { GOSSIP_KEY_BYTES, type GossipKey, isSameKey } from './keyring.ts';
 
 /** Why a datagram was refused. A `notice` is meant for the cipher itself. */

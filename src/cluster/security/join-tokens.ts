@@ -4,9 +4,9 @@
  */
 
 import { createHmac, timingSafeEqual } from 'node:crypto';
-import type { Peer } from '../../ports/transport.ts';
+import type { Peer } from '../../base/interfaces/transport.ts';
 import type { CallContext } from '../../rpc/service.ts';
-import { type Metadata, metadataText } from '../../wire/metadata.ts';
+import { type Metadata, metadataText } from '../../rpc/wire/metadata.ts';
 
 /** Checks the proofs of callers. */
 export class JoinTokens {

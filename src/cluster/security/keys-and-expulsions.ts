@@ -1,6 +1,6 @@
-import { readNodeId } from '../../swim/wire-fields.ts';
-import { ByteReader, MalformedBytesError } from '../../util/byte-reader.ts';
-import { ByteWriter } from '../../util/byte-writer.ts';
+import { ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
+import { ByteWriter } from '../../base/util/byte-writer.ts';
+import { readNodeId } from '../swim/wire-fields.ts';
 import { COVER_CHARACTERS, type Expulsion, MAX_FINGERPRINTS, MAX_KEPT_EXPULSIONS, MAX_REASON_CHARACTERS } from './expulsions.ts';
 import { CLUSTER_ID_BYTES, GOSSIP_KEY_BYTES, type GossipKey, gossipKey, type Keyring, PHASES } from './keyring.ts';
 

@@ -1,6 +1,6 @@
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Clock } from '../../ports/environment.ts';
-import { ANY_NODE } from '../../util/node-names.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock } from '../../base/interfaces/environment.ts';
+import { ANY_NODE } from '../../base/util/node-names.ts';
 import { ExpulsionLimit } from './expulsion-limit.ts';
 import { CertificateBook, coverOf, type Expulsion, findExpulsions, mergeExpulsion, mergeExpulsions, nextVersion } from './expulsions.ts';
 import type { GossipCipher } from './gossip-cipher.ts';

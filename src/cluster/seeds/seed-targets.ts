@@ -1,9 +1,9 @@
-import { invalidArgument } from '../../errors/expect.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import { type Clock, type NameResolver, type Random, randomInteger, type ServiceRecord } from '../../ports/environment.ts';
-import { shuffled } from '../../swim/member.ts';
-import { formatAddress, type HostPort, parseAddress } from '../../util/address.ts';
-import { waitFor } from '../../util/wait.ts';
+import { invalidArgument } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { type Clock, type NameResolver, type Random, randomInteger, type ServiceRecord } from '../../base/interfaces/environment.ts';
+import { formatAddress, type HostPort, parseAddress } from '../../base/util/address.ts';
+import { waitFor } from '../../base/util/wait.ts';
+import { shuffled } from '../swim/member.ts';
 
 /** An address behind a seed. */
 export interface SeedTarget {

@@ -2,9 +2,9 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { basename, dirname, join, relative, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { expectNames } from '../../errors/expect.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { AllowUndefined } from '../../util/allow-undefined.ts';
+import { expectNames } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import { decodeFile, encodingOf } from './decode-file.ts';
 import type { GenerateOptions } from './generate.ts';
 

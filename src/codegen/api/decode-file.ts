@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import { RpcError } from '../../errors/rpc-error.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
 
 /**
  * Returns the text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it. Other encodings cannot be told apart,

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { dirname, isAbsolute, join, relative, resolve, sep } from 'node:path';
-import { RpcError } from '../../errors/rpc-error.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
 
 /**
  * Finds definition files. An input is a file, a directory with `*.rpc.ts` files in it or below, or a pattern that matches such files or directories.

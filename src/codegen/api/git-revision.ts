@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { posix, relative, resolve } from 'node:path';
-import { RpcError } from '../../errors/rpc-error.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
 import { toSlashes } from './find-inputs.ts';
 import { toPlainText } from './generate.ts';
 

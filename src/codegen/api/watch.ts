@@ -1,9 +1,9 @@
 import { existsSync, type FSWatcher, statSync, watch } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { expectNames } from '../../errors/expect.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { AllowUndefined } from '../../util/allow-undefined.ts';
+import { expectNames } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import { inputFolders, isFolder } from './find-inputs.ts';
 import { GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generate } from './generate.ts';
 

@@ -1,4 +1,4 @@
-import { isTypedArrayName } from '../../layout/typed-array-names.ts';
+import { isTypedArrayName } from '../../rpc/wire/type-layout/typed-array-names.ts';
 import type { Declaration, DefinitionFile } from '../definition-files.ts';
 import type { FileSet } from '../file-set.ts';
 import { INHERITED_NAMES } from '../lower/refusals.ts';

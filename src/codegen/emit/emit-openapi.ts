@@ -1,5 +1,5 @@
-import { ERROR_CODES } from '../../errors/codes.ts';
-import { isTypedArrayName, type TypedArrayName } from '../../layout/typed-array-names.ts';
+import { ERROR_CODES } from '../../base/errors/codes.ts';
+import { isTypedArrayName, type TypedArrayName } from '../../rpc/wire/type-layout/typed-array-names.ts';
 import type { Declaration } from '../definition-files.ts';
 import { docCommentBefore, TAG } from '../doc-comments.ts';
 import { INTEGER_RANGES } from '../integer-ranges.ts';

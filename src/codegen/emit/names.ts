@@ -1,4 +1,4 @@
-import { TYPED_ARRAY_NAMES } from '../../layout/typed-array-names.ts';
+import { TYPED_ARRAY_NAMES } from '../../rpc/wire/type-layout/typed-array-names.ts';
 import {
   type AliasModel,
   isDescribedBody,

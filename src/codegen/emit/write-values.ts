@@ -1,4 +1,4 @@
-import { isTypedArrayName, TYPED_ARRAY_NAMES, type TypedArrayName } from '../../layout/typed-array-names.ts';
+import { isTypedArrayName, TYPED_ARRAY_NAMES, type TypedArrayName } from '../../rpc/wire/type-layout/typed-array-names.ts';
 import {
   type BareType,
   codecFields,

@@ -1,4 +1,4 @@
-import { readLayoutField } from '../../layout/layout.ts';
+import { readLayoutField } from '../../rpc/wire/type-layout/layout.ts';
 import {
   type AliasModel,
   type Field,

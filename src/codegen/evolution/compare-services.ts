@@ -1,5 +1,5 @@
-import { compareLayouts, type LayoutDifference, verdictOf } from '../../layout/compare-layouts.ts';
-import { assertNever } from '../../util/assert-never.ts';
+import { assertNever } from '../../base/util/assert-never.ts';
+import { compareLayouts, type LayoutDifference, verdictOf } from '../../rpc/wire/type-layout/compare-layouts.ts';
 import { compareEnums } from './enums.ts';
 import { methodSchema, type ServiceSchema } from './lock-file.ts';
 import { fallsBackToSmallerMember } from './union-fallback.ts';

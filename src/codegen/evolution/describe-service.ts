@@ -1,4 +1,4 @@
-import type { LayoutField, LayoutLiteral, LayoutType, LayoutVariant } from '../../layout/layout.ts';
+import type { LayoutField, LayoutLiteral, LayoutType, LayoutVariant } from '../../rpc/wire/type-layout/layout.ts';
 import {
   effectiveLimits,
   type Field,

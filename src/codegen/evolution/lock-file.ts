@@ -8,7 +8,7 @@ import {
   type MethodSchema,
   readLayoutField,
   readLayoutType,
-} from '../../layout/layout.ts';
+} from '../../rpc/wire/type-layout/layout.ts';
 import type { EnumSchema } from './enums.ts';
 
 /**

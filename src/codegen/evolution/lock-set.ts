@@ -1,4 +1,4 @@
-import { LayoutSyntaxError } from '../../layout/layout.ts';
+import { LayoutSyntaxError } from '../../rpc/wire/type-layout/layout.ts';
 import type { Diagnostics } from '../diagnostic.ts';
 import type { FileSetOptions } from '../file-set.ts';
 import type { ServiceModel } from '../model.ts';

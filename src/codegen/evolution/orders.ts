@@ -12,7 +12,7 @@ import {
   type LayoutType,
   layoutFieldText,
   layoutText,
-} from '../../layout/layout.ts';
+} from '../../rpc/wire/type-layout/layout.ts';
 import type { History, ServiceSchema } from './lock-file.ts';
 import { withoutReferences } from './reserved-field.ts';
 

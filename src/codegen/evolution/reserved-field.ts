@@ -1,4 +1,4 @@
-import { ANY_OBJECT, type LayoutField, type LayoutType } from '../../layout/layout.ts';
+import { ANY_OBJECT, type LayoutField, type LayoutType } from '../../rpc/wire/type-layout/layout.ts';
 import type { SourceRange } from '../diagnostic.ts';
 import type { Field, Scalar, TypeModel } from '../model.ts';
 

@@ -1,5 +1,5 @@
-import { type LayoutLiteral, type LayoutType, resolveReference } from '../../layout/layout.ts';
-import type { TypeInTable } from '../../layout/subtypes.ts';
+import { type LayoutLiteral, type LayoutType, resolveReference } from '../../rpc/wire/type-layout/layout.ts';
+import type { TypeInTable } from '../../rpc/wire/type-layout/subtypes.ts';
 
 /**
  * Whether two versions of a union lose a property that both have. That happens if only one version requires a property of a member:

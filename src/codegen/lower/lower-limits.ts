@@ -1,4 +1,4 @@
-import { isTypedArrayName, TYPED_ARRAY_NAMES } from '../../layout/typed-array-names.ts';
+import { isTypedArrayName, TYPED_ARRAY_NAMES } from '../../rpc/wire/type-layout/typed-array-names.ts';
 import { rangeOf } from '../definition-files.ts';
 import type { DocTag } from '../doc-comments.ts';
 import { INTEGER_RANGES } from '../integer-ranges.ts';

@@ -1,11 +1,11 @@
-import { ClientCalls, type ClientConnectionEvents } from '../../call/client-calls.ts';
-import { CloseCode } from '../../call/close-code.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { ScheduledTask } from '../../ports/environment.ts';
-import type { Connection, ConnectOptions, Transport } from '../../ports/transport.ts';
-import { type BackoffSettings, backoffMs, Deferred } from '../../util/wait.ts';
-import { ALPN } from '../../wire/hello.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { ScheduledTask } from '../../base/interfaces/environment.ts';
+import type { Connection, ConnectOptions, Transport } from '../../base/interfaces/transport.ts';
+import { type BackoffSettings, backoffMs, Deferred } from '../../base/util/wait.ts';
+import { ClientCalls, type ClientConnectionEvents } from '../engine/client-calls.ts';
+import { CloseCode } from '../engine/close-code.ts';
 import type { Runtime } from '../runtime.ts';
+import { ALPN } from '../wire/hello.ts';
 import type { ClientSettings } from './client-options.ts';
 
 /** The client that a connection belongs to. */

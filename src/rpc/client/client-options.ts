@@ -1,11 +1,11 @@
-import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../../call/call-settings.ts';
-import { expectInteger, expectNames, expectText, invalidArgument } from '../../errors/expect.ts';
-import type { Logger } from '../../ports/environment.ts';
-import type { Pem } from '../../ports/transport.ts';
-import type { Deprecated } from '../../util/adapters.ts';
-import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../../wire/frame.ts';
+import { expectInteger, expectNames, expectText, invalidArgument } from '../../base/errors/expect.ts';
+import type { Logger } from '../../base/interfaces/environment.ts';
+import type { Pem } from '../../base/interfaces/transport.ts';
+import type { Deprecated } from '../../base/util/adapters.ts';
+import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../engine/call-settings.ts';
 import type { Interceptor } from '../interceptors.ts';
 import type { Runtime, TransportChoice } from '../runtime.ts';
+import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../wire/frame.ts';
 
 /** The options of a client. All are optional; what few programs need to change is under `tuning`. */
 export interface ClientOptions {

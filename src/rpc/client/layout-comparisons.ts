@@ -1,10 +1,10 @@
-import type { ClientCalls } from '../../call/client-calls.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Clock } from '../../ports/environment.ts';
-import type { AnySignal } from '../../util/abort.ts';
-import { waitFor } from '../../util/wait.ts';
-import type { AnyMethod } from '../../wire/method.ts';
-import { layoutMethod, type ServedLayout } from '../../wire/method-layout.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock } from '../../base/interfaces/environment.ts';
+import type { AnySignal } from '../../base/util/abort.ts';
+import { waitFor } from '../../base/util/wait.ts';
+import type { ClientCalls } from '../engine/client-calls.ts';
+import type { AnyMethod } from '../wire/method.ts';
+import { layoutMethod, type ServedLayout } from '../wire/method-layout.ts';
 import { abortError, type CallHolder, UnaryCall } from './outgoing-call.ts';
 
 /** How long a call waits before it can be sent. */

@@ -1,19 +1,19 @@
 import { AsyncResource } from 'node:async_hooks';
-import type { CallEnvironment } from '../../call/call-settings.ts';
-import { ClientCall, type ClientCalls } from '../../call/client-calls.ts';
-import { failedCall, rejectCall, unsharedError } from '../../errors/failed-call.ts';
-import { changedError, RpcError } from '../../errors/rpc-error.ts';
-import { type AnySignal, onAbort } from '../../util/abort.ts';
-import { ByteReader } from '../../util/byte-reader.ts';
-import { waitFor } from '../../util/wait.ts';
-import { type Metadata, NO_METADATA } from '../../wire/metadata.ts';
-import type { AnyMethod, MethodLayout } from '../../wire/method.ts';
-import { PRIORITY_KEY } from '../../wire/payloads.ts';
+import { failedCall, rejectCall, unsharedError } from '../../base/errors/failed-call.ts';
+import { changedError, RpcError } from '../../base/errors/rpc-error.ts';
+import { type AnySignal, onAbort } from '../../base/util/abort.ts';
+import { ByteReader } from '../../base/util/byte-reader.ts';
+import { waitFor } from '../../base/util/wait.ts';
 import { signalOf } from '../call-signal.ts';
 import { type CallOptions, isIdempotentCall } from '../channel.ts';
+import type { CallEnvironment } from '../engine/call-settings.ts';
+import { ClientCall, type ClientCalls } from '../engine/client-calls.ts';
 import { Gate, settleQuietly } from '../streams/iteration.ts';
 import { isReplayable, openRequests } from '../streams/request-source.ts';
 import { forApplication } from '../streams/shared-memory.ts';
+import { type Metadata, NO_METADATA } from '../wire/metadata.ts';
+import type { AnyMethod, MethodLayout } from '../wire/method.ts';
+import { PRIORITY_KEY } from '../wire/payloads.ts';
 import { findNewerRequest, mayBeNewerRequest } from './unread-request.ts';
 
 /** The client that calls belong to. */

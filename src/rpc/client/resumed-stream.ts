@@ -1,13 +1,11 @@
 import { AsyncResource } from 'node:async_hooks';
-import { invalidArgument } from '../../errors/expect.ts';
-import { passedOn } from '../../errors/failed-call.ts';
-import { changedError, RpcError } from '../../errors/rpc-error.ts';
-import type { Clock, Random } from '../../ports/environment.ts';
-import { RESUMED_STREAM, RetryPolicy } from '../../retry/retry-policy.ts';
-import { type AnySignal, LazySignal } from '../../util/abort.ts';
-import type { AllowUndefined } from '../../util/allow-undefined.ts';
-import { waitFor } from '../../util/wait.ts';
-import type { MethodDescriptor } from '../../wire/method.ts';
+import { invalidArgument } from '../../base/errors/expect.ts';
+import { passedOn } from '../../base/errors/failed-call.ts';
+import { changedError, RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock, Random } from '../../base/interfaces/environment.ts';
+import { type AnySignal, LazySignal } from '../../base/util/abort.ts';
+import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
+import { waitFor } from '../../base/util/wait.ts';
 import { signalOf, withSignal } from '../call-signal.ts';
 import {
   type CallOptions,
@@ -17,9 +15,11 @@ import {
   resolveTimeoutMs,
   type StreamOptions,
 } from '../channel.ts';
+import { RESUMED_STREAM, RetryPolicy } from '../retry/retry-policy.ts';
 import { holdDuringStream, holdRequests } from '../streams/held-requests.ts';
 import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../streams/iteration.ts';
 import { isReplayable, isUsedUp, type StreamSource, toRequests } from '../streams/request-source.ts';
+import type { MethodDescriptor } from '../wire/method.ts';
 import { abortError, asTaken } from './outgoing-call.ts';
 import { StreamProgress } from './stream-progress.ts';
 

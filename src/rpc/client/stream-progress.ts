@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { BrokenCall } from '../../retry/retry-policy.ts';
+import type { BrokenCall } from '../retry/retry-policy.ts';
 import { compareUploads } from '../streams/request-source.ts';
 
 /**

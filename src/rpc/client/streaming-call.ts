@@ -1,11 +1,11 @@
-import type { InboundMessages } from '../../call/inbound.ts';
-import { failedCall } from '../../errors/failed-call.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import { type AnySignal, followSignal } from '../../util/abort.ts';
-import type { AnyMethod } from '../../wire/method.ts';
+import { failedCall } from '../../base/errors/failed-call.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { type AnySignal, followSignal } from '../../base/util/abort.ts';
 import { signalOf } from '../call-signal.ts';
 import { type CallOptions, expectTimeoutMs } from '../channel.ts';
+import type { InboundMessages } from '../engine/inbound.ts';
 import { ItemTimer, MessageReader, type MessageReaderEvents } from '../streams/message-reader.ts';
+import type { AnyMethod } from '../wire/method.ts';
 import { type CallHolder, malformedResponse, OutgoingCall, type Place } from './outgoing-call.ts';
 
 /** A call whose responses are a stream. */

@@ -1,13 +1,13 @@
 // Tells a request of a newer definition from a bad one, after a worker has failed it with INVALID_ARGUMENT. The rule: if the caller's own
 // definition accepts a request that a worker cannot read, another worker may.
-import { changedError, isUnreadable, type RpcError, UNREADABLE } from '../../errors/rpc-error.ts';
-import type { Clock } from '../../ports/environment.ts';
-import { ByteReader } from '../../util/byte-reader.ts';
-import { ByteWriter } from '../../util/byte-writer.ts';
-import { waitFor } from '../../util/wait.ts';
-import { describeUnknownValue } from '../../wire/dynamic/unknown-value.ts';
-import type { AnyMethod, MethodLayout } from '../../wire/method.ts';
-import { malformedText } from '../../wire/payloads.ts';
+import { changedError, isUnreadable, type RpcError, UNREADABLE } from '../../base/errors/rpc-error.ts';
+import type { Clock } from '../../base/interfaces/environment.ts';
+import { ByteReader } from '../../base/util/byte-reader.ts';
+import { ByteWriter } from '../../base/util/byte-writer.ts';
+import { waitFor } from '../../base/util/wait.ts';
+import { describeUnknownValue } from '../wire/dynamic/unknown-value.ts';
+import type { AnyMethod, MethodLayout } from '../wire/method.ts';
+import { malformedText } from '../wire/payloads.ts';
 
 /** What a call has sent. */
 export interface SentRequest {

@@ -1,11 +1,11 @@
 import { AsyncResource } from 'node:async_hooks';
-import { expectInteger, expectNames } from '../../errors/expect.ts';
-import type { RpcError } from '../../errors/rpc-error.ts';
-import type { Clock, ScheduledTask } from '../../ports/environment.ts';
-import { systemClock } from '../../system/system-clock.ts';
-import { onAbort } from '../../util/abort.ts';
-import type { AllowUndefined } from '../../util/allow-undefined.ts';
-import { Deferred } from '../../util/wait.ts';
+import { expectInteger, expectNames } from '../../base/errors/expect.ts';
+import type { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts';
+import { systemClock } from '../../base/system/system-clock.ts';
+import { onAbort } from '../../base/util/abort.ts';
+import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
+import { Deferred } from '../../base/util/wait.ts';
 import { resolveRuntime } from '../runtime.ts';
 import type { CallContext } from '../service.ts';
 import type { HandlerContext } from './handler-context.ts';

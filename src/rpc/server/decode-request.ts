@@ -1,9 +1,9 @@
-import { peerError, RpcError } from '../../errors/rpc-error.ts';
-import { type ByteReader, UnknownValueError } from '../../util/byte-reader.ts';
-import { describeUnknownValue } from '../../wire/dynamic/unknown-value.ts';
-import type { AnyMethod } from '../../wire/method.ts';
-import { malformedText } from '../../wire/payloads.ts';
+import { peerError, RpcError } from '../../base/errors/rpc-error.ts';
+import { type ByteReader, UnknownValueError } from '../../base/util/byte-reader.ts';
 import { forApplication } from '../streams/shared-memory.ts';
+import { describeUnknownValue } from '../wire/dynamic/unknown-value.ts';
+import type { AnyMethod } from '../wire/method.ts';
+import { malformedText } from '../wire/payloads.ts';
 
 /**
  * Returns the request, or a promise of it if its schema is asynchronous.

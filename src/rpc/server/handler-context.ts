@@ -1,14 +1,14 @@
 import { AsyncResource } from 'node:async_hooks';
-import { priorityOf } from '../../call/call-limit.ts';
-import type { RpcError } from '../../errors/rpc-error.ts';
-import type { Clock } from '../../ports/environment.ts';
-import type { Connection, Peer } from '../../ports/transport.ts';
-import { type AnySignal, followSignal, LazySignal, type LazySignalHooks, onAbort } from '../../util/abort.ts';
-import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA } from '../../wire/metadata.ts';
-import { PRIORITY_KEY } from '../../wire/payloads.ts';
+import type { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock } from '../../base/interfaces/environment.ts';
+import type { Connection, Peer } from '../../base/interfaces/transport.ts';
+import { type AnySignal, followSignal, LazySignal, type LazySignalHooks, onAbort } from '../../base/util/abort.ts';
 import { addSignalGetter, signalOf } from '../call-signal.ts';
 import { type CallOptions, NO_OPTIONS } from '../channel.ts';
+import { priorityOf } from '../engine/call-limit.ts';
 import type { CallContext, InheritedCallOptions } from '../service.ts';
+import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA } from '../wire/metadata.ts';
+import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { HandlerCall } from './handler-call.ts';
 
 /** The context of one call. The abort signal is made only when a handler asks for it. */

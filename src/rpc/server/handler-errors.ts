@@ -1,11 +1,12 @@
 /** What a caller is told of an error that its handler has thrown, and what only the log gets. */
-import type { ServerCall } from '../../call/server-call.ts';
-import type { ErrorCode } from '../../errors/codes.ts';
-import { explain, failedWorkerOf } from '../../errors/explain.ts';
-import { INNER_TIMEOUT_KEY, isCallOutcome, isError, isFromNoHandler, peerError, RpcError, textOf } from '../../errors/rpc-error.ts';
-import { traceIdOf } from '../../wire/metadata.ts';
-import type { AnyMethod } from '../../wire/method.ts';
+
+import type { ErrorCode } from '../../base/errors/codes.ts';
+import { explain, failedWorkerOf } from '../../base/errors/explain.ts';
+import { INNER_TIMEOUT_KEY, isCallOutcome, isError, isFromNoHandler, peerError, RpcError, textOf } from '../../base/errors/rpc-error.ts';
+import type { ServerCall } from '../engine/server-call.ts';
 import type { ThrottledLog } from '../throttled-log.ts';
+import { traceIdOf } from '../wire/metadata.ts';
+import type { AnyMethod } from '../wire/method.ts';
 
 /** The code that a caller gets when the handler throws this. */
 export function codeForCaller(reason: unknown): ErrorCode {

@@ -1,9 +1,9 @@
 /** The server's side of `@ownerOf`: a call passes a gate between its interceptors and its handler. */
-import { KEY_HASH_KEY, KEY_MOVED_KEY, peerError, RpcError } from '../../errors/rpc-error.ts';
-import { hashText } from '../../util/hash-text.ts';
-import type { Linked, LinkedList } from '../../util/lists.ts';
-import { keyOf } from '../../wire/method-key.ts';
+import { KEY_HASH_KEY, KEY_MOVED_KEY, peerError, RpcError } from '../../base/errors/rpc-error.ts';
+import { hashText } from '../../base/util/hash-text.ts';
+import type { Linked, LinkedList } from '../../base/util/lists.ts';
 import type { CallContext, MethodRegistration } from '../service.ts';
+import { keyOf } from '../wire/method-key.ts';
 import type { HandlerCall } from './handler-call.ts';
 import { HandlerContext } from './handler-context.ts';
 

@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks';
-import type { ScheduledTask } from '../../ports/environment.ts';
-import { systemClock } from '../../system/system-clock.ts';
+import type { ScheduledTask } from '../../base/interfaces/environment.ts';
+import { systemClock } from '../../base/system/system-clock.ts';
 import type { MethodRegistration } from '../service.ts';
 import type { ThrottledLog } from '../throttled-log.ts';
 import type { HandlerContext } from './handler-context.ts';

@@ -1,13 +1,13 @@
-import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../../call/call-settings.ts';
-import { findSelfSigned } from '../../certs/self-signed.ts';
-import { expectNames, invalidArgument } from '../../errors/expect.ts';
-import type { Logger } from '../../ports/environment.ts';
-import type { ClientAuth, Pem } from '../../ports/transport.ts';
-import type { Deprecated } from '../../util/adapters.ts';
-import { isBytes } from '../../wire/values/built-ins.ts';
+import { expectNames, invalidArgument } from '../../base/errors/expect.ts';
+import type { Logger } from '../../base/interfaces/environment.ts';
+import type { ClientAuth, Pem } from '../../base/interfaces/transport.ts';
+import type { Deprecated } from '../../base/util/adapters.ts';
+import { findSelfSigned } from '../../transports/certs/self-signed.ts';
 import { CONNECTION_TUNING, type ConnectionTuning, type Integers, resolveIntegers, resolveTuning } from '../client/client-options.ts';
+import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../engine/call-settings.ts';
 import type { Interceptor } from '../interceptors.ts';
 import type { Runtime, TransportChoice } from '../runtime.ts';
+import { isBytes } from '../wire/values/built-ins.ts';
 
 /** The options of a server. Only certificate and key are required; what few programs need to change is under `tuning`. */
 export interface ServerOptions {
@@ -141,7 +141,7 @@ function expectPem(name: string, value: unknown): void {
  */
 export const IN_PROCESS = 'in process';
 
-export { maxOutputBytes } from '../../call/memory-budget.ts';
+export { maxOutputBytes } from '../engine/memory-budget.ts';
 export const DEFAULT_MAX_BUFFERED_BYTES = 536_870_912;
 export const MIN_BUFFERED_BYTES = 67_108_864;
 

@@ -1,6 +1,6 @@
-import { parseCertificates } from '../../certs/pem.ts';
-import type { Clock } from '../../ports/environment.ts';
-import type { Pem } from '../../ports/transport.ts';
+import type { Clock } from '../../base/interfaces/environment.ts';
+import type { Pem } from '../../base/interfaces/transport.ts';
+import { parseCertificates } from '../../transports/certs/pem.ts';
 
 /** The certificate of a server, and for a minute those that it replaced: handshakes may have been under way. */
 export class ShownCertificates {

@@ -1,7 +1,7 @@
 // Decides when a stream of requests is closed. A call may pass several layers (interceptors, resumption, a pool, a client), and an outer
 // one may send the stream again after an inner one has failed. So each layer holds the stream, and the last to let go closes it.
-import { type AnySignal, LazySignal } from '../../util/abort.ts';
-import type { AnyMethod } from '../../wire/method.ts';
+import { type AnySignal, LazySignal } from '../../base/util/abort.ts';
+import type { AnyMethod } from '../wire/method.ts';
 import { DONE, keepErrors, streamsRequests } from './iteration.ts';
 import { markUsed, releaseRequests, type StreamSource, toRequests } from './request-source.ts';
 

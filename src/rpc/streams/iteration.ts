@@ -1,8 +1,8 @@
 import { getEventListeners } from 'node:events';
 import type { Readable } from 'node:stream';
-import { passedOn } from '../../errors/failed-call.ts';
-import { type AnySignal, LazySignal, type LazySignalHooks } from '../../util/abort.ts';
-import type { AnyMethod } from '../../wire/method.ts';
+import { passedOn } from '../../base/errors/failed-call.ts';
+import { type AnySignal, LazySignal, type LazySignalHooks } from '../../base/util/abort.ts';
+import type { AnyMethod } from '../wire/method.ts';
 
 export const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
 

@@ -1,10 +1,10 @@
-import type { CallEnvironment } from '../../call/call-settings.ts';
-import type { InboundMessages, InboundReader } from '../../call/inbound.ts';
-import { failedCall, rejectCall } from '../../errors/failed-call.ts';
-import type { RpcError } from '../../errors/rpc-error.ts';
-import { ByteReader } from '../../util/byte-reader.ts';
-import { type DeadlineEntry, NOT_IN_HEAP } from '../../util/deadlines.ts';
-import type { Codec } from '../../wire/method.ts';
+import { failedCall, rejectCall } from '../../base/errors/failed-call.ts';
+import type { RpcError } from '../../base/errors/rpc-error.ts';
+import { ByteReader } from '../../base/util/byte-reader.ts';
+import { type DeadlineEntry, NOT_IN_HEAP } from '../../base/util/deadlines.ts';
+import type { CallEnvironment } from '../engine/call-settings.ts';
+import type { InboundMessages, InboundReader } from '../engine/inbound.ts';
+import type { Codec } from '../wire/method.ts';
 import { DONE, type Pulled, PullIterator } from './iteration.ts';
 import { forApplication } from './shared-memory.ts';
 

@@ -1,8 +1,8 @@
 // What a caller may give as a stream of requests, whether it can be sent again, and how it is released.
 
 import { isDeepStrictEqual } from 'node:util';
-import { invalidArgument } from '../../errors/expect.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
+import { invalidArgument } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
 import { DONE, isNodeStream, iteratorOf, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
 
 /**

@@ -4,9 +4,9 @@
  */
 
 import Module from 'node:module';
-import type { ByteReader } from '../../util/byte-reader.ts';
-import { OWN_FILE } from '../../util/own-file.ts';
-import { MAX_FRAME_PAYLOAD_BYTES } from '../../wire/frame.ts';
+import type { ByteReader } from '../../base/util/byte-reader.ts';
+import { OWN_FILE } from '../../base/util/own-file.ts';
+import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 
 /** Prepares a reader whose values go to the application. */
 export function forApplication(reader: ByteReader): ByteReader {

@@ -1,7 +1,7 @@
 // Methods that take a stream beside other parameters. On the wire they stream requests like any other method: the first message has
 // `$parameters`, and each later one has `$item`.
-import { peerError, RpcError } from '../../errors/rpc-error.ts';
-import type { AllowUndefined } from '../../util/allow-undefined.ts';
+import { peerError, RpcError } from '../../base/errors/rpc-error.ts';
+import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import type { CallOptions, StreamOptions } from '../channel.ts';
 import { DONE } from './iteration.ts';
 import { isReplayable, releaseRequests, SourcedRequests, SourcePass, type StreamSource, toRequests } from './request-source.ts';

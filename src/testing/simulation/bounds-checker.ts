@@ -1,5 +1,5 @@
-import type { NodeState } from '../../swim/node-info.ts';
-import type { SwimStats } from '../../swim/swim.ts';
+import type { NodeState } from '../../cluster/swim/node-info.ts';
+import type { SwimStats } from '../../cluster/swim/swim.ts';
 
 /** What a node holds, to be compared with what it may hold. */
 export interface HeldAmounts {

@@ -1,6 +1,6 @@
-import type { MembershipEvent, SwimEffect } from '../../swim/effects.ts';
-import { type NodeInfo, type NodeState, STATE_RANK } from '../../swim/node-info.ts';
-import { hasSameTags } from '../../swim/tags.ts';
+import type { MembershipEvent, SwimEffect } from '../../cluster/swim/effects.ts';
+import { type NodeInfo, type NodeState, STATE_RANK } from '../../cluster/swim/node-info.ts';
+import { hasSameTags } from '../../cluster/swim/tags.ts';
 import { BoundsChecker, InvariantError } from './bounds-checker.ts';
 import type { SimulatedNode } from './simulated-node.ts';
 

@@ -1,4 +1,6 @@
-import type { SwimEffect } from '../../swim/effects.ts';
+import { ByteReader } from '../../base/util/byte-reader.ts';
+import { ByteWriter } from '../../base/util/byte-writer.ts';
+import type { SwimEffect } from '../../cluster/swim/effects.ts';
 import {
   joinReplyCodec,
   joinRequestCodec,
@@ -7,12 +9,10 @@ import {
   syncRequestCodec,
   tagsReplyCodec,
   tagsRequestCodec,
-} from '../../swim/exchange.ts';
-import type { ReliablePingResult } from '../../swim/prober.ts';
-import type { TagsFetchResult } from '../../swim/tag-exchange.ts';
-import { ByteReader } from '../../util/byte-reader.ts';
-import { ByteWriter } from '../../util/byte-writer.ts';
-import type { Codec } from '../../wire/method.ts';
+} from '../../cluster/swim/exchange.ts';
+import type { ReliablePingResult } from '../../cluster/swim/prober.ts';
+import type { TagsFetchResult } from '../../cluster/swim/tag-exchange.ts';
+import type { Codec } from '../../rpc/wire/method.ts';
 import type { NodeSurroundings, SimulatedNode } from './simulated-node.ts';
 
 /** Makes and serves the calls of one simulated node over the reliable transport: pings, joins, exchanges of views, and large tags. */

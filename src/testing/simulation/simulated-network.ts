@@ -1,4 +1,4 @@
-import type { Random } from '../../ports/environment.ts';
+import type { Random } from '../../base/interfaces/environment.ts';
 import type { StallPlace } from './event-queue.ts';
 
 /** How the network treats everything that no {@link LinkRule} changes. */

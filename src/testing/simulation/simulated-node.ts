@@ -1,14 +1,14 @@
 import { createHash } from 'node:crypto';
-import { PartitionDetector, type PartitionSettings } from '../../detector/partition.ts';
-import { PhiDetector, type PhiOptions } from '../../detector/phi.ts';
-import type { Random } from '../../ports/environment.ts';
-import type { MembershipEvent, SwimEffect, SwimTimer } from '../../swim/effects.ts';
-import type { LifeguardPart } from '../../swim/health.ts';
-import type { NodeInfo, Tags } from '../../swim/node-info.ts';
-import type { SwimSettings } from '../../swim/settings.ts';
-import { Swim } from '../../swim/swim.ts';
-import { HASH_BYTES } from '../../swim/tags.ts';
-import { assertNever } from '../../util/assert-never.ts';
+import type { Random } from '../../base/interfaces/environment.ts';
+import { assertNever } from '../../base/util/assert-never.ts';
+import { PartitionDetector, type PartitionSettings } from '../../cluster/failure-detector/partition.ts';
+import { PhiDetector, type PhiOptions } from '../../cluster/failure-detector/phi.ts';
+import type { MembershipEvent, SwimEffect, SwimTimer } from '../../cluster/swim/effects.ts';
+import type { LifeguardPart } from '../../cluster/swim/health.ts';
+import type { NodeInfo, Tags } from '../../cluster/swim/node-info.ts';
+import type { SwimSettings } from '../../cluster/swim/settings.ts';
+import { Swim } from '../../cluster/swim/swim.ts';
+import { HASH_BYTES } from '../../cluster/swim/tags.ts';
 import type { HeldAmounts } from './bounds-checker.ts';
 import {
   type EventQueue,

@@ -1,8 +1,8 @@
 import { performance } from 'node:perf_hooks';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Logger } from '../../ports/environment.ts';
-import type { Connection, ConnectOptions, Transport } from '../../ports/transport.ts';
-import { keepRecent } from '../../util/lists.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Logger } from '../../base/interfaces/environment.ts';
+import type { Connection, ConnectOptions, Transport } from '../../base/interfaces/transport.ts';
+import { keepRecent } from '../../base/util/lists.ts';
 import { CheckedIdentities, checkConnectOptions, expectAddress } from '../checked-options.ts';
 import { isCertificateUnusable, isQuicUnavailable } from '../quic/quic-error.ts';
 import { raceStaggered } from '../staggered-race.ts';

@@ -1,7 +1,7 @@
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Logger } from '../../ports/environment.ts';
-import type { Listener, ListenerIdentity, ListenOptions, Transport } from '../../ports/transport.ts';
-import type { AllowUndefined } from '../../util/allow-undefined.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Logger } from '../../base/interfaces/environment.ts';
+import type { Listener, ListenerIdentity, ListenOptions, Transport } from '../../base/interfaces/transport.ts';
+import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import { expectAddress } from '../checked-options.ts';
 import { isCertificateUnusable } from '../quic/quic-error.ts';
 import { quicTransport } from '../quic/quic-transport.ts';

@@ -1,5 +1,5 @@
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Logger } from '../../ports/environment.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Logger } from '../../base/interfaces/environment.ts';
 import { isQuicUnavailable } from '../quic/quic-error.ts';
 
 /** Logs why `auto` goes on without QUIC. What holds for the whole machine is said once a process, however many servers and clients it has. */

@@ -1,9 +1,9 @@
-import { expectNumber, invalidArgument } from '../../errors/expect.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Clock, Random, ScheduledTask } from '../../ports/environment.ts';
-import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, Peer } from '../../ports/transport.ts';
-import { formatAddress, type HostPort } from '../../util/address.ts';
-import { Queue } from '../../util/lists.ts';
+import { expectNumber, invalidArgument } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock, Random, ScheduledTask } from '../../base/interfaces/environment.ts';
+import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, Peer } from '../../base/interfaces/transport.ts';
+import { formatAddress, type HostPort } from '../../base/util/address.ts';
+import { Queue } from '../../base/util/lists.ts';
 import { cutCloseReason } from '../checked-options.ts';
 
 export interface MemoryConnectionOptions {

@@ -1,9 +1,9 @@
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Clock, DatagramNetwork, DatagramSocket, NameResolver, Random, ServiceRecord } from '../../ports/environment.ts';
-import type { PeerCertificate, Transport } from '../../ports/transport.ts';
-import { parseAddress } from '../../util/address.ts';
-import { withoutUndefined } from '../../util/allow-undefined.ts';
-import { ANY_NODE, nodeName } from '../../util/node-names.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock, DatagramNetwork, DatagramSocket, NameResolver, Random, ServiceRecord } from '../../base/interfaces/environment.ts';
+import type { PeerCertificate, Transport } from '../../base/interfaces/transport.ts';
+import { parseAddress } from '../../base/util/address.ts';
+import { withoutUndefined } from '../../base/util/allow-undefined.ts';
+import { ANY_NODE, nodeName } from '../../base/util/node-names.ts';
 import { expectAddress } from '../checked-options.ts';
 import { canonicalAddress, type MemoryConditions, type MemorySocket, MemoryWorld } from './memory-connection.ts';
 import { memoryTransport } from './memory-transport.ts';

@@ -1,8 +1,16 @@
-import { expectInteger, expectText } from '../../errors/expect.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Connection, ConnectOptions, Listener, ListenOptions, Peer, PeerCertificate, Transport } from '../../ports/transport.ts';
-import { formatAddress } from '../../util/address.ts';
-import { Deferred, waitFor } from '../../util/wait.ts';
+import { expectInteger, expectText } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type {
+  Connection,
+  ConnectOptions,
+  Listener,
+  ListenOptions,
+  Peer,
+  PeerCertificate,
+  Transport,
+} from '../../base/interfaces/transport.ts';
+import { formatAddress } from '../../base/util/address.ts';
+import { Deferred, waitFor } from '../../base/util/wait.ts';
 import { DEFAULT_CONNECT_TIMEOUT_MS, DEFAULT_IDLE_TIMEOUT_MS, DEFAULT_MAX_CONNECTIONS, expectAddress } from '../checked-options.ts';
 import { canonicalAddress, MemoryConnection, type MemorySocket, type MemoryWorld } from './memory-connection.ts';
 

@@ -1,6 +1,6 @@
 import { createSocket, type Socket } from 'node:dgram';
 import { clearTimeout, setTimeout } from 'node:timers';
-import type { HostPort } from '../../util/address.ts';
+import type { HostPort } from '../../base/util/address.ts';
 
 /**
  * Calls `onClosed` if the machine at an IP address reports that nothing listens on the UDP port. Returns a function that stops watching.

@@ -1,5 +1,5 @@
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, MemoryLender, Peer } from '../../ports/transport.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, MemoryLender, Peer } from '../../base/interfaces/transport.ts';
 import { cutCloseReason } from '../checked-options.ts';
 import { nextTick } from '../next-tick.ts';
 import type { EngineConnection, EngineEnd, EngineLane, QuicSocket } from './quic-engine.ts';

@@ -1,5 +1,5 @@
-import { isError, RpcError } from '../../errors/rpc-error.ts';
-import type { CloseInfo } from '../../ports/transport.ts';
+import { isError, RpcError } from '../../base/errors/rpc-error.ts';
+import type { CloseInfo } from '../../base/interfaces/transport.ts';
 import { missingName, wrongPurpose } from '../certificate-advice.ts';
 import { bindError } from '../checked-options.ts';
 import { CERTIFICATE_REFUSED } from '../tls/tls-close-record.ts';

@@ -1,8 +1,8 @@
-import { expiryOf } from '../../certs/peer-certificate.ts';
-import { parseCertificates } from '../../certs/pem.ts';
-import { isSelfSigned } from '../../certs/self-signed.ts';
-import { systemAuthorities } from '../../certs/system-authorities.ts';
-import { keepRecent } from '../../util/lists.ts';
+import { keepRecent } from '../../base/util/lists.ts';
+import { expiryOf } from '../certs/peer-certificate.ts';
+import { parseCertificates } from '../certs/pem.ts';
+import { isSelfSigned } from '../certs/self-signed.ts';
+import { systemAuthorities } from '../certs/system-authorities.ts';
 import { type CheckedConnectOptions, identityKey, type OwnIdentity } from '../checked-options.ts';
 import { loadEngine, mtuOf, type NativeIdentity, type NativeTlsOptions } from './quic-engine.ts';
 import { identityError } from './quic-error.ts';

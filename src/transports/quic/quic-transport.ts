@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
 import { setImmediate } from 'node:timers';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Connection, ConnectOptions, Listener, ListenerIdentity, ListenOptions, Transport } from '../../ports/transport.ts';
-import { formatAddress } from '../../util/address.ts';
-import { Deferred } from '../../util/wait.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Connection, ConnectOptions, Listener, ListenerIdentity, ListenOptions, Transport } from '../../base/interfaces/transport.ts';
+import { formatAddress } from '../../base/util/address.ts';
+import { Deferred } from '../../base/util/wait.ts';
 import {
   type CheckedConnectOptions,
   CheckedIdentities,

@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks';
-import type { PeerCertificate } from '../../ports/transport.ts';
-import { keepRecent } from '../../util/lists.ts';
+import type { PeerCertificate } from '../../base/interfaces/transport.ts';
+import { keepRecent } from '../../base/util/lists.ts';
 import { identityKey, type OwnIdentity } from '../checked-options.ts';
 
 /** A ticket serves only for connections that are equal in all of this. */

@@ -1,5 +1,5 @@
 import type { TLSSocket } from 'node:tls';
-import type { CloseInfo } from '../../ports/transport.ts';
+import type { CloseInfo } from '../../base/interfaces/transport.ts';
 import { cutCloseReason, MAX_REASON_BYTES } from '../checked-options.ts';
 
 /**

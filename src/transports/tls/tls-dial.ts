@@ -2,14 +2,14 @@ import { X509Certificate } from 'node:crypto';
 import { isIP, type OnReadOpts } from 'node:net';
 import { performance } from 'node:perf_hooks';
 import { type ConnectionOptions, checkServerIdentity, connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
-import { toOpenSslTrust } from '../../certs/openssl-trust.ts';
-import { certificateOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
-import { isSelfSigned } from '../../certs/self-signed.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Connection, ConnectOptions } from '../../ports/transport.ts';
-import { formatAddress } from '../../util/address.ts';
-import { keepRecent } from '../../util/lists.ts';
-import { Deferred } from '../../util/wait.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Connection, ConnectOptions } from '../../base/interfaces/transport.ts';
+import { formatAddress } from '../../base/util/address.ts';
+import { keepRecent } from '../../base/util/lists.ts';
+import { Deferred } from '../../base/util/wait.ts';
+import { toOpenSslTrust } from '../certs/openssl-trust.ts';
+import { certificateOf, toPeerCertificate } from '../certs/peer-certificate.ts';
+import { isSelfSigned } from '../certs/self-signed.ts';
 import {
   type CheckedConnectOptions,
   type CheckedIdentities,

@@ -1,5 +1,5 @@
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { CloseInfo } from '../../ports/transport.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { CloseInfo } from '../../base/interfaces/transport.ts';
 import { missingName, wrongPurpose } from '../certificate-advice.ts';
 
 /** What error messages say about the server of a failed attempt to connect. */

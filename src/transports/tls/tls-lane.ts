@@ -1,8 +1,8 @@
 import { performance } from 'node:perf_hooks';
 import type { TLSSocket } from 'node:tls';
-import type { Lane, LaneHandler, MemoryLender } from '../../ports/transport.ts';
-import { ByteWriter } from '../../util/byte-writer.ts';
-import { Queue } from '../../util/lists.ts';
+import type { Lane, LaneHandler, MemoryLender } from '../../base/interfaces/transport.ts';
+import { ByteWriter } from '../../base/util/byte-writer.ts';
+import { Queue } from '../../base/util/lists.ts';
 
 /** The only lane of a TLS connection. Each write is a call into TLS, which costs more than copying a few kilobytes, so callers collect what belongs together. */
 export class TlsLane implements Lane {

@@ -2,13 +2,13 @@ import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { clearTimeout, setTimeout } from 'node:timers';
 import { createSecureContext, createServer, type SecureContext, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
-import { hasIssuedCertificate, toOpenSslServerTrust, toOpenSslTrust } from '../../certs/openssl-trust.ts';
-import { certificateOf, expiryOf, toPeerCertificate } from '../../certs/peer-certificate.ts';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Connection, Listener, ListenerIdentity, ListenOptions, Peer } from '../../ports/transport.ts';
-import { formatAddress } from '../../util/address.ts';
-import { AddressCounts } from '../../util/address-counts.ts';
-import { Deferred } from '../../util/wait.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Connection, Listener, ListenerIdentity, ListenOptions, Peer } from '../../base/interfaces/transport.ts';
+import { formatAddress } from '../../base/util/address.ts';
+import { AddressCounts } from '../../base/util/address-counts.ts';
+import { Deferred } from '../../base/util/wait.ts';
+import { hasIssuedCertificate, toOpenSslServerTrust, toOpenSslTrust } from '../certs/openssl-trust.ts';
+import { certificateOf, expiryOf, toPeerCertificate } from '../certs/peer-certificate.ts';
 import {
   bindError,
   type CheckedListenOptions,

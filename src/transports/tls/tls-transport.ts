@@ -1,6 +1,6 @@
 import { TLSSocket } from 'node:tls';
-import { RpcError } from '../../errors/rpc-error.ts';
-import type { Transport } from '../../ports/transport.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Transport } from '../../base/interfaces/transport.ts';
 import { CheckedIdentities } from '../checked-options.ts';
 import { TicketStore } from './ticket-store.ts';
 import { dialTls, TlsContexts } from './tls-dial.ts';

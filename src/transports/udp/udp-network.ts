@@ -4,11 +4,11 @@ import { once } from 'node:events';
 import { isIP } from 'node:net';
 import { hostname } from 'node:os';
 import { performance } from 'node:perf_hooks';
-import { invalidArgument } from '../../errors/expect.ts';
-import type { DatagramNetwork, DatagramSocket } from '../../ports/environment.ts';
-import { formatAddress, type HostPort, parseAddress } from '../../util/address.ts';
-import { keepRecent } from '../../util/lists.ts';
-import { Deferred } from '../../util/wait.ts';
+import { invalidArgument } from '../../base/errors/expect.ts';
+import type { DatagramNetwork, DatagramSocket } from '../../base/interfaces/environment.ts';
+import { formatAddress, type HostPort, parseAddress } from '../../base/util/address.ts';
+import { keepRecent } from '../../base/util/lists.ts';
+import { Deferred } from '../../base/util/wait.ts';
 import { bindError, formatPeerAddress } from '../checked-options.ts';
 import { LookupQueue, resolveHost, systemNames } from '../system-names.ts';
 

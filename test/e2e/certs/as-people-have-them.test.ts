@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, describe, it } from 'node:test';
-import { loadIdentity } from '../../../src/certs/load-identity.ts';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
+import { loadIdentity } from '../../../src/transports/certs/load-identity.ts';
 import { askWho, callOnce, SILENT, whoServer } from '../../integration/certs/one-call.ts';
 import { OpenSslFolder, WITH_OPENSSL } from '../../support/openssl.ts';
 

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { fileURLToPath } from 'node:url';
-import { loadIdentity } from '../../../src/certs/load-identity.ts';
+import { loadIdentity } from '../../../src/transports/certs/load-identity.ts';
 
 const COMMAND = fileURLToPath(new URL('../../../dist/cli/rpcnet.js', import.meta.url));
 const FILES = ['ca_cert.pem', 'ca_key.pem', 'test_cert.pem', 'test_key.pem'];

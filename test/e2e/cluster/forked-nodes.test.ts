@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { afterEach, before, describe, it } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
-import type { Identity } from '../../../src/certs/load-identity.ts';
 import { createDevelopmentCertificates } from '../../../src/index.ts';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
+import type { Identity } from '../../../src/transports/certs/load-identity.ts';
 import { startScenario } from '../../support/child-scenario.ts';
 import type { ForkedNodeInput, ForkedNodeReport } from '../../support/forked-node-process.ts';
 import { freePorts } from '../../support/free-ports.ts';

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, it } from 'node:test';
+import type { DatagramNetwork } from '../../../src/base/interfaces/environment.ts';
+import { parseAddress } from '../../../src/base/util/address.ts';
 import { joinMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import type { DatagramNetwork } from '../../../src/ports/environment.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { udpNetwork } from '../../../src/transports/udp/udp-network.ts';
-import { parseAddress } from '../../../src/util/address.ts';
 import { ClusterNodes, createTrust, eventually, type TestNode, type Trust } from '../../support/cluster-nodes.ts';
 
 let trust: Trust;

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { createDevelopmentCertificates } from '../../../src/certs/development-certificates.ts';
 import { type JoinOptions, joinCluster } from '../../../src/cluster.ts';
+import { createDevelopmentCertificates } from '../../../src/transports/certs/development-certificates.ts';
 import { startScenario } from '../../support/child-scenario.ts';
 
 const { ca, node } = await createDevelopmentCertificates();

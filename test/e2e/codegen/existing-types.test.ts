@@ -7,7 +7,7 @@ import fc from 'fast-check';
 import { generate } from '../../../src/codegen.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import type { ServiceRegistration } from '../../../src/index.ts';
-import type { MethodDescriptor } from '../../../src/wire/method.ts';
+import type { MethodDescriptor } from '../../../src/rpc/wire/method.ts';
 import { compile, compiledProject, TYPESCRIPT_6, TYPESCRIPT_7 } from '../../support/compiled-project.ts';
 import { generatorProject, writeIn } from '../../support/generator-project.ts';
 import { misfitOf } from '../../support/json-schema.ts';

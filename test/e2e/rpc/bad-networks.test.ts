@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { before, describe, it } from 'node:test';
 import { setInterval } from 'node:timers/promises';
+import { parseAddress } from '../../../src/base/util/address.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
-import { parseAddress } from '../../../src/util/address.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 import { caseSeed, Dice } from '../../fuzz/dice.ts';
 import { oneCall, SOAK_HANDLERS } from '../../soak/soak-load.ts';
 import { createTrust, type Trust } from '../../support/cluster-nodes.ts';

@@ -3,7 +3,7 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { after, before, describe, it } from 'node:test';
 import { Server } from '../../../src/node/server.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { startScenario } from '../../support/child-scenario.ts';
 import type { ClientLifetimeInput, ClientLifetimeScenario } from '../../support/client-lifetime-process.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { afterEach, before, describe, it } from 'node:test';
 import { setTimeout as pause } from 'node:timers/promises';
+import { systemRandom } from '../../../src/base/system/system-clock.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
-import { systemRandom } from '../../../src/system/system-clock.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { type ChildScenario, startScenario } from '../../support/child-scenario.ts';
 import type { SharedPortInput } from '../../support/shared-port-process.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { createDevelopmentCertificates } from '../../../src/certs/development-certificates.ts';
 import { joinCluster } from '../../../src/cluster.ts';
 import { type Interceptor, threaded } from '../../../src/index.ts';
+import { createDevelopmentCertificates } from '../../../src/transports/certs/development-certificates.ts';
 import { collect } from '../../support/mesh.ts';
 import { prices } from '../../support/threaded/prices.ts';
 

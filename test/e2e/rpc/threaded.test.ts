@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
+import type { LogFields } from '../../../src/base/interfaces/environment.ts';
 import { joinCluster } from '../../../src/cluster.ts';
 import {
   Client,
@@ -13,7 +13,7 @@ import {
   type ThreadedOptions,
   threaded,
 } from '../../../src/index.ts';
-import type { LogFields } from '../../../src/ports/environment.ts';
+import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
 import { CELL, model } from '../../support/threaded/definition.ts';
 
 const MODULE = new URL('../../support/threaded/model.js', import.meta.url);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
-import type { Listener } from '../../../src/ports/transport.ts';
+import type { Listener } from '../../../src/base/interfaces/transport.ts';
 import { ALPN } from '../../integration/transports/conformance/bench.ts';
 import { echoFrames } from '../../integration/transports/conformance/exchange.ts';
 import { startScenario } from '../../support/child-scenario.ts';

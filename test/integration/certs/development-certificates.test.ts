@@ -3,10 +3,10 @@ import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
 import { before, describe, it } from 'node:test';
 import { connect, createServer, type TLSSocket, type TlsOptions } from 'node:tls';
-import { createDevelopmentCertificates, type DevelopmentCertificates } from '../../../src/certs/development-certificates.ts';
-import type { Connection } from '../../../src/ports/transport.ts';
+import type { Connection } from '../../../src/base/interfaces/transport.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
+import { createDevelopmentCertificates, type DevelopmentCertificates } from '../../../src/transports/certs/development-certificates.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 import { watchConnection, within } from '../../support/watched-connection.ts';
 

@@ -3,9 +3,9 @@ import { chmod, mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
-import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
-import { findNodeId, loadCallerIdentity, loadIdentity, loadNodeIdentity } from '../../../src/certs/load-identity.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
+import { findNodeId, loadCallerIdentity, loadIdentity, loadNodeIdentity } from '../../../src/transports/certs/load-identity.ts';
 import { createSelfSigned, createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 
 describe('loading an identity', () => {

@@ -3,10 +3,10 @@ import { readFileSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { systemClock } from '../../../src/base/system/system-clock.ts';
 import { writeCertificates } from '../../../src/cli/commands/certs.ts';
 import { withFlagNames } from '../../../src/cli/flag-names.ts';
 import { type JoinOptions, joinCluster } from '../../../src/node/join-cluster.ts';
-import { systemClock } from '../../../src/system/system-clock.ts';
 import { generatorProject } from '../../support/generator-project.ts';
 
 async function folderOf(node: string[], client: string[] = []): Promise<string> {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
 import { NodesInTurn } from '../../../src/cli/commands/ui.ts';
 import { connectAsOperator } from '../../../src/cli/operator.ts';
 import { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
+import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
 
 describe('the address of a node that another node tells', () => {
   it('is used only if the certificate there names the node', async () => {

@@ -4,13 +4,13 @@ import { join } from 'node:path';
 import { describe, it } from 'node:test';
 import { inspect } from 'node:util';
 import { Command } from 'commander';
-import { loadIdentity } from '../../../src/certs/load-identity.ts';
 import { methodsCommand } from '../../../src/cli/commands/call.ts';
 import { certsCommand } from '../../../src/cli/commands/certs.ts';
 import { exposeCommand, gatewayCommand } from '../../../src/cli/commands/models.ts';
 import { readKeys } from '../../../src/cli/key-files.ts';
 import { runCommand } from '../../../src/cli/run-command.ts';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
+import { loadIdentity } from '../../../src/transports/certs/load-identity.ts';
 import { generatorProject } from '../../support/generator-project.ts';
 
 const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });

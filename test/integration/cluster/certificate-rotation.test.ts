@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { type Keyed, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
+import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import type { SyncRequest } from '../../../src/cluster/swim/exchange.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
-import type { SyncRequest } from '../../../src/swim/exchange.ts';
 import { ClusterNodes, eventually, type TestNode } from '../../support/cluster-nodes.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 

@@ -6,11 +6,11 @@ import { join } from 'node:path';
 import { describe, it, type TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
+import { createConsoleLogger } from '../../../src/base/system/console-logger.ts';
 import { writeCertificates } from '../../../src/cli/commands/certs.ts';
 import { createPool, type Pool } from '../../../src/node/create-pool.ts';
 import { joinCluster } from '../../../src/node/join-cluster.ts';
 import { resolveRuntime } from '../../../src/rpc/runtime.ts';
-import { createConsoleLogger } from '../../../src/system/console-logger.ts';
 import { generatorProject } from '../../support/generator-project.ts';
 import { REPOSITORY } from '../../unit/docs/markdown.ts';
 

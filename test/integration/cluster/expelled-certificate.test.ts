@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { it } from 'node:test';
-import { createDevelopmentAuthority, type MadeCertificate } from '../../../src/certs/development-certificates.ts';
 import { Server } from '../../../src/node/server.ts';
+import { createDevelopmentAuthority, type MadeCertificate } from '../../../src/transports/certs/development-certificates.ts';
 import '../../../src/cluster.ts';
 
 it('an expelled node cannot come back with another signature on its certificate', async (t) => {

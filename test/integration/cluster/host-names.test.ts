@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { afterEach, describe, it } from 'node:test';
-import type { DatagramSocket } from '../../../src/ports/environment.ts';
+import type { DatagramSocket } from '../../../src/base/interfaces/environment.ts';
+import { parseAddress } from '../../../src/base/util/address.ts';
 import { udpNetwork } from '../../../src/transports/udp/udp-network.ts';
-import { parseAddress } from '../../../src/util/address.ts';
 import { eventually } from '../../support/cluster-nodes.ts';
 
 describe('datagrams to a host name', () => {

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
 import { connectAsOperator, operatorOptions } from '../../../src/cli/operator.ts';
 import { viewMethod } from '../../../src/cluster/admin/admin-protocol.ts';
 import { proofFor } from '../../../src/cluster/security/join-tokens.ts';
@@ -9,6 +8,7 @@ import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { HandlerContext } from '../../../src/rpc/server/handler-context.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
+import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
 import { available } from '../../support/transport-by-name.ts';
 
 const token = 'open sesame';

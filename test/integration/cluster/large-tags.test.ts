@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { tagsMethod } from '../../../src/cluster/links/internal-calls.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
+import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import type { MembershipEvent } from '../../../src/cluster/swim/effects.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { MembershipEvent } from '../../../src/swim/effects.ts';
 import { ClusterNodes, createTrust, eventually, type Trust } from '../../support/cluster-nodes.ts';
 
 let trust: Trust;

@@ -1,7 +1,7 @@
 // Needs its own process: its hooks would apply to the tests of other files.
 import assert from 'node:assert/strict';
 import { after, afterEach, before, describe, it } from 'node:test';
-import type { DatagramNetwork } from '../../../src/ports/environment.ts';
+import type { DatagramNetwork } from '../../../src/base/interfaces/environment.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { udpNetwork } from '../../../src/transports/udp/udp-network.ts';
 import { ClusterNodes, eventually, type TestNode } from '../../support/cluster-nodes.ts';

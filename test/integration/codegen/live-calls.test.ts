@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { createDevelopmentCertificates } from '../../../src/certs/development-certificates.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { createDevelopmentCertificates } from '../../../src/transports/certs/development-certificates.ts';
 import {
   ComputeClient,
   type ComputeHandler,

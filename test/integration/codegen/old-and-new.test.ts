@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
-import type { AnyMethod } from '../../../src/wire/method.ts';
+import type { AnyMethod } from '../../../src/rpc/wire/method.ts';
 import { transportOf } from '../../soak/transport-of.ts';
 import { createTrust } from '../../support/cluster-nodes.ts';
 import { available } from '../../support/transport-by-name.ts';

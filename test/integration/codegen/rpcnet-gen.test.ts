@@ -4,8 +4,8 @@ import { cpSync, existsSync, readFileSync, statSync, symlinkSync, writeFileSync 
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { formatDiagnostic, generate } from '../../../src/codegen.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { definitionOf, generatorProject, rpcnetGen } from '../../support/generator-project.ts';
 
 const root = fileURLToPath(new URL('../../..', import.meta.url));

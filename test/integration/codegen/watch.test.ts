@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { type GenerateOptions, type GenerateResult, watchDefinitions } from '../../../src/codegen.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { definitionOf, generatorProject, writeIn } from '../../support/generator-project.ts';
 
 const command = fileURLToPath(new URL('../../../src/cli/rpcnet-gen.ts', import.meta.url));

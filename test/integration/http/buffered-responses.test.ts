@@ -4,10 +4,10 @@ import { createServer, type ServerResponse } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
 import { it } from 'node:test';
 import { z } from 'zod';
+import { createConsoleLogger } from '../../../src/base/system/console-logger.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService } from '../../../src/index.ts';
 import { resolveRuntime } from '../../../src/rpc/runtime.ts';
-import { createConsoleLogger } from '../../../src/system/console-logger.ts';
 
 it('above its limit, a gateway cuts off only responses that have stalled for a minute', {
   timeout: 60_000,

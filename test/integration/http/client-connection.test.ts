@@ -4,10 +4,10 @@ import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { describe, it, type TestContext } from 'node:test';
 import { z } from 'zod';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 import { ModelPool } from '../models/pool.ts';
 
 const Bytes = stream(z.instanceof(Uint8Array));

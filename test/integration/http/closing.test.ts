@@ -6,9 +6,9 @@ import { type AddressInfo, connect } from 'node:net';
 import { text } from 'node:stream/consumers';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, stream } from '../../../src/index.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 
 const news = defineService('News', { last: { output: z.string(), safe: true }, watch: { output: stream(z.string()), safe: true } });
 const logger = { debug() {}, info() {}, warn() {}, error() {} };

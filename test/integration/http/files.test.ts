@@ -6,9 +6,9 @@ import { text } from 'node:stream/consumers';
 import { after, before, describe, it, type TestContext } from 'node:test';
 import fc from 'fast-check';
 import { z } from 'zod';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../src/index.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 
 const Bytes = stream(z.instanceof(Uint8Array));
 const Settings = z.object({ width: z.number().default(1), loud: z.boolean().optional() });

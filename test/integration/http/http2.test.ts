@@ -3,7 +3,7 @@ import { EventEmitter, once } from 'node:events';
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, createServer, type Settings } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
-import { hasFragileHttp2 } from '../../../src/http/http-gateway.ts';
+import { hasFragileHttp2 } from '../../../src/gateways/http/http-gateway.ts';
 import { HttpGateway, type HttpGatewayOptions } from '../../../src/http.ts';
 import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
 

@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, request } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
 import { after, before, describe, it } from 'node:test';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { HttpGateway, oneAtATime } from '../../../src/http.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 import { computeMethods, computeService } from '../../golden/codegen/generated/compute/index.ts';
 
 describe('the listener of a gateway, at a server of node:http', () => {

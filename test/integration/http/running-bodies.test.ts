@@ -6,9 +6,9 @@ import type { AddressInfo } from 'node:net';
 import { describe, it } from 'node:test';
 import { setTimeout } from 'node:timers/promises';
 import { z } from 'zod';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, RpcError, stream } from '../../../src/index.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 
 describe('the bodies of running calls at a gateway', () => {
   const input = z.object({});

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
-import { Deferred } from '../../../src/util/wait.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { type AnyJson, PROMPT_TOKENS, readEvents, TOKENS } from '../../support/mock-model-server.ts';
 import { errorOf, ModelPool, NO_WAIT, until } from './pool.ts';
 

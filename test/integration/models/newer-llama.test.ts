@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it, type TestContext } from 'node:test';
-import { Deferred } from '../../../src/util/wait.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { ModelPool, SERVER_KINDS } from './pool.ts';
 
 const event = (name: string, data = {}) => `event: ${name}\ndata: ${JSON.stringify({ type: name, ...data })}\n\n`;

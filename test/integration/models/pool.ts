@@ -1,9 +1,9 @@
 import type { TestContext } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClusterNode, JoinOptions } from '../../../src/cluster.ts';
+import { DirectServer } from '../../../src/gateways/models/gateway/direct-server.ts';
+import { ModelServer } from '../../../src/gateways/models/upstream/model-server.ts';
 import { createDevelopmentCertificates } from '../../../src/index.ts';
-import { DirectServer } from '../../../src/models/gateway/direct-server.ts';
-import { ModelServer } from '../../../src/models/upstream/model-server.ts';
 import { type ExposeOptions, exposeServer, type GatewayOptions, type ModelGateway, startGateway } from '../../../src/models.ts';
 import { type AnyJson, MockModelServer } from '../../support/mock-model-server.ts';
 

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
 import { startGateway } from '../../../src/models.ts';
-import { withDirectServers } from '../../../src/monitoring/direct-servers.ts';
+import { withDirectServers } from '../../../src/observability/monitoring/direct-servers.ts';
 import { type AnyJson, MockModelServer, readEvents, TOKENS } from '../../support/mock-model-server.ts';
 import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
 

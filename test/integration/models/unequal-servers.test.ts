@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import type { ServerResponse } from 'node:http';
 import { describe, it, type TestContext } from 'node:test';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { type GatewayOptions, serveModel } from '../../../src/models.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 import { type AnyJson, MockModelServer, readEvents, TOKENS } from '../../support/mock-model-server.ts';
 import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
 

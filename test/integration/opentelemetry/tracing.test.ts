@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { SpanKind, trace } from '@opentelemetry/api';
-import { createDevelopmentCertificates } from '../../../src/certs/development-certificates.ts';
 import { ClusterClient, WorkerRegistry } from '../../../src/cluster.ts';
 import { Client, RpcError, rawMethod, Server } from '../../../src/index.ts';
 import { traceRpcNet } from '../../../src/opentelemetry.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
+import { createDevelopmentCertificates } from '../../../src/transports/certs/development-certificates.ts';
 import { recordSpans, spanTree } from '../../support/recorded-spans.ts';
 import { available } from '../../support/transport-by-name.ts';
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { before, describe, it } from 'node:test';
 import { Client, Server } from '../../../src/index.ts';
+import { ALPN } from '../../../src/rpc/wire/hello.ts';
 import { autoTransport } from '../../../src/transports/auto/auto-transport.ts';
-import { ALPN } from '../../../src/wire/hello.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 import { available, createTransport, NEEDS_QUIC } from '../../support/transport-by-name.ts';
 import { watchConnection } from '../../support/watched-connection.ts';

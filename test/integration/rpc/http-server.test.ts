@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
-import { createHttpServer } from '../../../src/monitoring/http-server.ts';
 import { Server } from '../../../src/node/server.ts';
+import { createHttpServer } from '../../../src/observability/monitoring/http-server.ts';
 
 describe('the HTTP server of an admin port', () => {
   it('answers any number of requests that come one after another', async (t) => {

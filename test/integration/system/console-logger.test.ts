@@ -5,7 +5,7 @@ import { describe, it } from 'node:test';
 
 describe('the default logger', () => {
   it('does not end the process when the reader of standard error is gone', async () => {
-    const url = new URL('../../../src/system/console-logger.ts', import.meta.url).href;
+    const url = new URL('../../../src/base/system/console-logger.ts', import.meta.url).href;
     const script = `import { systemLogger } from ${JSON.stringify(url)};
       for (let turn = 0; turn < 3; turn++) {
         for (let line = 0; line < 20; line++) systemLogger.error('lost');

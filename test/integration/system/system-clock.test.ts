@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { systemClock } from '../../../src/system/system-clock.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { systemClock } from '../../../src/base/system/system-clock.ts';
 
 const waitFor = (delayMs: number): Promise<void> => new Promise((resolve) => systemClock.schedule(delayMs, resolve));
 
 /** Runs a line of code with `systemClock` in a process of its own and gives what it prints. */
 function runAlone(code: string): string {
-  const clockUrl = new URL('../../../src/system/system-clock.ts', import.meta.url).href;
+  const clockUrl = new URL('../../../src/base/system/system-clock.ts', import.meta.url).href;
   const script = `import { systemClock } from ${JSON.stringify(clockUrl)}; ${code}`;
   return execFileSync(
     process.execPath,

@@ -5,7 +5,7 @@ import { describeClosing } from './conformance/closing.ts';
 import { describeConnecting } from './conformance/connecting.ts';
 import { describeLanes } from './conformance/lanes.ts';
 
-/** The promises of `src/ports/transport.ts`, checked on one transport; one file of `conformance/` for each topic. */
+/** The promises of `src/base/interfaces/transport.ts`, checked on one transport; one file of `conformance/` for each topic. */
 export function describeTransport(name: string, createSubject: () => Promise<ConformanceSubject>): void {
   describe(`transport ${name}`, () => {
     const bench = new TransportBench();

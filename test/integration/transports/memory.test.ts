@@ -1,4 +1,4 @@
-import { systemClock } from '../../../src/system/system-clock.ts';
+import { systemClock } from '../../../src/base/system/system-clock.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { createMemoryNetwork } from '../../../src/transports/memory/memory-network.ts';
 import { watchConnection } from '../../support/watched-connection.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { KeyObject, webcrypto } from 'node:crypto';
 import { afterEach, before, describe, it } from 'node:test';
 import tls from 'node:tls';
-import { loadX509Library } from '../../../src/certs/development-certificates.ts';
+import { loadX509Library } from '../../../src/transports/certs/development-certificates.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { createIntermediateAuthority } from '../../support/test-certificates.ts';
 import { HAS_QUIC, NEEDS_QUIC } from '../../support/transport-by-name.ts';

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { createSocket } from 'node:dgram';
 import { lookup } from 'node:dns/promises';
 import { afterEach, describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { DatagramSocket } from '../../../src/ports/environment.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import type { DatagramSocket } from '../../../src/base/interfaces/environment.ts';
+import { parseAddress } from '../../../src/base/util/address.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { udpNetwork } from '../../../src/transports/udp/udp-network.ts';
-import { parseAddress } from '../../../src/util/address.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 import { within } from '../../support/watched-connection.ts';
 
 describe('UDP network', () => {

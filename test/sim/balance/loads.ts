@@ -1,4 +1,4 @@
-import type { Random } from '../../../src/ports/environment.ts';
+import type { Random } from '../../../src/base/interfaces/environment.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 
 /** One call of a recorded load. */

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import type { CallContext, MethodRegistration } from '../../../src/rpc/service.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { Dice } from '../../fuzz/dice.ts';
 import { FuzzCall, startCall } from '../../fuzz/fuzz-calls.ts';
 import { CallPair } from '../../support/call-pair.ts';

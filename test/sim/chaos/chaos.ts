@@ -1,4 +1,4 @@
-import { type Random, randomInteger } from '../../../src/ports/environment.ts';
+import { type Random, randomInteger } from '../../../src/base/interfaces/environment.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { ClusterSimulation } from '../../../src/testing/simulation/cluster-simulation.ts';
 import type { StallPlace } from '../../../src/testing/simulation/event-queue.ts';

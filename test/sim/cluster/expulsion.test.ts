@@ -4,9 +4,9 @@ import { joinMethod, type Keyed, pingMethod, securityMethod, syncMethod } from '
 import { expelledError } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import type { JoinRequest } from '../../../src/cluster/swim/exchange.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { JoinRequest } from '../../../src/swim/exchange.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import {
   aliveAt,

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { ByteReader, MalformedBytesError } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import type { TypeModel } from '../../../src/codegen/model.ts';
-import { ByteReader, MalformedBytesError } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
-import type { Codec } from '../../../src/wire/method.ts';
-import { closeStruct, MORE, openStruct } from '../../../src/wire/values/containers.ts';
+import type { Codec } from '../../../src/rpc/wire/method.ts';
+import { closeStruct, MORE, openStruct } from '../../../src/rpc/wire/values/containers.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { collidingIntegers, collidingNumbers, collidingWords } from '../../support/colliding-keys.ts';
 import { codecsOf, NOWHERE, structModel } from '../../support/emit-model.ts';

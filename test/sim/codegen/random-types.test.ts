@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import type { TypeModel } from '../../../src/codegen/model.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import type { Codec } from '../../../src/wire/method.ts';
+import type { Codec } from '../../../src/rpc/wire/method.ts';
 import { decodesOrIsMalformed, encode } from '../../support/codec-checks.ts';
 import { codecsOf } from '../../support/emit-model.ts';
 import { anyType, SCALARS, scalarModel } from '../../support/model-types.ts';

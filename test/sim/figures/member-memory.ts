@@ -1,12 +1,12 @@
-import { PartitionDetector } from '../../../src/detector/partition.ts';
-import { PhiDetector } from '../../../src/detector/phi.ts';
-import { type MemberRecord, syncReplyCodec } from '../../../src/swim/exchange.ts';
-import { resolveSwimSettings } from '../../../src/swim/settings.ts';
-import { Swim } from '../../../src/swim/swim.ts';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
+import { PartitionDetector } from '../../../src/cluster/failure-detector/partition.ts';
+import { PhiDetector } from '../../../src/cluster/failure-detector/phi.ts';
+import { type MemberRecord, syncReplyCodec } from '../../../src/cluster/swim/exchange.ts';
+import { resolveSwimSettings } from '../../../src/cluster/swim/settings.ts';
+import { Swim } from '../../../src/cluster/swim/swim.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { addressesOfHost } from '../../../src/testing/simulation/simulated-network.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
 
 /** Bytes of heap that an engine needs for each member, with five short tags, averaged over several engines with this many members. */
 export function bytesPerMember(members: number, collect: () => void): number {

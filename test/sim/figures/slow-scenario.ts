@@ -1,5 +1,5 @@
-import type { LifeguardPart } from '../../../src/swim/health.ts';
-import type { SwimSettingsOptions } from '../../../src/swim/settings.ts';
+import type { LifeguardPart } from '../../../src/cluster/swim/health.ts';
+import type { SwimSettingsOptions } from '../../../src/cluster/swim/settings.ts';
 import { ClusterSimulation } from '../../../src/testing/simulation/cluster-simulation.ts';
 
 /** What the others were accused of because one node was slow. */

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
-import { eventStream } from '../../../src/http/event-stream.ts';
+import { YieldCounter } from '../../../src/base/util/scheduler.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
+import { eventStream } from '../../../src/gateways/http/event-stream.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, Server, stream } from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { YieldCounter } from '../../../src/util/scheduler.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('streams of a gateway whose clients do not read', () => {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { viewMethod } from '../../../src/cluster/admin/admin-protocol.ts';
-import { LiveOverview, type OverviewMessage } from '../../../src/monitoring/live-overview.ts';
-import { type Overview, overviewOf } from '../../../src/monitoring/overview.ts';
-import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
+import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import { LiveOverview, type OverviewMessage } from '../../../src/observability/monitoring/live-overview.ts';
+import { type Overview, overviewOf } from '../../../src/observability/monitoring/overview.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 

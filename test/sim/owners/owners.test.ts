@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { Handoff } from '../../../src/handoff/handoff.ts';
-import { KeyPeers } from '../../../src/handoff/key-peers.ts';
-import { Releases } from '../../../src/handoff/releases.ts';
+import { Handoff } from '../../../src/cluster/handoff/handoff.ts';
+import { KeyPeers } from '../../../src/cluster/handoff/key-peers.ts';
+import { Releases } from '../../../src/cluster/handoff/releases.ts';
 import { seedsFor } from '../seeds.ts';
 import { measureChanges } from './scale.ts';
 import { absentWorker, dyingCallers, faults, planned } from './scenarios.ts';

@@ -1,4 +1,4 @@
-import { ServiceKeys } from '../../../src/cluster/keys/service-keys.ts';
+import { ServiceKeys } from '../../../src/cluster/ownership/service-keys.ts';
 import { RoomsCluster } from '../../support/rooms.ts';
 
 /** For each kind of planned change among so many workers: the requests between workers, and the longest delay of a call. */

@@ -1,7 +1,8 @@
 // Random changes and faults in a cluster of rooms. Each returns what its ledger has found.
-import { outranks } from '../../../src/handoff/share.ts';
+
+import { hashText } from '../../../src/base/util/hash-text.ts';
+import { outranks } from '../../../src/cluster/handoff/share.ts';
 import { seededRandom } from '../../../src/testing.ts';
-import { hashText } from '../../../src/util/hash-text.ts';
 import { Rooms, RoomsCluster } from '../../support/rooms.ts';
 
 /** Overlapping joins, shutdowns, restarts and changes of readiness or tags, with packet loss and a pool whose view gets old. */

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { MembershipEvent } from '../../../src/swim/effects.ts';
+import type { MembershipEvent } from '../../../src/cluster/swim/effects.ts';
 import { ClusterSimulation } from '../../../src/testing/simulation/cluster-simulation.ts';
 import type { SimulatedNode } from '../../../src/testing/simulation/simulated-node.ts';
 

@@ -1,7 +1,7 @@
+import { DeadlineTimer } from '../../../src/base/util/deadlines.ts';
+import { waitFor } from '../../../src/base/util/wait.ts';
 import type { Clock, Connection, Lane, Runtime, Transport } from '../../../src/index.ts';
 import type { TestHost } from '../../../src/testing.ts';
-import { DeadlineTimer } from '../../../src/util/deadlines.ts';
-import { waitFor } from '../../../src/util/wait.ts';
 
 /** A test host that also lists the library's timers, and whose lanes overtake each other as on QUIC. */
 export class Machine {

@@ -1,7 +1,7 @@
+import { assertNever } from '../../../src/base/util/assert-never.ts';
+import { waitFor } from '../../../src/base/util/wait.ts';
 import { type ClusterNode, createPool, joinCluster, type WorkersOptions } from '../../../src/cluster.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { assertNever } from '../../../src/util/assert-never.ts';
-import { waitFor } from '../../../src/util/wait.ts';
 import { followOwners, watchAttempts } from './address-rules.ts';
 import { createInterceptors } from './contract.ts';
 import { PlannedHandlers } from './handlers.ts';

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import type { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { Deferred, waitFor } from '../../../src/base/util/wait.ts';
 import { Client, HealthClient, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
+import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import type { ByteReader } from '../../../src/util/byte-reader.ts';
-import { Deferred, waitFor } from '../../../src/util/wait.ts';
-import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 
 const CALL = rawMethod('T.call');
 const UPLOAD = rawMethod('T.upload', 'clientStreaming');

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { waitFor } from '../../../src/base/util/wait.ts';
 import { Client, Server } from '../../../src/index.ts';
+import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { waitFor } from '../../../src/util/wait.ts';
-import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 
 const CALL = rawMethod('T.call');
 const UPLOAD = rawMethod('T.upload', 'clientStreaming');

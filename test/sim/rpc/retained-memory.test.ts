@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, it } from 'node:test';
+import type { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { Client, type ClientOptions, type Interceptor, Server, type ServerOptions } from '../../../src/index.ts';
+import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
+import { readBytes, writeBytes } from '../../../src/rpc/wire/values/scalars.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import type { ByteReader } from '../../../src/util/byte-reader.ts';
-import { Deferred } from '../../../src/util/wait.ts';
-import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
-import { readBytes, writeBytes } from '../../../src/wire/values/scalars.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 
 describe('the memory of a client without a certificate', () => {

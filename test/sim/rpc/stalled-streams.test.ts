@@ -3,8 +3,8 @@ import { describe, it } from 'node:test';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 import { Dice } from '../../fuzz/dice.ts';
 
 const MIB = 2 ** 20;

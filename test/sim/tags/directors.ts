@@ -1,9 +1,9 @@
-import type { LoadBalancer, LoadReport, NodeSource } from '../../../src/pool/routing/node-source.ts';
-import { createStrategy } from '../../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
-import { type Random, randomInteger } from '../../../src/ports/environment.ts';
-import type { MembershipEvent } from '../../../src/swim/effects.ts';
-import type { NodeInfo } from '../../../src/swim/node-info.ts';
+import { type Random, randomInteger } from '../../../src/base/interfaces/environment.ts';
+import type { LoadBalancer, LoadReport, NodeSource } from '../../../src/cluster/pool/routing/node-source.ts';
+import { createStrategy } from '../../../src/cluster/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import type { MembershipEvent } from '../../../src/cluster/swim/effects.ts';
+import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { EventQueue } from '../../../src/testing/simulation/event-queue.ts';
 import { percentile } from '../seeds.ts';

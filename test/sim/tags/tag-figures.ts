@@ -1,4 +1,4 @@
-import type { Tags } from '../../../src/swim/node-info.ts';
+import type { Tags } from '../../../src/cluster/swim/node-info.ts';
 import type { ClusterSimulation } from '../../../src/testing/simulation/cluster-simulation.ts';
 
 /** How long a change of tags took, and what it cost. */

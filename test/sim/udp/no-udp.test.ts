@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { udpMethod } from '../../../src/cluster/links/internal-calls.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { FirewalledCluster } from '../../support/firewalled-cluster.ts';
 
 const RULES: Record<string, FirewalledCluster['blocksUdp']> = {

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import type { Codec } from '../../../src/wire/method.ts';
-import { requestCodec, type StandardSchema } from '../../../src/wire/standard-schema.ts';
-import { readAny, writeAny } from '../../../src/wire/values/any.ts';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import type { Codec } from '../../../src/rpc/wire/method.ts';
+import { requestCodec, type StandardSchema } from '../../../src/rpc/wire/standard-schema.ts';
+import { readAny, writeAny } from '../../../src/rpc/wire/values/any.ts';
 import { decodesOrIsMalformed, encode } from '../../support/codec-checks.ts';
 import { collidingNumbers } from '../../support/colliding-keys.ts';
 

@@ -1,8 +1,8 @@
 import { z } from 'zod';
-import { callOutcome, RpcError } from '../../../src/errors/rpc-error.ts';
+import { callOutcome, RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { type DefinedService, defineService, type StreamSchema, stream } from '../../../src/rpc/defined-service.ts';
 import type { ServiceRegistration } from '../../../src/rpc/service.ts';
-import type { StandardSchema } from '../../../src/wire/standard-schema.ts';
+import type { StandardSchema } from '../../../src/rpc/wire/standard-schema.ts';
 
 type Text = StandardSchema<string>;
 type Methods = {

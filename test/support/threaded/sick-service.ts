@@ -2,7 +2,7 @@
 import { appendFileSync, existsSync } from 'node:fs';
 import { batched } from '../../../src/rpc/server/batched.ts';
 import type { ServiceRegistration } from '../../../src/rpc/service.ts';
-import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
+import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
 
 export const RUN: AnyMethod = rawMethod('Sick.run');
 export const BATCH: AnyMethod = rawMethod('Sick.batch');

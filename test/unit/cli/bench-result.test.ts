@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { BenchResult, figureLines, readLimits } from '../../../src/cli/bench-result.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
 
 describe('the figures of a benchmark', () => {
   const result = new BenchResult();

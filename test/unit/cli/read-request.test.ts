@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { type RequestSources, readRequest } from '../../../src/cli/read-request.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { MethodLayout } from '../../../src/wire/method.ts';
+import type { MethodLayout } from '../../../src/rpc/wire/method.ts';
 
 const layout: MethodLayout = {
   request:

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { Command } from 'commander';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { runCommand } from '../../../src/cli/run-command.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
 
 describe('a command that fails', () => {
   it('prints the words of a server without what could steer the terminal', async () => {

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { ERROR_CODES, type ErrorCode } from '../../../src/base/errors/codes.ts';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import {
   type AdminAction,
   actMethod,
@@ -15,10 +17,8 @@ import {
   watchMethod,
 } from '../../../src/cluster/admin/admin-protocol.ts';
 import { NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
-import { ERROR_CODES, type ErrorCode } from '../../../src/errors/codes.ts';
+import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { NodeInfo } from '../../../src/swim/node-info.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 import { aliveAt, at, startNodes, strangerAs } from '../../support/test-nodes.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('a node that does not wait for its join', () => {

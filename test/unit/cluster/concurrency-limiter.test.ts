@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import type { Clock } from '../../../src/base/interfaces/environment.ts';
+import { Scheduler } from '../../../src/base/util/scheduler.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { busyPauseMs, ConcurrencyLimiter } from '../../../src/cluster/links/concurrency-limiter.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { Clock } from '../../../src/ports/environment.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { Scheduler } from '../../../src/util/scheduler.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 
 describe('a concurrency limiter', () => {
   it('lets in as many as it holds, and tells the rest when to come back', async () => {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import type { Random } from '../../../src/base/interfaces/environment.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { ExchangeQueue } from '../../../src/cluster/links/exchange-queue.ts';
-import type { Random } from '../../../src/ports/environment.ts';
+import type { NodeInfo, NodeState } from '../../../src/cluster/swim/node-info.ts';
 import type { Destination } from '../../../src/rpc/client/connection-pool.ts';
-import type { NodeInfo, NodeState } from '../../../src/swim/node-info.ts';
 import { FakeClock, seededRandom } from '../../../src/testing/fake-clock.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 
 describe('a queue of exchanges', () => {
   it('runs a few at a time, in the order in which they were asked for', async () => {

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import {
   CertificateBook,
   coverOf,
@@ -11,8 +13,6 @@ import {
   nextVersion,
 } from '../../../src/cluster/security/expulsions.ts';
 import { NOTHING_TO_SHARE, readKeysAndExpulsions, writeKeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
 
 const fingerprints = fc.uniqueArray(fc.constantFrom('F1', 'F2', 'F3', 'F4', 'F5', 'F6'), { maxLength: 4 }).map((list) => list.sort());
 const expulsion: fc.Arbitrary<Expulsion> = fc.record(

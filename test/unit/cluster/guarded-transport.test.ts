@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { guardedTransport } from '../../../src/rpc/client/connection-pool.ts';
 import { TestCluster } from '../../support/test-cluster.ts';

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import { joinMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { configuredKeyring, createGossipKey, type GossipKey } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
 
 describe('a gossip key on its way to another node', () => {
   it('arrives as it was', () => {

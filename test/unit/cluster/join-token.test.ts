@@ -9,7 +9,7 @@ import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
-import type { Metadata } from '../../../src/wire/metadata.ts';
+import type { Metadata } from '../../../src/rpc/wire/metadata.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 import { aliveAt } from '../../support/test-nodes.ts';
 

@@ -5,7 +5,7 @@ import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
 import { advance, compareKeyrings, createGossipKey, type Keyring } from '../../../src/cluster/security/keyring.ts';
 import type { KeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { TrustStore } from '../../../src/cluster/security/trust-store.ts';
-import type { NodeInfo } from '../../../src/swim/node-info.ts';
+import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
 import type { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import {
   advance,
   beginRotation,
@@ -15,8 +17,6 @@ import {
   validKeys,
 } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE, readKeysAndExpulsions, writeKeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
 
 const key = fc.integer({ min: 0, max: 3 }).map((byte) => gossipKey(new Uint8Array(32).fill(byte)));
 const state: fc.Arbitrary<Keyring> = fc

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { ClusterMembership } from '../../../src/cluster/cluster-membership.ts';
 import { joinMethod } from '../../../src/cluster/links/internal-calls.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Server } from '../../../src/node/server.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 

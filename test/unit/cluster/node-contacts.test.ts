@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { NodeContacts } from '../../../src/cluster/node-parts.ts';
-import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
-import type { NodeInfo } from '../../../src/swim/node-info.ts';
+import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('what calls tell of other nodes', () => {

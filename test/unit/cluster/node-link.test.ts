@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import type { Transport } from '../../../src/base/interfaces/transport.ts';
 import { joinMethod, pingMethod, securityMethod, syncMethod, tagsMethod } from '../../../src/cluster/links/internal-calls.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { NODE_ID_KEY, TARGET_EPOCHS_KEY } from '../../../src/cluster/security/peer-guard.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { Transport } from '../../../src/ports/transport.ts';
+import type { MemberRecord } from '../../../src/cluster/swim/exchange.ts';
+import type { NodeInfo } from '../../../src/cluster/swim/node-info.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
-import type { MemberRecord } from '../../../src/swim/exchange.ts';
-import type { NodeInfo } from '../../../src/swim/node-info.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 import { callerKnowing, callerNamed } from '../../support/test-nodes.ts';
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { SeedJoiner } from '../../../src/cluster/seeds/seed-joiner.ts';
 import { expectSeeds } from '../../../src/cluster/seeds/seed-targets.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { MemoryNames } from '../../../src/transports/memory/memory-network.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 

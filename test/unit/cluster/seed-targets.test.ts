@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
+import type { ServiceRecord } from '../../../src/base/interfaces/environment.ts';
 import { orderByWeight, parseSeed, type Seed, SeedResolver } from '../../../src/cluster/seeds/seed-targets.ts';
-import type { ServiceRecord } from '../../../src/ports/environment.ts';
 import { FakeClock, seededRandom } from '../../../src/testing/fake-clock.ts';
 
 const record = (host: string, weight: number): ServiceRecord => ({ host, port: 1, priority: 0, weight });

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
 import { advance, beginRotation, createKeyring, gossipKey, type Keyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE, writeKeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { TrustStore } from '../../../src/cluster/security/trust-store.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
 
 describe('keys of another side of the cluster', () => {
   it('replace those of this side, are passed on, and the old one is opened a little longer', () => {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
-import type { AnyMethod } from '../../../src/wire/method.ts';
+import type { AnyMethod } from '../../../src/rpc/wire/method.ts';
 import {
   ComputeClient,
   type ComputeHandler,

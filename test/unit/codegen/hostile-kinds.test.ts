@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { ByteReader, MalformedBytesError } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
-import type { Codec } from '../../../src/wire/method.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { ByteReader, MalformedBytesError } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
+import type { Codec } from '../../../src/rpc/wire/method.ts';
 import { kindMethods } from '../../golden/codegen/generated/kind/codec.ts';
 
 const SIZES = {

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { emitOpenapi } from '../../../src/codegen/emit/emit-openapi.ts';
 import { integerPattern } from '../../../src/codegen/emit/integer-pattern.ts';
 import type { TypeModel } from '../../../src/codegen/model.ts';
-import { selectFromDocument } from '../../../src/http/openapi.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { toDynamicMethod } from '../../../src/wire/dynamic/dynamic-method.ts';
-import type { Codec } from '../../../src/wire/method.ts';
+import { selectFromDocument } from '../../../src/gateways/http/openapi.ts';
+import { toDynamicMethod } from '../../../src/rpc/wire/dynamic/dynamic-method.ts';
+import type { Codec } from '../../../src/rpc/wire/method.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { methodsOf, serviceAnswering } from '../../support/emit-model.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { methodSchema, readLock, type ServiceMethod, type ServiceSchema } from '../../../src/codegen/evolution/lock-file.ts';
-import { compareLayouts, verdictOf } from '../../../src/layout/compare-layouts.ts';
-import type { MethodSchema } from '../../../src/layout/layout.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import type { AnyMethod, Codec } from '../../../src/wire/method.ts';
+import type { AnyMethod, Codec } from '../../../src/rpc/wire/method.ts';
+import { compareLayouts, verdictOf } from '../../../src/rpc/wire/type-layout/compare-layouts.ts';
+import type { MethodSchema } from '../../../src/rpc/wire/type-layout/layout.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { versionOf } from '../../support/two-versions.ts';
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
-import type { Codec } from '../../../src/wire/method.ts';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
+import type { Codec } from '../../../src/rpc/wire/method.ts';
 import { genericStoreErrorCodec, genericStoreMethods } from '../../golden/codegen/generated/generic-store/codec.ts';
 import { valueStoreMethods } from '../../golden/codegen/generated/value-store/codec.ts';
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import type { Codec } from '../../../src/wire/method.ts';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import type { Codec } from '../../../src/rpc/wire/method.ts';
 import { shapeStoreErrorCodec, shapeStoreMethods } from '../../golden/codegen/generated/shape-store/codec.ts';
 import { decodesOrIsMalformed, encode } from '../../support/codec-checks.ts';
 

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import type { TypeModel } from '../../../src/codegen/model.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
-import type { Codec } from '../../../src/wire/method.ts';
+import type { Codec } from '../../../src/rpc/wire/method.ts';
 import { codecsOf } from '../../support/emit-model.ts';
 import { scalarModel } from '../../support/model-types.ts';
 

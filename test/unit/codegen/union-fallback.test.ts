@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { fallsBackToSmallerMember } from '../../../src/codegen/evolution/union-fallback.ts';
-import { compareLayouts } from '../../../src/layout/compare-layouts.ts';
-import { readLayoutType } from '../../../src/layout/layout.ts';
-import { conform } from '../../../src/wire/values/conform.ts';
-import { ValueMismatch } from '../../../src/wire/values/mismatch.ts';
+import { compareLayouts } from '../../../src/rpc/wire/type-layout/compare-layouts.ts';
+import { readLayoutType } from '../../../src/rpc/wire/type-layout/layout.ts';
+import { conform } from '../../../src/rpc/wire/values/conform.ts';
+import { ValueMismatch } from '../../../src/rpc/wire/values/mismatch.ts';
 
 const NAMES = ['a', 'b', 'c', 'd'];
 const anyPresence = fc.constantFrom(undefined, ':', '?:');

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
-import type { Codec } from '../../../src/wire/method.ts';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
+import type { Codec } from '../../../src/rpc/wire/method.ts';
 import { computeErrorCodec, computeMethods } from '../../golden/codegen/generated/compute/codec.ts';
 import { kindMethods as kinds } from '../../golden/codegen/generated/kind/codec.ts';
 import { shapeStoreMethods as methods } from '../../golden/codegen/generated/shape-store/codec.ts';

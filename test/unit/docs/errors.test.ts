@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { ERROR_CODES, type ErrorCode } from '../../../src/errors/codes.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { ERROR_CODES, type ErrorCode } from '../../../src/base/errors/codes.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
 describe('docs/errors.md', () => {

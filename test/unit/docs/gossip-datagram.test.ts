@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { createDecipheriv, createHash, hkdfSync } from 'node:crypto';
 import { describe, test } from 'node:test';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
 import { gossipKey } from '../../../src/cluster/security/keyring.ts';
-import { writeHeader, writePart } from '../../../src/swim/messages.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
+import { writeHeader, writePart } from '../../../src/cluster/swim/messages.ts';
 
 const secret = Buffer.alloc(32, 7);
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { HTTP_STATUS } from '../../../src/http/http-error.ts';
+import { HTTP_STATUS } from '../../../src/gateways/http/http-error.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
 describe('docs/http.md', () => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { resolveClientOptions } from '../../../src/rpc/client/client-options.ts';
 import { resolveServerOptions } from '../../../src/rpc/server/server-options.ts';
-import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../../../src/wire/frame.ts';
+import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../../../src/rpc/wire/frame.ts';
 import { readDocument, sectionOf } from './markdown.ts';
 
 const document = readDocument('docs/limits.md');

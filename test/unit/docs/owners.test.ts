@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { KeyOwners } from '../../../src/pool/key-owners.ts';
-import { mix } from '../../../src/pool/routing/rendezvous.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
-import { hashText } from '../../../src/util/hash-text.ts';
-import { FakeMembership, node } from '../pool/routing/fake-membership.ts';
+import { hashText } from '../../../src/base/util/hash-text.ts';
+import { KeyOwners } from '../../../src/cluster/pool/key-owners.ts';
+import { mix } from '../../../src/cluster/pool/routing/rendezvous.ts';
+import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
+import { FakeMembership, node } from '../cluster/pool/routing/fake-membership.ts';
 import { readDocument, sectionOf, tableRows } from './markdown.ts';
 
 describe('the test vectors of owners in protocol.md', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
+import type { CloseInfo, Connection } from '../../../src/base/interfaces/transport.ts';
 import type { Server } from '../../../src/node/server.ts';
-import type { CloseInfo, Connection } from '../../../src/ports/transport.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 import { codeBlocks, hexBytes, readDocument, sectionOf } from './markdown.ts';
 

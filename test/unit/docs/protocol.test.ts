@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
-import { CloseCode } from '../../../src/call/close-code.ts';
-import { keysMethod } from '../../../src/cluster/keys/keys-method.ts';
+import { ERROR_CODES } from '../../../src/base/errors/codes.ts';
+import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import {
   callBackMethod,
   gossipMethod,
@@ -14,22 +13,23 @@ import {
   tagsMethod,
   udpMethod,
 } from '../../../src/cluster/links/internal-calls.ts';
+import { keysMethod } from '../../../src/cluster/ownership/keys-method.ts';
 import { OVERHEAD_BYTES } from '../../../src/cluster/security/gossip-cipher.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
-import { ERROR_CODES } from '../../../src/errors/codes.ts';
-import { MAX_PARTS, type Part, writePart } from '../../../src/swim/messages.ts';
-import { STATE_RANK } from '../../../src/swim/node-info.ts';
-import { PAGE_SIZE } from '../../../src/swim/sync.ts';
-import { MAX_INLINE_TAG_BYTES, MAX_TAG_BYTES } from '../../../src/swim/tags.ts';
-import { MAX_ADDRESS_BYTES, MAX_NODE_ID_BYTES } from '../../../src/swim/wire-fields.ts';
-import { ByteWriter } from '../../../src/util/byte-writer.ts';
-import * as limits from '../../../src/wire/frame.ts';
-import { FrameBuffer, FrameFlag, FrameType } from '../../../src/wire/frame.ts';
-import { ALPN, type Hello, TAKES_BULK_LANE, VERSIONS, writeHello } from '../../../src/wire/hello.ts';
-import { NO_METADATA } from '../../../src/wire/metadata.ts';
-import { writeRequestHead } from '../../../src/wire/payloads.ts';
-import { MAX_DEPTH } from '../../../src/wire/values/containers.ts';
-import { MAX_BIGINT_BYTES } from '../../../src/wire/values/numbers.ts';
+import { MAX_PARTS, type Part, writePart } from '../../../src/cluster/swim/messages.ts';
+import { STATE_RANK } from '../../../src/cluster/swim/node-info.ts';
+import { PAGE_SIZE } from '../../../src/cluster/swim/sync.ts';
+import { MAX_INLINE_TAG_BYTES, MAX_TAG_BYTES } from '../../../src/cluster/swim/tags.ts';
+import { MAX_ADDRESS_BYTES, MAX_NODE_ID_BYTES } from '../../../src/cluster/swim/wire-fields.ts';
+import { DEFAULT_CALL_SETTINGS } from '../../../src/rpc/engine/call-settings.ts';
+import { CloseCode } from '../../../src/rpc/engine/close-code.ts';
+import * as limits from '../../../src/rpc/wire/frame.ts';
+import { FrameBuffer, FrameFlag, FrameType } from '../../../src/rpc/wire/frame.ts';
+import { ALPN, type Hello, TAKES_BULK_LANE, VERSIONS, writeHello } from '../../../src/rpc/wire/hello.ts';
+import { NO_METADATA } from '../../../src/rpc/wire/metadata.ts';
+import { writeRequestHead } from '../../../src/rpc/wire/payloads.ts';
+import { MAX_DEPTH } from '../../../src/rpc/wire/values/containers.ts';
+import { MAX_BIGINT_BYTES } from '../../../src/rpc/wire/values/numbers.ts';
 import { codeBlocks, hexBytes, missingRows, readDocument, sectionOf, tableRows } from './markdown.ts';
 
 const document = readDocument('docs/internals/protocol.md');

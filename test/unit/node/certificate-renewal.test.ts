@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { createDevelopmentAuthority } from '../../../src/certs/development-certificates.ts';
-import type { Identity } from '../../../src/certs/load-identity.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { followRenewals } from '../../../src/node/certificate-renewal.ts';
 import type { Server } from '../../../src/node/server.ts';
 import { TestNetwork } from '../../../src/testing.ts';
+import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
+import type { Identity } from '../../../src/transports/certs/load-identity.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 
 const FIRST: Identity = { cert: 'first', key: 'key', ca: 'ca' };

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { reportOf } from '../../../src/cluster/admin/admin-report.ts';
+import { poolFetch } from '../../../src/gateways/models/gateway/pool-fetch.ts';
+import { relayService } from '../../../src/gateways/models/relay/relay-method.ts';
 import { type Interceptor, RpcError, Server } from '../../../src/index.ts';
-import { poolFetch } from '../../../src/models/gateway/pool-fetch.ts';
-import { relayService } from '../../../src/models/relay/relay-method.ts';
-import { activityBetween, overviewOf } from '../../../src/monitoring/overview.ts';
 import { createPool } from '../../../src/node/create-pool.ts';
 import type { ClusterNode } from '../../../src/node/join-cluster.ts';
 import { metricsText } from '../../../src/node/metrics-text.ts';
+import { activityBetween, overviewOf } from '../../../src/observability/monitoring/overview.ts';
 import { OutsideCluster, work } from '../../support/outside-cluster.ts';
 
 async function setUp(...names: string[]) {

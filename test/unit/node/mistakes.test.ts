@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { metricsText } from '../../../src/admin.ts';
 import { ClusterClient, WorkerRegistry } from '../../../src/cluster.ts';
+import { nodeOptions } from '../../../src/gateways/models/model-node.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { Client, defineService, HealthClient, intercept } from '../../../src/index.ts';
-import { nodeOptions } from '../../../src/models/model-node.ts';
 import { ComputeClient, computeService } from '../../golden/codegen/generated/compute/index.ts';
 import { Cache, Mail, Mesh } from '../../support/mesh.ts';
 

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { poolViewMethod, toReport, type ViewedNode } from '../../../src/cluster/outside/view-protocol.ts';
 import { ViewSnapshot } from '../../../src/cluster/outside/view-snapshot.ts';
 import { Client, Server } from '../../../src/index.ts';
-import { OutsideDemand } from '../../../src/meters/outside-demand.ts';
+import { OutsideDemand } from '../../../src/rpc/meters/outside-demand.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeClock } from '../../../src/testing.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 import { encode } from '../../support/codec-checks.ts';
 import { OutsideCluster } from '../../support/outside-cluster.ts';
-import { node } from '../pool/routing/fake-membership.ts';
+import { node } from '../cluster/pool/routing/fake-membership.ts';
 
 const RAW_VIEW = rawMethod(poolViewMethod.name, 'bidirectional');
 const status = { clusterName: 'default', certificatesNameNodes: true, hasQuorum: true, expelled: [] };

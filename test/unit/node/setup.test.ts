@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { joinCluster } from '../../../src/cluster.ts';
 import { Client } from '../../../src/index.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 import { Cache, distinct, Mail, Mesh } from '../../support/mesh.ts';
 
 describe('the option setup', () => {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { HttpGateway } from '../../../src/http/http-gateway.ts';
+import { ProcessShutdown } from '../../../src/base/system/process-shutdown.ts';
+import { waitFor } from '../../../src/base/util/wait.ts';
+import { HttpGateway } from '../../../src/gateways/http/http-gateway.ts';
 import { type JoinOptions, joinCluster } from '../../../src/node/join-cluster.ts';
 import type { ServiceRegistration } from '../../../src/rpc/service.ts';
-import { ProcessShutdown } from '../../../src/system/process-shutdown.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { waitFor } from '../../../src/util/wait.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 import { FakeProcess } from '../../support/fake-process.ts';
 
 const sleep = rawMethod('Work.sleep');

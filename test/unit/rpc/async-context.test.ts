@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
 import { Client, type Interceptor, Server } from '../../../src/index.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 const user = new AsyncLocalStorage<string>();

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
 import type { GreetingHandler } from '../../../examples/greeting/generated/greeting/index.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import { type BatchHandler, batched } from '../../../src/rpc/server/batched.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { startPair, type TestPair } from '../../support/test-pair.ts';
 
 describe('batched calls', () => {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import type { Transport } from '../../../src/base/interfaces/transport.ts';
 import type { Server } from '../../../src/node/server.ts';
-import type { Transport } from '../../../src/ports/transport.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import type { Connection, Transport } from '../../../src/ports/transport.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import type { Connection, Transport } from '../../../src/base/interfaces/transport.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 

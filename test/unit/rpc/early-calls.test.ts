@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { CloseCode } from '../../../src/call/close-code.ts';
+import type { Connection } from '../../../src/base/interfaces/transport.ts';
 import { Server } from '../../../src/node/server.ts';
-import type { Connection } from '../../../src/ports/transport.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
+import { CloseCode } from '../../../src/rpc/engine/close-code.ts';
+import { ALPN } from '../../../src/rpc/wire/hello.ts';
+import { bytesCodec, type MethodDescriptor } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { ALPN } from '../../../src/wire/hello.ts';
-import { bytesCodec, type MethodDescriptor } from '../../../src/wire/method.ts';
 
 const ROUND_TRIP_MS = 40;
 const EARLY = { idempotent: true };

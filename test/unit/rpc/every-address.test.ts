@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import type { Transport } from '../../../src/base/interfaces/transport.ts';
 import { Server } from '../../../src/node/server.ts';
-import type { Transport } from '../../../src/ports/transport.ts';
 import { bindError } from '../../../src/transports/checked-options.ts';
 
 /** A server on a system where every IPv6 address fails with `code`. */

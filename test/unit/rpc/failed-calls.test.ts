@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
 import { Server } from '../../../src/node/server.ts';
-import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
 import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { type Interceptor, intercept } from '../../../src/rpc/interceptors.ts';
 import type { MethodRegistration } from '../../../src/rpc/service.ts';
 import { streamsResponses } from '../../../src/rpc/streams/iteration.ts';
+import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 
 const KINDS = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'] as const;
 const METHODS: readonly AnyMethod[] = KINDS.map((kind) => rawMethod(`Orders.${kind}`, kind));

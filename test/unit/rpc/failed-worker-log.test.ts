@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
-import { HttpGateway } from '../../../src/http/http-gateway.ts';
+import type { LogFields } from '../../../src/base/interfaces/environment.ts';
+import { HttpGateway } from '../../../src/gateways/http/http-gateway.ts';
 import { defineService, RpcError } from '../../../src/index.ts';
 import { type ClusterNode, type JoinOptions, joinCluster } from '../../../src/node/join-cluster.ts';
-import type { LogFields } from '../../../src/ports/environment.ts';
 import { TestNetwork } from '../../../src/testing/test-network.ts';
 
 const METHODS = { run: { input: z.number(), output: z.number() } };

@@ -3,8 +3,8 @@ import { describe, it } from 'node:test';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { type TestHost, TestNetwork } from '../../../src/testing/test-network.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 
 const get = rawMethod('Test.get', 'unary', { safe: true });
 const put = rawMethod('Test.put', 'unary');

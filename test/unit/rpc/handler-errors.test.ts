@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { EventEmitter, once } from 'node:events';
 import { describe, it } from 'node:test';
-import { unknownMethod } from '../../../src/call/served-methods.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
+import { unknownMethod } from '../../../src/rpc/engine/served-methods.ts';
+import { FrameFlag } from '../../../src/rpc/wire/frame.ts';
+import { type AnyMethod, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { FrameFlag } from '../../../src/wire/frame.ts';
-import { type AnyMethod, rawMethod } from '../../../src/wire/method.ts';
 import { CallPair, helloFrame, requestFrame } from '../../support/call-pair.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 

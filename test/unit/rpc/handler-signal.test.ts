@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { describe, it } from 'node:test';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { Client, type Interceptor, isStream, RpcError, Server } from '../../../src/index.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { Deferred } from '../../../src/util/wait.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 
 const EMPTY = Buffer.alloc(0);
 const TOO_SLOW = new RpcError('UNAVAILABLE', 'Too slow');

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { describe, it, mock } from 'node:test';
-import { DEFAULT_CALL_SETTINGS } from '../../../src/call/call-settings.ts';
 import { type CallContext, Client, type Interceptor, rawMethod, Server } from '../../../src/index.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
+import { DEFAULT_CALL_SETTINGS } from '../../../src/rpc/engine/call-settings.ts';
 import type { InheritedCallOptions } from '../../../src/rpc/service.ts';
+import { FrameBuffer, FrameFlag, FrameType } from '../../../src/rpc/wire/frame.ts';
+import { VERSIONS, writeHello } from '../../../src/rpc/wire/hello.ts';
+import { NO_METADATA } from '../../../src/rpc/wire/metadata.ts';
+import { writeRequestHead } from '../../../src/rpc/wire/payloads.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { FrameBuffer, FrameFlag, FrameType } from '../../../src/wire/frame.ts';
-import { VERSIONS, writeHello } from '../../../src/wire/hello.ts';
-import { NO_METADATA } from '../../../src/wire/metadata.ts';
-import { writeRequestHead } from '../../../src/wire/payloads.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 import { Mesh } from '../../support/mesh.ts';
 

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { describe, it, test } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import type { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import type { CreationMessage, Server } from '../../../src/node/server.ts';
 import type { Channel } from '../../../src/rpc/channel.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { type Interceptor, intercept, interceptHandler, isStream } from '../../../src/rpc/interceptors.ts';
 import type { CallContext, MethodRegistration } from '../../../src/rpc/service.ts';
-import type { ByteReader } from '../../../src/util/byte-reader.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 import { countTo, replyToEach, sumOf } from '../../support/stream-handlers.ts';
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { ClientCalls } from '../../../src/call/client-calls.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { Client, Server } from '../../../src/index.ts';
+import { ClientCalls } from '../../../src/rpc/engine/client-calls.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 
 describe('a connection that has used two billion call ids', () => {
   it('leaves further calls to a new one, and ends after its oldest call', async (t) => {

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { Duplex, PassThrough } from 'node:stream';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import type { Interceptor } from '../../../src/rpc/interceptors.ts';
 import { responsesOf } from '../../../src/rpc/streams/iteration.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 import { countBytes } from '../../support/stream-handlers.ts';
 
 const EMPTY = Buffer.alloc(0);

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import type { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
-import type { Metadata } from '../../../src/wire/metadata.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
+import type { Metadata } from '../../../src/rpc/wire/metadata.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 const feed = rawMethod('T.feed', 'serverStreaming');

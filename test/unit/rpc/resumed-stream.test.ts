@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
-import { ClusterClient } from '../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../src/pool/worker-registry.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
 import type { CallOptions, Channel } from '../../../src/rpc/channel.ts';
 import { resumedStream } from '../../../src/rpc/client/resumed-stream.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { seededRandom } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
 import { garbageCollector } from '../../support/collect-garbage.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 

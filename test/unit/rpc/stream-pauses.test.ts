@@ -4,7 +4,7 @@ import type { Server } from '../../../src/node/server.ts';
 import type { CallOptions } from '../../../src/rpc/channel.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../src/rpc/service.ts';
-import { rawMethod } from '../../../src/wire/method.ts';
+import { rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
 
 const feed = rawMethod('T.feed', 'serverStreaming');

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { InboundQueue } from '../../../src/call/inbound.ts';
+import { ByteReader } from '../../../src/base/util/byte-reader.ts';
 import { Client, type Interceptor, RpcError, Server } from '../../../src/index.ts';
+import { InboundQueue } from '../../../src/rpc/engine/inbound.ts';
+import { FrameType } from '../../../src/rpc/wire/frame.ts';
+import { FrameDecoder } from '../../../src/rpc/wire/frame-decoder.ts';
+import { bytesCodec, type Codec, rawMethod } from '../../../src/rpc/wire/method.ts';
+import { readBytes, writeBytes } from '../../../src/rpc/wire/values/scalars.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { ByteReader } from '../../../src/util/byte-reader.ts';
-import { FrameType } from '../../../src/wire/frame.ts';
-import { FrameDecoder } from '../../../src/wire/frame-decoder.ts';
-import { bytesCodec, type Codec, rawMethod } from '../../../src/wire/method.ts';
-import { readBytes, writeBytes } from '../../../src/wire/values/scalars.ts';
 import { frameOf } from '../../support/call-pair.ts';
 import { encode } from '../../support/codec-checks.ts';
 

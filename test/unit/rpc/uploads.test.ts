@@ -2,15 +2,15 @@ import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { splitFiles, uploadLayoutOf } from '../../../src/cli/read-upload.ts';
 import { joinCluster } from '../../../src/cluster.ts';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
 import { Server } from '../../../src/node/server.ts';
 import { Client } from '../../../src/rpc/client/client.ts';
 import { defineService, stream } from '../../../src/rpc/defined-service.ts';
 import { type Interceptor, intercept } from '../../../src/rpc/interceptors.ts';
 import { TestNetwork } from '../../../src/testing.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 import { MediaClient, mediaMethods, mediaService } from '../../golden/codegen/generated/media/index.ts';
 
 const input = [z.object({ format: z.string().max(5).default('mp3') }), stream(z.instanceof(Uint8Array))] as const;

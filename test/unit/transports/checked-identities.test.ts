@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { CheckedIdentities } from '../../../src/transports/checked-options.ts';
 import { createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { syncBuiltinESMExports } from 'node:module';
 import { afterEach, beforeEach, describe, it, mock } from 'node:test';
-import { RpcError } from '../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../src/base/errors/rpc-error.ts';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { raceStaggered } from '../../../src/transports/staggered-race.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 
 describe('a staggered race', () => {
   beforeEach(() => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { Deferred } from '../../../src/base/util/wait.ts';
 import { systemNames } from '../../../src/transports/system-names.ts';
-import { Deferred } from '../../../src/util/wait.ts';
 
 const failure = (code: string): Error => Object.assign(new Error(`queryX ${code}`), { code });
 

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { it } from 'node:test';
-import type { Connection } from '../../../../src/ports/transport.ts';
-import { parseAddress } from '../../../../src/util/address.ts';
-import { Deferred } from '../../../../src/util/wait.ts';
+import type { Connection } from '../../../../src/base/interfaces/transport.ts';
+import { parseAddress } from '../../../../src/base/util/address.ts';
+import { Deferred } from '../../../../src/base/util/wait.ts';
 import { within } from '../../../support/watched-connection.ts';
 import type { TransportBench } from './bench.ts';
 

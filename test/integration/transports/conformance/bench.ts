@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import type { Connection, ConnectOptions, Listener, ListenOptions, Transport } from '../../../../src/ports/transport.ts';
-import { Deferred } from '../../../../src/util/wait.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import type { Connection, ConnectOptions, Listener, ListenOptions, Transport } from '../../../../src/base/interfaces/transport.ts';
+import { Deferred } from '../../../../src/base/util/wait.ts';
 import { createTestCertificates, type TestCertificates } from '../../../support/test-certificates.ts';
 import { type WatchedConnection, watchConnection, within } from '../../../support/watched-connection.ts';
 import { echoFrames } from './exchange.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { Deferred } from '../../../../src/util/wait.ts';
+import { Deferred } from '../../../../src/base/util/wait.ts';
 import { watchConnection, within } from '../../../support/watched-connection.ts';
 import { rejection, type TransportBench } from './bench.ts';
 import { exchangeOne, readBytes } from './exchange.ts';

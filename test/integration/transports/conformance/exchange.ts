@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto';
-import type { Connection, Lane } from '../../../../src/ports/transport.ts';
+import type { Connection, Lane } from '../../../../src/base/interfaces/transport.ts';
+import { Deferred } from '../../../../src/base/util/wait.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
-import { Deferred } from '../../../../src/util/wait.ts';
 import { FramedLane } from '../../../support/framed-lane.ts';
 import { watchConnection } from '../../../support/watched-connection.ts';
 

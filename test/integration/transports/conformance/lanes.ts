@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { Connection } from '../../../../src/ports/transport.ts';
-import { Deferred } from '../../../../src/util/wait.ts';
+import type { Connection } from '../../../../src/base/interfaces/transport.ts';
+import { Deferred } from '../../../../src/base/util/wait.ts';
 import { watchConnection, within } from '../../../support/watched-connection.ts';
 import { rejection, type TransportBench } from './bench.ts';
 import { BULK_BYTES, CHUNK_BYTES, echoBytes, exchange, hashLane, pump, pumpReusing, readBytes } from './exchange.ts';

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { inspect } from 'node:util';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { ClusterClient, type ClusterClientOptions } from '../../../../src/cluster/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import { Server } from '../../../../src/node/server.ts';
-import { ClusterClient, type ClusterClientOptions } from '../../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
 import type { CallOptions } from '../../../../src/rpc/channel.ts';
 import { roomMethod } from '../../../../src/rpc/health.ts';
-import { rawMethod } from '../../../../src/wire/method.ts';
+import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 
 describe('calls above the capacity of all workers', () => {

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import { ClusterClient, type ClusterClientOptions } from '../../../../src/pool/cluster-client.ts';
-import type { Strategy } from '../../../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { ClusterClient, type ClusterClientOptions } from '../../../../src/cluster/pool/cluster-client.ts';
+import type { Strategy } from '../../../../src/cluster/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import type { CallOptions } from '../../../../src/rpc/channel.ts';
 import type { Interceptor } from '../../../../src/rpc/interceptors.ts';
+import type { Metadata } from '../../../../src/rpc/wire/metadata.ts';
+import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
-import type { Metadata } from '../../../../src/wire/metadata.ts';
-import { rawMethod } from '../../../../src/wire/method.ts';
 import { seed } from '../../../support/seed.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 

@@ -4,7 +4,7 @@ import { ClusterClient, type ClusterOptions, joinCluster } from '../../../../src
 import type { Interceptor } from '../../../../src/index.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
 import { roomMethod } from '../../../../src/rpc/health.ts';
-import { rawMethod } from '../../../../src/wire/method.ts';
+import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';
 
 describe('room that a full worker keeps for a node', () => {

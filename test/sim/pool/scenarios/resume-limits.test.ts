@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../../src/rpc/service.ts';
-import { rawMethod } from '../../../../src/wire/method.ts';
+import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { Pool } from '../../../support/pool-setup.ts';
 
 for (const caller of ['pool', 'client'] as const) {

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import type { ClusterMembership } from '../../../../src/cluster/cluster-membership.ts';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
+import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import type { Server } from '../../../../src/node/server.ts';
-import { ClusterClient } from '../../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
 import type { RequestOrStream, StreamOptions } from '../../../../src/rpc/channel.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../../src/rpc/service.ts';
-import { rawMethod } from '../../../../src/wire/method.ts';
+import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 import { startPair } from '../../../support/test-pair.ts';
 

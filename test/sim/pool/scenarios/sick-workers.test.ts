@@ -1,13 +1,13 @@
 // The rows about workers in the table of docs/failures.md, and streams that are only quiet.
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import { ClusterClient, type ClusterClientOptions } from '../../../../src/pool/cluster-client.ts';
-import type { StrategyName } from '../../../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { ClusterClient, type ClusterClientOptions } from '../../../../src/cluster/pool/cluster-client.ts';
+import type { StrategyName } from '../../../../src/cluster/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
 import type { CallContext } from '../../../../src/rpc/service.ts';
-import { rawMethod } from '../../../../src/wire/method.ts';
+import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 
 const unary = rawMethod('Job.run', 'unary');

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import { ClusterClient } from '../../../../src/pool/cluster-client.ts';
-import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
-import { randomInteger } from '../../../../src/ports/environment.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import { randomInteger } from '../../../../src/base/interfaces/environment.ts';
+import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
+import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import type { ServerOptions } from '../../../../src/rpc/server/server-options.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';

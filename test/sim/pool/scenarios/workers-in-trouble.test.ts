@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import { ClusterClient } from '../../../../src/pool/cluster-client.ts';
-import type { Strategy, StrategyName } from '../../../../src/pool/routing/strategies.ts';
-import { WorkerRegistry } from '../../../../src/pool/worker-registry.ts';
-import type { Transport } from '../../../../src/ports/transport.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import type { Transport } from '../../../../src/base/interfaces/transport.ts';
+import { ClusterClient } from '../../../../src/cluster/pool/cluster-client.ts';
+import type { Strategy, StrategyName } from '../../../../src/cluster/pool/routing/strategies.ts';
+import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import type { ServerOptions } from '../../../../src/rpc/server/server-options.ts';
 import type { MethodRegistration } from '../../../../src/rpc/service.ts';
-import { rawMethod } from '../../../../src/wire/method.ts';
+import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { countBytes } from '../../../support/stream-handlers.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import { checkConditions } from '../../../../src/transports/memory/memory-connection.ts';
 
 describe('memory conditions', () => {

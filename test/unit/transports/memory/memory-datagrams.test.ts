@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import type { DatagramSocket } from '../../../../src/ports/environment.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import type { DatagramSocket } from '../../../../src/base/interfaces/environment.ts';
 import { FakeClock, seededRandom } from '../../../../src/testing/fake-clock.ts';
 import type { MemoryConditions } from '../../../../src/transports/memory/memory-connection.ts';
 import { createMemoryNetwork, type MemoryNetwork } from '../../../../src/transports/memory/memory-network.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import type { Connection, ConnectOptions, Lane, Listener, ListenOptions } from '../../../../src/ports/transport.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import type { Connection, ConnectOptions, Lane, Listener, ListenOptions } from '../../../../src/base/interfaces/transport.ts';
 import { FakeClock, seededRandom } from '../../../../src/testing/fake-clock.ts';
 import {
   createMemoryNetwork,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import type { Lane, LaneHandler } from '../../../../src/ports/transport.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import type { Lane, LaneHandler } from '../../../../src/base/interfaces/transport.ts';
 import { QuicConnection } from '../../../../src/transports/quic/quic-connection.ts';
 import { type EngineConnection, type EngineLane, nextFreeId, type QuicSocket } from '../../../../src/transports/quic/quic-engine.ts';
 

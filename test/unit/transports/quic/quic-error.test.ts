@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import type { ErrorCode } from '../../../../src/errors/codes.ts';
-import { RpcError } from '../../../../src/errors/rpc-error.ts';
-import type { CloseInfo } from '../../../../src/ports/transport.ts';
+import type { ErrorCode } from '../../../../src/base/errors/codes.ts';
+import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
+import type { CloseInfo } from '../../../../src/base/interfaces/transport.ts';
 import type { EngineEnd } from '../../../../src/transports/quic/quic-engine.ts';
 import {
   type DialTarget,

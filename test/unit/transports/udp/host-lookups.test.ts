@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
+import { Deferred } from '../../../../src/base/util/wait.ts';
 import { HostLookups } from '../../../../src/transports/udp/udp-network.ts';
-import { Deferred } from '../../../../src/util/wait.ts';
 
 describe('lookups of host names', () => {
   it('are made once for many who ask, and again after half a minute', async () => {

@@ -1,0 +1,146 @@
+import { invalidArgument } from '../errors/expect.ts';
+import type { Clock, LogFields, Logger } from '../interfaces/environment.ts';
+import { shortenFields } from '../util/shorten.ts';
+import { systemClock } from './system-clock.ts';
+
+/** The least important level that is logged; `silent` turns logging off. */
+export type LogLevel = 'debug' | 'info' | 'warn' | 'error' | 'silent';
+
+/** How lines are written. */
+export type LogFormat = 'text' | 'json';
+
+export interface ConsoleLoggerOptions {
+  /** Default: the environment variable `RPCNET_LOG`, or `warn` without it. */
+  readonly level?: LogLevel;
+  /** `text` is for people, `json` (one object a line) for programs that collect logs. Default: the environment variable `RPCNET_LOG_FORMAT`, or `text` without it. */
+  readonly format?: LogFormat;
+  /** Called with each line, newline included. Default: writes to standard error, and drops lines that it does not take. */
+  readonly write?: (line: string) => void;
+  /** Default: the system clock. */
+  readonly clock?: Pick<Clock, 'wallNow'>;
+  /** Default: `process.env`. */
+  readonly environment?: Readonly<Record<string, string | undefined>>;
+}
+
+/**
+ * Creates a logger that writes one line per message: time, level, message, then `key=value` for each field; or all of it as a JSON object. Of a field above 4,096 characters, the middle is left out.
+ *
+ * The environment is read when the logger is first used, so a program can set it after importing the library. An invalid value is reported once, and the default is
+ * used instead.
+ *
+ * @throws RpcError `INVALID_ARGUMENT` for an invalid `level` or `format`.
+ */
+export function createConsoleLogger(options: ConsoleLoggerOptions = {}): Logger {
+  const { level, format } = options;
+  if (level !== undefined && !isLogLevel(level)) throw invalidArgument('level', LEVELS_TEXT, level);
+  if (format !== undefined && !isLogFormat(format)) throw invalidArgument('format', FORMATS_TEXT, format);
+  return new ConsoleLogger(options);
+}
+
+class ConsoleLogger implements Logger {
+  readonly #write: (line: string) => void;
+  readonly #clock: Pick<Clock, 'wallNow'>;
+  readonly #options: ConsoleLoggerOptions;
+  #settings: { readonly level: LogLevel; readonly format: LogFormat } | undefined;
+
+  constructor(options: ConsoleLoggerOptions) {
+    this.#options = options;
+    this.#write = options.write ?? writeToStandardError;
+    this.#clock = options.clock ?? systemClock;
+  }
+
+  get level(): LogLevel {
+    return this.#resolved.level;
+  }
+
+  debug(message: string, fields?: LogFields): void {
+    this.#log('debug', message, fields);
+  }
+
+  info(message: string, fields?: LogFields): void {
+    this.#log('info', message, fields);
+  }
+
+  warn(message: string, fields?: LogFields): void {
+    this.#log('warn', message, fields);
+  }
+
+  error(message: string, fields?: LogFields): void {
+    this.#log('error', message, fields);
+  }
+
+  #log(level: Exclude<LogLevel, 'silent'>, message: string, fields: LogFields | undefined): void {
+    if (LEVEL_RANKS[level] >= LEVEL_RANKS[this.#resolved.level]) this.#writeLine(level, message, shortenFields(fields));
+  }
+
+  get #resolved(): { readonly level: LogLevel; readonly format: LogFormat } {
+    if (this.#settings === undefined) {
+      const { level, format, environment = process.env } = this.#options;
+      const [levelText, formatText] = [environment.RPCNET_LOG, environment.RPCNET_LOG_FORMAT].map(
+        (text) => text?.trim().toLowerCase() || undefined,
+      );
+      this.#settings = {
+        level: level ?? (isLogLevel(levelText) ? levelText : 'warn'),
+        format: format ?? (isLogFormat(formatText) ? formatText : 'text'),
+      };
+      if (level === undefined && levelText !== undefined && !isLogLevel(levelText))
+        this.#writeLine('warn', `RPCNET_LOG is not a log level, using "warn"; set it to ${LEVELS_TEXT}`, { RPCNET_LOG: levelText });
+      if (format === undefined && formatText !== undefined && !isLogFormat(formatText))
+        this.#writeLine('warn', `RPCNET_LOG_FORMAT is unknown, using "text"; set it to ${FORMATS_TEXT}`, { RPCNET_LOG_FORMAT: formatText });
+    }
+    return this.#settings;
+  }
+
+  #writeLine(level: LogLevel, message: string, fields: LogFields | undefined): void {
+    const time = new Date(this.#clock.wallNow()).toISOString();
+    if (this.#settings?.format === 'json') this.#write(`${JSON.stringify({ time, level, message, ...fields })}\n`);
+    else this.#write(`${time} ${level} ${escapeControls(message)}${formatFields(fields)}\n`);
+  }
+}
+
+/** A full disk or a closed pipe loses the line, but must not end the process. The stream emits the error after it has called back. */
+function writeToStandardError(line: string): void {
+  process.stderr.write(line, (error) => {
+    if (error) process.stderr.off('error', ignore).once('error', ignore);
+  });
+}
+
+function ignore(): void {}
+
+function formatFields(fields: LogFields | undefined): string {
+  let text = '';
+  for (const [key, value] of Object.entries(fields ?? {})) {
+    if (value === undefined) continue;
+    text += ` ${key}=${typeof value === 'string' ? formatText(value) : value}`;
+  }
+  return text;
+}
+
+/** Quotes values whose end would be unclear. */
+function formatText(value: string): string {
+  return /^[^\s"=\p{Cc}\u202a-\u202e\u2066-\u2069]+$/u.test(value) ? value : escapeControls(JSON.stringify(value));
+}
+
+/** Keeps a message on one line, and text from a peer from controlling the terminal or changing the order in which it is shown. */
+function escapeControls(text: string): string {
+  return text.replace(/[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu, (char) => {
+    if (char === '\n') return '\\n';
+    return `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`;
+  });
+}
+
+function isLogLevel(value: string | undefined): value is LogLevel {
+  return value !== undefined && Object.hasOwn(LEVEL_RANKS, value);
+}
+
+function isLogFormat(value: string | undefined): value is LogFormat {
+  return value === 'text' || value === 'json';
+}
+
+const LEVEL_RANKS: Readonly<Record<LogLevel, number>> = { debug: 0, info: 1, warn: 2, error: 3, silent: 4 };
+
+const FORMATS_TEXT = 'text or json';
+const LEVELS_TEXT = 'error, warn, info, debug or silent';
+
+/** The default logger. Shared, so that an invalid `RPCNET_LOG` is reported once per process. */
+export const systemLogger: Logger = createConsoleLogger();

@@ -1,0 +1,55 @@
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { hashText } from '../../base/util/hash-text.ts';
+import type { Rival, Share } from '../handoff/share.ts';
+import type { KeySubscription } from '../pool/pool-host.ts';
+
+/** The listeners of `onOwnersChange` for one service of this node. They may come before the service does. */
+export class KeyListeners {
+  /** Each with the last share that it has got. */
+  readonly #told = new Map<KeySubscription, Share | undefined>();
+  #scope: KeySubscription | undefined;
+
+  get size(): number {
+    return this.#told.size;
+  }
+
+  /** The listener whose filters say which workers share the keys. It stays when it unsubscribes, so that no key moves then. */
+  get scope(): KeySubscription | undefined {
+    return this.#scope;
+  }
+
+  add(subscription: KeySubscription): void {
+    this.#told.set(subscription, undefined);
+    if (this.#scope?.filter === undefined) this.#scope = subscription;
+  }
+
+  delete(subscription: KeySubscription): void {
+    this.#told.delete(subscription);
+  }
+
+  /** @throws RpcError `INVALID_ARGUMENT` if the listeners and `added` have different filters. */
+  expectOneFilter(service: string, added?: KeySubscription): void {
+    const filters = new Set([this.#scope, ...this.#told.keys(), added].flatMap((one) => one?.filter?.description ?? []));
+    if (filters.size > 1)
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `${service} has ownerOf, so its listeners of onOwnersChange need the same filter, got ${[...filters].join(' and ')}`,
+      );
+  }
+
+  /** Runs the listeners that have not got this share. `onOwn` gets each key that they find to be this worker's. Never rejects. */
+  async tell(share: Share, isStale: boolean, onOwn: (hash: number) => void): Promise<void> {
+    const ownerOf = (key: string): Rival | undefined => {
+      const hash = hashText(key);
+      if (share.owns(hash)) onOwn(hash);
+      return share.ownerOf(hash);
+    };
+    const runs: Promise<void>[] = [];
+    for (const subscription of [...this.#told.keys()]) {
+      if (!this.#told.has(subscription) || this.#told.get(subscription) === share) continue;
+      this.#told.set(subscription, share);
+      runs.push(subscription.tell(ownerOf, isStale));
+    }
+    await Promise.all(runs);
+  }
+}

@@ -1,0 +1,204 @@
+/** This folder is the shell around the handoff engine in `cluster/handoff/`. A node without a method with `@ownerOf` has no engine and no timer. */
+
+import type { ScheduledTask } from '../../base/interfaces/environment.ts';
+import { hashText } from '../../base/util/hash-text.ts';
+import type { KeyedCall } from '../../rpc/server/keyed-call.ts';
+import { ThrottledLog } from '../../rpc/throttled-log.ts';
+import type { HandoffView } from '../handoff/effects.ts';
+import type { Sight } from '../handoff/key-peer.ts';
+import type { Standing } from '../handoff/standing.ts';
+import type { HostServer } from '../host-server.ts';
+import type { NodeParts } from '../node-parts.ts';
+import type { ClusterSettings } from '../options.ts';
+import type { KeySubscription, LocalKeys } from '../pool/pool-host.ts';
+import { isMatch } from '../pool/routing/candidates.ts';
+import { parseTagFilter, type TagFilter } from '../pool/routing/tag-filter.ts';
+import { isServing } from '../pool/routing/worker.ts';
+import type { NodeInfo, Tags } from '../swim/node-info.ts';
+import { KeyListeners } from './key-listeners.ts';
+import { type KeysRequest, keysMethod } from './keys-method.ts';
+import { Presence } from './presence.ts';
+import { ServiceKeys } from './service-keys.ts';
+
+interface NodeKeysParts extends Pick<NodeParts, 'swim' | 'link' | 'hub'> {
+  readonly server: HostServer;
+  readonly settings: ClusterSettings;
+  /** Whether the node has joined, and has not left. */
+  isMember(): boolean;
+}
+
+/** The keys of all services of a node: shows each engine the cluster, and passes it its calls, messages and listeners. */
+export class NodeKeys implements LocalKeys {
+  readonly #parts: NodeKeysParts;
+  readonly #services = new Map<string, ServiceKeys>();
+  readonly #listeners = new Map<string, KeyListeners>();
+  #workerFilter: TagFilter = parseTagFilter('role=worker');
+  #presence: Presence | undefined;
+  #timer: ScheduledTask | undefined;
+  #isOutdated = false;
+  #released: Promise<unknown> | undefined;
+  #isStopped = false;
+
+  constructor(parts: NodeKeysParts) {
+    this.#parts = parts;
+  }
+
+  has(service: string): boolean {
+    return this.#services.has(service);
+  }
+
+  subscribe(service: string, subscription: KeySubscription): () => void {
+    const listeners = this.#listenersOf(service);
+    if (this.has(service)) listeners.expectOneFilter(service, subscription);
+    listeners.add(subscription);
+    this.#services.get(service)?.engine.handleNewListener();
+    this.noteChange();
+    return () => {
+      listeners.delete(subscription);
+      if (listeners.size === 0 && !this.has(service) && this.#listeners.get(service) === listeners) this.#listeners.delete(service);
+    };
+  }
+
+  /** Sets which nodes are workers, for services without a listener. */
+  useWorkerFilter(filter: TagFilter): void {
+    this.#workerFilter = filter;
+    this.noteChange();
+  }
+
+  /** Starts an engine for each new keyed service of the server. @throws RpcError `INVALID_ARGUMENT` if its listeners have different filters */
+  followServer(): void {
+    for (const service of this.#parts.server.keyedServices) if (!this.has(service) && !this.#isStopped) this.#start(service);
+  }
+
+  pass(service: string, keyed: KeyedCall): unknown {
+    const keys = this.#services.get(service);
+    return keys ? keys.pass(keyed) : keyed.refuse('it has left its cluster');
+  }
+
+  respond({ service, standing }: KeysRequest): Standing | undefined {
+    return this.#services.get(service)?.respond(standing);
+  }
+
+  /** The view of the cluster may have changed. The engines get it a little later, and so never in the middle of a handler or listener. */
+  noteChange(): void {
+    if (this.#isOutdated || this.#services.size === 0) return;
+    this.#isOutdated = true;
+    this.#parts.server.runtime.clock.afterInput(() => this.#catchUp());
+  }
+
+  /** Announces that the keyed services are not ready, and hands their keys over. Undefined without such services. Idempotent. */
+  release(graceMs: number): Promise<unknown> | undefined {
+    if (this.#services.size === 0 || this.#isStopped || this.#released !== undefined) return this.#released;
+    this.#released = Promise.all([...this.#services.values()].map((keys) => keys.release(graceMs)));
+    this.noteChange();
+    for (const service of this.#services.keys()) this.#parts.server.health.hold(service, 'giving up its keys');
+    return this.#released;
+  }
+
+  /** The node has left, with or without a {@link release}. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#timer?.cancel();
+    this.noteChange();
+    for (const keys of this.#services.values()) keys.stop();
+  }
+
+  #listenersOf(service: string): KeyListeners {
+    const listeners = this.#listeners.get(service) ?? new KeyListeners();
+    this.#listeners.set(service, listeners);
+    return listeners;
+  }
+
+  #start(service: string): void {
+    const { server, settings, link } = this.#parts;
+    const presence = this.#presence ?? this.#watch();
+    const listeners = this.#listenersOf(service);
+    const keys = new ServiceKeys(this.#viewOf(service), {
+      service,
+      listeners,
+      clock: server.runtime.clock,
+      log: new ThrottledLog(server.runtime),
+      gossipMs: GOSSIP_ROUNDS * settings.swim.gossipIntervalMs,
+      send: async (to, standing) => link.askOften(to, keysMethod, { service, standing }),
+      syncView: (peer) => link.sync(peer, 'hasMore'),
+      catchUp: () => this.#catchUp(),
+      // The server turns read-only only after `partitionGraceMs`, which outlasts the fence.
+      isReadOnly: () => settings.readOnlyWithoutQuorum && (server.isReadOnly || presence.reach !== 'majority'),
+    });
+    this.#services.set(service, keys);
+    server.serviceMeters.keyWaits.set(service, () => keys.waitingFigures);
+    this.noteChange();
+    listeners.expectOneFilter(service);
+  }
+
+  #watch(): Presence {
+    const { server, settings, swim, hub } = this.#parts;
+    const { clock } = server.runtime;
+    const presence = new Presence(swim, settings.swim, clock.now());
+    this.#presence = presence;
+    hub.subscribe(
+      (event) => {
+        if (event.kind === 'nodeJoined') presence.recordJoin(event.node.nodeId, clock.now());
+        this.noteChange();
+      },
+      { coalesceMs: 0 },
+    );
+    const tick = (): void => {
+      this.#timer = clock.schedule(presence.intervalMs, tick, { unref: true });
+      this.#update(presence, clock.now());
+    };
+    tick();
+    return presence;
+  }
+
+  #catchUp(): number {
+    const now = this.#parts.server.runtime.clock.now();
+    if (this.#presence && (this.#isOutdated || this.#presence.wasAbsent(now))) this.#update(this.#presence, now);
+    return now;
+  }
+
+  #update(presence: Presence, now: number): void {
+    const { reach, lostCount } = presence;
+    const pausedMs = presence.update(now);
+    const isSame = presence.reach === reach && presence.lostCount === lostCount;
+    if (!this.#isOutdated && pausedMs === undefined && isSame) return;
+    this.#isOutdated = false;
+    for (const [service, { engine }] of this.#services) {
+      if (pausedMs !== undefined) engine.handleAbsence(pausedMs);
+      engine.handleView(this.#viewOf(service), now);
+      // Other workers take the keys of a node that is out of its cluster.
+      if (this.#isStopped) engine.handleDeadline(true, now);
+    }
+    for (const keys of this.#services.values()) keys.poll();
+  }
+
+  #viewOf(service: string): HandoffView {
+    const [self, ...others] = this.#parts.swim.nodes() as readonly [NodeInfo, ...NodeInfo[]];
+    const { workerFilter = this.#workerFilter, filter } = this.#listeners.get(service)?.scope ?? {};
+    // The listener's registry logs a filter that throws.
+    const matches = (tags: Tags): boolean => [workerFilter, filter].every((one) => !one || isMatch(one, { nodeId: '', tags }, () => {}));
+    // As for callers, a worker that does not announce its services counts only while none does.
+    const isAnnounced = self.services !== undefined;
+    const sightOf = ({ state, tags, services }: NodeInfo): Sight => {
+      if (state === 'failed' || state === 'left') return state;
+      if (!(services?.includes(service) ?? !isAnnounced) || !matches(tags)) return 'other';
+      return isServing(tags, service) ? 'ready' : 'unready';
+    };
+    return {
+      self: { ...self, idHash: hashText(self.nodeId) },
+      isReady: sightOf(self) === 'ready' && this.#parts.isMember() && this.#released === undefined,
+      nodes: new Map(
+        others.map((node) => [
+          node.nodeId,
+          { nodeId: node.nodeId, epoch: node.epoch, address: node.address, tags: node.tags, sight: sightOf(node) },
+        ]),
+      ),
+      reach: this.#isStopped ? 'majority' : (this.#presence?.reach ?? 'majority'),
+      lostCount: this.#presence?.lostCount ?? 0,
+      heardCount: this.#presence?.heardCount ?? 1,
+      matches,
+    };
+  }
+}
+
+const GOSSIP_ROUNDS = 3;

@@ -1,0 +1,206 @@
+import { AsyncResource } from 'node:async_hooks';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock, LogFields, ScheduledTask } from '../../base/interfaces/environment.ts';
+import { assertNever } from '../../base/util/assert-never.ts';
+import { Deferred, waitFor } from '../../base/util/wait.ts';
+import type { WaitingFigures } from '../../rpc/meters/service-meter.ts';
+import type { KeyedCall } from '../../rpc/server/keyed-call.ts';
+import type { ThrottledLog } from '../../rpc/throttled-log.ts';
+import { refusedBecause } from '../../rpc/wire/payloads.ts';
+import { type HandoffEffect, type HandoffView, MAX_WAIT_MS } from '../handoff/effects.ts';
+import { Handoff } from '../handoff/handoff.ts';
+import type { Share } from '../handoff/share.ts';
+import type { Life, Standing } from '../handoff/standing.ts';
+import type { KeyListeners } from './key-listeners.ts';
+import { RunningCalls } from './running-calls.ts';
+
+interface ServiceKeysParts {
+  readonly service: string;
+  readonly clock: Clock;
+  readonly log: ThrottledLog;
+  readonly gossipMs: number;
+  readonly listeners: KeyListeners;
+  send(to: Life, standing: Standing): Promise<Standing | undefined>;
+  syncView(peer: Life): void;
+  /** Tells the engine what it has missed, such as a pause of the process. Returns the time. */
+  catchUp(): number;
+  isReadOnly(): boolean;
+}
+
+/** The shell of one service's {@link Handoff}: carries out its effects, and runs, holds or refuses calls as it says. */
+export class ServiceKeys {
+  readonly engine: Handoff;
+  readonly #parts: ServiceKeysParts;
+  readonly #running: RunningCalls;
+  /**
+   * In the order of arrival, each with the time of its arrival and the function that lets it go on.
+   */
+  readonly #held = new Map<KeyedCall, { readonly since: number; goOn(mayRun: boolean): void }>();
+  #timer: ScheduledTask | undefined;
+  #staleAt = Number.NEGATIVE_INFINITY;
+  /** Set once the node leaves. */
+  #leaving: { readonly idle: Deferred<void>; readonly endsAt: number } | undefined;
+  #isStopped = false;
+
+  constructor(view: HandoffView, parts: ServiceKeysParts) {
+    this.#parts = parts;
+    this.#running = new RunningCalls({
+      clock: parts.clock,
+      // A little later, so that the key's streams can still send what the handler has published.
+      onKeyFree: () => this.#pollIn(0),
+      warn: (about, method) => this.#warn(about, { method }),
+    });
+    this.engine = new Handoff(view, { gossipMs: parts.gossipMs, running: () => this.#running.busy });
+    this.engine.handleNewListener();
+  }
+
+  /** The calls that wait for their keys. */
+  get waitingFigures(): WaitingFigures {
+    const [oldest] = this.#held.values();
+    return { waiting: this.#held.size, longestWaitMs: oldest ? Math.round(this.#parts.clock.now() - oldest.since) : 0 };
+  }
+
+  /** Returns the result of the call's handler, or a promise of it. @throws RpcError its refusal */
+  pass(keyed: KeyedCall): unknown {
+    const now = this.#parts.catchUp();
+    const verdict = this.engine.check(keyed.hash);
+    // A call that a cut has delayed may have its cancellation right behind it, because its retry has long run elsewhere.
+    const mayBeLate = now - this.#staleAt < MAX_WAIT_MS;
+    if (verdict !== 'hold' && !mayBeLate) return this.#begin(keyed, verdict === 'run', now);
+    const outcome = new Deferred<unknown>();
+    const begin = async (mayRun: boolean): Promise<unknown> => this.#begin(keyed, mayRun, this.#parts.clock.now());
+    this.#held.set(keyed, { since: now, goOn: AsyncResource.bind((mayRun: boolean) => outcome.resolve(begin(mayRun))) });
+    keyed.own.whenAborted((error) => this.#held.delete(keyed) && outcome.reject(error));
+    if (verdict !== 'hold') this.#parts.clock.afterInput(() => this.#resume(keyed));
+    return outcome.promise;
+  }
+
+  respond(standing: Standing): Standing | undefined {
+    const now = this.#parts.catchUp();
+    this.engine.handleRequest(standing, now);
+    const response = this.engine.respondTo(standing, now);
+    this.poll();
+    return response;
+  }
+
+  /** Waits until the worker, which must not be ready, has released its keys. After `graceMs`, its listeners get a last chance to save. */
+  async release(graceMs: number): Promise<void> {
+    const { clock } = this.#parts;
+    const idle = new Deferred<void>();
+    this.#leaving = { idle, endsAt: clock.now() + graceMs };
+    this.#pollIn(0);
+    if ((await waitFor(idle.promise, { clock, ms: graceMs })) === 'done') return;
+    if (graceMs > 0) this.#warn('lateRelease', { graceMs });
+    this.#running.cutAll();
+    this.engine.handleDeadline(false, this.#parts.catchUp());
+    this.poll();
+    await waitFor(idle.promise, { clock, ms: Math.min(graceMs, LAST_SAVE_MS) });
+  }
+
+  /** Sends nothing more, and sets no more timers. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#timer?.cancel();
+  }
+
+  poll(): void {
+    const now = this.#parts.catchUp();
+    const effects = this.engine.poll(now);
+    this.#pollIn(this.engine.dueAt - now);
+    for (const effect of effects) this.#carryOut(effect);
+    for (const keyed of this.#held.keys()) this.#resume(keyed);
+    if (this.engine.phase === 'idle') this.#leaving?.idle.resolve();
+  }
+
+  #pollIn(ms: number): void {
+    this.#timer?.cancel();
+    if (Number.isFinite(ms) && !this.#isStopped)
+      this.#timer = this.#parts.clock.schedule(Math.ceil(ms), () => this.poll(), { unref: true });
+  }
+
+  #resume(keyed: KeyedCall): void {
+    // The handler of an earlier call may have blocked the process for long.
+    this.#parts.catchUp();
+    const verdict = this.engine.check(keyed.hash);
+    const goOn = this.#held.get(keyed)?.goOn;
+    if (verdict !== 'hold' && this.#held.delete(keyed)) goOn?.(verdict === 'run');
+  }
+
+  #begin(keyed: KeyedCall, mayRun: boolean, now: number): unknown {
+    const { name, safe = false } = keyed.call.method;
+    if (!mayRun) return keyed.refuse(this.engine.phase === 'idle' ? HAS_NO_KEYS : HAS_OTHER_KEYS);
+    if (!safe && this.#parts.isReadOnly())
+      return keyed.refuseWith(
+        refusedBecause('readOnly', `This server is read-only and ${name} is not marked safe: ${NO_QUORUM}`, READ_ONLY_PAUSE_MS),
+      );
+    this.engine.noteServed(keyed.hash, safe, now);
+    return this.#running.run(keyed);
+  }
+
+  #carryOut(effect: HandoffEffect): void {
+    switch (effect.kind) {
+      case 'sendStanding':
+        return this.#isStopped ? undefined : void this.#send(effect.to, effect.standing);
+      case 'syncView':
+        return this.#parts.syncView(effect.peer);
+      case 'release':
+        return void this.#tell(effect.share, effect.isStale);
+      case 'warn':
+        return this.#warn(effect.about, { peer: effect.nodeId });
+      default:
+        return assertNever(effect, 'effect');
+    }
+  }
+
+  async #send(to: Life, standing: Standing): Promise<void> {
+    const response = await this.#parts.send(to, standing).then(
+      (theirs) => (theirs?.nodeId === to.nodeId ? theirs : ('untagged' as const)),
+      (error: unknown) => (RpcError.from(error).code === 'UNIMPLEMENTED' ? ('untagged' as const) : ('failed' as const)),
+    );
+    this.engine.handleResponse(to, response, this.#parts.catchUp());
+    this.poll();
+  }
+
+  async #tell(share: Share, isStale: boolean): Promise<void> {
+    const { clock, listeners } = this.#parts;
+    if (isStale) {
+      this.#staleAt = clock.now();
+      // Held calls may have waited in a socket while their retries ran elsewhere. A caller that still wants one sends it again.
+      for (const [keyed, { goOn }] of this.#held) if (this.#held.delete(keyed)) goOn(false);
+    }
+    this.#running.follow(share);
+    // A listener may begin a job for a key, which stands in for the key's owner as a call does.
+    const told = listeners.tell(share, isStale, (hash) => this.engine.noteServed(hash, true, clock.now()));
+    const background = { schedule: (ms: number, task: () => void): ScheduledTask => clock.schedule(ms, task, { unref: true }) };
+    const endsWithin = async (ms: number): Promise<boolean> => (await waitFor(told, { clock: background, ms })) === 'done';
+    if (!(await endsWithin(LISTENER_MS)) && !(this.#leaving && (await endsWithin(this.#leaving.endsAt - clock.now()))))
+      this.#warn('slowListener', {});
+    this.engine.handleReleased();
+    this.poll();
+  }
+
+  #warn(about: keyof typeof WARNINGS, fields: LogFields): void {
+    const { log, service } = this.#parts;
+    log.note('warn', WARNINGS[about], { key: `${service} ${Object.values(fields)}`, fields: () => ({ service, ...fields }) });
+  }
+}
+
+const LISTENER_MS = 10_000;
+const LAST_SAVE_MS = 1_000;
+const READ_ONLY_PAUSE_MS = 1_000;
+const NO_QUORUM = 'it reaches no majority of its cluster (readOnlyWithoutQuorum)';
+const HAS_NO_KEYS = 'it is not ready, or its tags do not match its own workerFilter and the filter of its onOwnersChange';
+const HAS_OTHER_KEYS = "call it through a node or pool, with the same filter as the workers' onOwnersChange";
+
+const WARNINGS = {
+  silentPeer: 'keys wait for a worker that does not respond: check that the workers can reach each other',
+  unreachablePeer:
+    'stopped waiting for a worker that does not respond, so a key may have two owners: check that the workers can reach each other',
+  fenced: 'calls for keys wait, because half of the nodes or more do not respond',
+  fenceExpired: 'serving keys again without a majority of the nodes: if the others still run, a key has two owners',
+  replaced: 'another worker has served keys of this one, so its state is stale: onOwnersChange gets isStale',
+  slowHandler: 'a key cannot move to its new owner, because a handler still runs: check that it awaits no call that leads back to its key',
+  cutHandler: 'a key has moved although its handler still runs: end the handler at its signal, or give a long call a timeoutMs',
+  slowListener: 'keys have moved although a listener of onOwnersChange still runs: it must end within 10 s',
+  lateRelease: 'the keys were not released within graceMs: raise it, or shorten the handlers and the listeners of onOwnersChange',
+} as const;

@@ -1,0 +1,193 @@
+import { isFromShutdown, RpcError } from '../../base/errors/rpc-error.ts';
+import type { AnySignal } from '../../base/util/abort.ts';
+import { askedPauseMs } from '../../base/util/wait.ts';
+import { withSignal } from '../../rpc/call-signal.ts';
+import type { CallHandle, CallOptions } from '../../rpc/channel.ts';
+import { countedError, type MethodMeter } from '../../rpc/meters/call-meter.ts';
+import { CONNECTION_ERRORS, classifyFailure, type Failure } from '../../rpc/retry/failure.ts';
+import type { RetryBudget } from '../../rpc/retry/retry-budget.ts';
+import type { RetryPolicy } from '../../rpc/retry/retry-policy.ts';
+import type { Metadata } from '../../rpc/wire/metadata.ts';
+import { CRASHED_KEY } from '../../rpc/wire/payloads.ts';
+import { AttemptMonitor } from './attempt-monitor.ts';
+import type { Route } from './route.ts';
+import type { Worker } from './routing/worker.ts';
+import type { CallToken } from './routing/worker-loads.ts';
+import type { WorkerWindow } from './service-capacity.ts';
+
+/** What the attempts of one call share. */
+export interface AttemptedCall {
+  readonly route: Route;
+  readonly options: CallOptions;
+  /** Aborts when the caller gives up. It takes the place of the signal of `options`. */
+  readonly signal: AnySignal | undefined;
+  readonly policy: RetryPolicy;
+  /** When the time of the whole call is up. */
+  readonly deadlineAt: number;
+  /** How many attempts the call has made. */
+  readonly made: number;
+  /** Absent if the call may not run twice at once. */
+  readonly race:
+    | { hedge(attempt: Attempt, budget: RetryBudget): void; replace(attempt: Attempt): void; commit(attempt: Attempt): void }
+    | undefined;
+}
+
+/** One call at one worker. It holds a slot there until it ends. {@link AttemptMonitor} judges the worker by it. */
+export class Attempt implements CallHandle {
+  readonly owner: AttemptedCall;
+  readonly worker: Worker;
+  readonly number: number;
+  readonly startedAt: number;
+  readonly window: WorkerWindow;
+  readonly monitor: AttemptMonitor;
+  call: CallHandle['call'] = undefined;
+  onEnded: CallHandle['onEnded'] = undefined;
+  /** Set when another attempt has won. */
+  cancelled: RpcError | undefined = undefined;
+  /** Whether the caller has received this attempt's response metadata. No second attempt may run beside it then. */
+  isCommitted = false;
+  readonly #load: CallToken;
+  readonly #meter: MethodMeter | undefined;
+  /** Whether the call is a stream of a method with `@ownerOf`. */
+  readonly #followsKey: boolean;
+  #hasLeftFailedOwner = false;
+  #isReleased = false;
+  #isEnded = false;
+
+  constructor(owner: AttemptedCall, worker: Worker, now: number) {
+    const { context, capacity, method } = owner.route;
+    this.owner = owner;
+    this.worker = worker;
+    this.number = owner.made;
+    this.startedAt = now;
+    this.monitor = new AttemptMonitor(this);
+    this.#load = context.registry.acquireFor(worker.nodeId, owner.route.capacity.serviceHash);
+    this.#meter = context.callsMade.begin(worker.nodeId, method.name);
+    this.window = capacity.begin(worker, owner.options.priority);
+    this.#followsKey = method.ownerOf !== undefined && method.kind !== 'unary';
+    if (this.#followsKey) context.keyedStreams.add(this);
+  }
+
+  /** The options for the worker, with the time that is left. */
+  get callOptions(): CallOptions {
+    const { route, deadlineAt, options: given, signal } = this.owner;
+    // A stream of requests has waited for its connection.
+    const sentAt = route.method.kind === 'unary' ? this.startedAt : this.#now();
+    // The deadline may have passed while the worker was chosen, and 0 would mean no timeout.
+    const timeoutMs = deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - sentAt, 1);
+    const options = withSignal(given, signal);
+    options.handle = this;
+    options.timeoutMs = timeoutMs;
+    if (options.onResponseMetadata !== undefined) options.onResponseMetadata = (metadata) => this.#onMetadata(metadata);
+    return options;
+  }
+
+  get isRequestChecked(): boolean {
+    return this.owner.policy.isTooNew;
+  }
+
+  #onMetadata(metadata: Metadata): void {
+    if (this.cancelled !== undefined) return;
+    this.isCommitted = true;
+    this.owner.race?.commit(this);
+    this.owner.options.onResponseMetadata?.(metadata);
+  }
+
+  /** Ends the attempt with success. */
+  succeed(now: number = this.#now()): void {
+    this.#isEnded = true;
+    this.monitor.succeeded(now);
+    this.#release(undefined, now);
+  }
+
+  /** Ends the attempt with an error, perhaps after some items. */
+  fail(error: RpcError): Failure {
+    const { registry, connections } = this.owner.route.context;
+    const { worker, call } = this;
+    const now = this.#now();
+    // An abort reason, or what the stream of requests throws, can have any code.
+    const isAborted = error.code !== 'DEADLINE_EXCEEDED' && this.owner.signal?.aborted === true;
+    const kind = classifyFailure(error, {
+      isConnected: connections.isOpen(worker),
+      isConnectionLost: call?.isConnectionLost === true,
+      isEndedByCaller: isAborted || call?.sender?.hasFailed === true,
+      isShuttingDown: isFromShutdown(error) || registry.hasLeft(worker) || this.#hasLeftFailedOwner,
+      isRelayed: this.owner.policy.rules.isRelayed,
+      isTooNew: call?.isTooNew === true,
+    });
+    const hasCrashed = kind === 'lost' || this.#hasLeftFailedOwner || error.metadata[CRASHED_KEY] !== undefined;
+    const failure = { kind, error, nodeId: worker.nodeId, hasCrashed };
+    this.#isEnded = true;
+    // The next call that gets the slot must already know what is wrong with the worker.
+    this.monitor.failed(failure, now);
+    this.#release(error, now, kind === 'full');
+    return failure;
+  }
+
+  /** Ends the attempt because the caller gave up. False if it had ended already. */
+  abandon(): boolean {
+    if (this.#isEnded) return false;
+    const now = this.#now();
+    this.#isEnded = true;
+    this.monitor.abandoned(now);
+    this.#release(undefined, now);
+    return true;
+  }
+
+  hedge(budget: RetryBudget): void {
+    this.owner.race?.hedge(this, budget);
+  }
+
+  replace(): void {
+    this.owner.race?.replace(this);
+  }
+
+  /** Cancels this attempt, because its rival in a hedge has won. */
+  cancel(faster: Attempt): void {
+    if (faster.startedAt > this.startedAt) this.monitor.overtaken(this.#now());
+    this.cancelled = SLOWER;
+    this.call?.cancel(SLOWER);
+  }
+
+  /**
+   * Ends a stream whose worker has failed and whose key has a new owner. The call goes on at once,
+   * as after any move of its key. The failure counts as a crash, because the call may have caused
+   * it.
+   */
+  leaveFailedOwner(error: RpcError): void {
+    this.#hasLeftFailedOwner = true;
+    this.call?.cancel(error, { keepsItems: true });
+  }
+
+  /** Frees the slot at the worker. Idempotent. A stream may be read, and its worker judged, much later or never. */
+  release(error: RpcError | undefined): void {
+    this.#release(error, this.#now());
+  }
+
+  #release(error: RpcError | undefined, now: number, isFull = false): void {
+    if (this.#isReleased) return;
+    this.#isReleased = true;
+    const { route, options } = this.owner;
+    // Being slower than another worker is no failure.
+    this.#meter?.end(now - this.startedAt, this.cancelled === undefined ? countedError(route.method, error) : undefined);
+    this.monitor.released();
+    if (this.#followsKey) route.context.keyedStreams.delete(this);
+    if (error !== undefined && isFull) route.capacity.refused(this.window, askedPauseMs(error), options.priority);
+    else route.capacity.end(this.window);
+    this.#load.release();
+  }
+
+  /** Turns any error that kept the connection from opening, such as an odd address or a broken handshake, into `UNAVAILABLE`. */
+  translate(error: RpcError): RpcError {
+    const { code, notTaken, message } = error;
+    if (!notTaken || this.call !== undefined || code === 'CANCELLED' || CONNECTION_ERRORS.has(code)) return error;
+    const { connections } = this.owner.route.context;
+    return connections.isOpen(this.worker) ? error : new RpcError('UNAVAILABLE', message, { notTaken, cause: error });
+  }
+
+  #now(): number {
+    return this.owner.route.context.runtime.clock.now();
+  }
+}
+
+const SLOWER = new RpcError('CANCELLED', 'Another worker was faster');

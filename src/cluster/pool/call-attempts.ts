@@ -1,0 +1,299 @@
+import { changedError, type FailedAttempt, isUnreadable, RpcError } from '../../base/errors/rpc-error.ts';
+import type { AnySignal } from '../../base/util/abort.ts';
+import { waitFor } from '../../base/util/wait.ts';
+import { signalOf } from '../../rpc/call-signal.ts';
+import { type CallOptions, isIdempotentCall, resolveTimeoutMs } from '../../rpc/channel.ts';
+import { abortError } from '../../rpc/client/outgoing-call.ts';
+import { unknownMethod } from '../../rpc/engine/served-methods.ts';
+import type { AttemptCounts } from '../../rpc/meters/call-meter.ts';
+import { warnOfWrongCall } from '../../rpc/mistakes.ts';
+import type { Failure } from '../../rpc/retry/failure.ts';
+import type { RetryBudget } from '../../rpc/retry/retry-budget.ts';
+import { RetryPolicy, SINGLE_CALL } from '../../rpc/retry/retry-policy.ts';
+import { isReplayable, releaseRequests, toRequests } from '../../rpc/streams/request-source.ts';
+import { Attempt, type AttemptedCall } from './attempt.ts';
+import type { ClientContext, ClusterCall } from './client-context.ts';
+import { HedgeRace, type RacedCall, type Success } from './hedge-race.ts';
+import { ReplayableRequests } from './replayable-requests.ts';
+import { Route } from './route.ts';
+import type { Worker } from './routing/worker.ts';
+import { WorkerSearch } from './worker-search.ts';
+import { WorkerWait } from './worker-wait.ts';
+
+/** How a call is sent to one worker. */
+export interface Sender<T> {
+  /** Takes the place of the signal of the call's options. */
+  readonly signal?: AnySignal;
+  /** Resolves with the response, or the first item of a stream. */
+  send(attempt: Attempt, request: unknown): Promise<T>;
+  /** Disposes of the response of an attempt that has lost a hedge. */
+  discard?(response: T): void;
+}
+
+/** What a call makes of its outcome. It runs inside the retry loop, because a second promise would cost as much as choosing a worker. */
+export interface Ending<T, TResult> {
+  succeeded(success: Success<T>): TResult;
+  failed(error: RpcError): TResult;
+}
+
+/**
+ * The retry loop of one call. {@link WorkerSearch} finds a worker, or {@link WorkerWait} waits for one. An {@link Attempt} runs there, in a
+ * {@link HedgeRace} if the call is idempotent. After a failure, the {@link RetryPolicy} says whether and when the call goes on.
+ */
+export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
+  readonly route: Route;
+  readonly options: CallOptions;
+  readonly signal: AnySignal | undefined;
+  readonly policy: RetryPolicy;
+  readonly prefer: ClusterCall['prefer'];
+  readonly patience: ClusterCall['patience'];
+  readonly startedAt: number;
+  readonly deadlineAt: number;
+  readonly waitForWorkerMs: number;
+  readonly race: HedgeRace<T> | undefined;
+  made = 0;
+  #request: unknown;
+  readonly #onWait: ClusterCall['onWait'];
+  readonly #askForSecond: ClusterCall['secondRequest'];
+  #hasSecond: Promise<boolean> | undefined;
+  readonly #sender: Sender<T>;
+  readonly #isIdempotent: boolean;
+  readonly #streamsRequests: boolean;
+  /** A stream of requests that can be read only once. It goes to another worker only until one has accepted it. */
+  readonly #requests: ReplayableRequests | undefined;
+  readonly #search: WorkerSearch;
+  /** Most calls never wait, so this is created at the first use. */
+  #lazyWait: WorkerWait | undefined;
+  #failures: readonly FailedAttempt[] = NO_FAILURES;
+  /** A handler may have received the call. */
+  #wasTaken = false;
+  /** The last attempt ended because its worker went away. */
+  #hasLostWorker = false;
+
+  constructor(context: ClientContext, call: ClusterCall, sender: Sender<T>) {
+    const { method, options, request } = call;
+    const timeoutMs = resolveTimeoutMs(method, options, method.kind === 'unary' ? context.defaultTimeoutMs : 0);
+    const now = context.runtime.clock.now();
+    warnOfWrongCall(context.runtime.logger, method, options);
+    this.policy = call.policy ?? new RetryPolicy(SINGLE_CALL);
+    this.route = Route.of(context, call);
+    this.prefer = call.prefer;
+    this.patience = call.patience;
+    this.#onWait = call.onWait;
+    this.options = options;
+    this.signal = sender.signal ?? signalOf(options);
+    this.startedAt = now;
+    this.deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : now + timeoutMs;
+    this.waitForWorkerMs = call.isBroadcast ? 0 : context.waitForWorkerMs;
+    this.#request = request;
+    this.#askForSecond = call.secondRequest;
+    this.#sender = sender;
+    this.#isIdempotent = isIdempotentCall(method, options);
+    this.#streamsRequests = method.kind === 'clientStreaming' || method.kind === 'bidirectional';
+    if (this.#streamsRequests && !isReplayable(request)) this.#requests = new ReplayableRequests(request as Iterable<unknown>);
+    this.race = (this.#isIdempotent || call.secondRequest) && this.#requests === undefined ? new HedgeRace(this) : undefined;
+    this.#search = new WorkerSearch(this);
+    call.policy?.beginCall();
+    this.route.budgets.retries.recordCall(now);
+    this.route.budgets.hedges?.recordCall(now);
+  }
+
+  /**
+   * Sends the call to one worker after the other, until one responds. Waits while no worker can take it.
+   * `ending` gets the success or the error: the last failure, `UNAVAILABLE` if there was no worker in time, `CANCELLED` if the caller gave up.
+   */
+  async run<TResult>(ending: Ending<T, TResult>): Promise<TResult> {
+    let outcome: Success<T> | Failure;
+    try {
+      for (let reason: keyof AttemptCounts = 'first', now = this.startedAt; ; now = this.#now()) {
+        const worker = this.#search.findNow(now);
+        const attempt: Attempt = worker ? this.#attemptAt(worker, reason, now) : await this.#waitForWorker(reason);
+        try {
+          outcome = this.race ? await this.race.run(attempt) : this.succeeded(attempt, await this.send(attempt));
+        } catch (thrown) {
+          outcome = this.failed(attempt, thrown);
+        }
+        if (outcome.kind === 'success') break;
+        await this.#pauseAfter(outcome);
+        reason = outcome.error.notTaken ? 'failover' : 'retry';
+      }
+    } catch (error) {
+      this.#requests?.close();
+      this.noteEarlyEnd();
+      return ending.failed(this.#withAttempts(this.policy.explainUnread(RpcError.from(error))));
+    }
+    return ending.succeeded(outcome);
+  }
+
+  /** The response was a stream, and broke off. Returns the error for the caller. */
+  brokeOff(attempt: Attempt, error: RpcError): RpcError {
+    this.noteEarlyEnd();
+    this.#record(attempt, attempt.fail(error));
+    return this.#withAttempts(this.policy.explain(error));
+  }
+
+  /** The call has failed, or its caller has left it. Idempotent. */
+  noteEarlyEnd(): void {
+    this.#lazyWait?.noteEnd();
+  }
+
+  /** Never throws, or the attempt would keep its slot. */
+  send(attempt: Attempt): Promise<T> {
+    const request = this.#requests?.forAttempt() ?? this.#request;
+    if (this.#streamsRequests) return this.#connect(attempt.worker).then(() => this.#sender.send(attempt, request));
+    try {
+      return this.#sender.send(attempt, request);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  succeeded(attempt: Attempt, response: T): Success<T> {
+    const at = this.#now();
+    attempt.monitor.responded(at);
+    this.#requests?.commit();
+    if (this.policy.isTooNew && this.route.context.registry.isCurrent(attempt.worker))
+      this.route.stats.newerWorkers.add(attempt.worker.nodeId);
+    this.policy.served();
+    return { kind: 'success', attempt, response, at };
+  }
+
+  failed(attempt: Attempt, thrown: unknown): Failure {
+    const failure = attempt.fail(attempt.translate(RpcError.from(thrown)));
+    this.#record(attempt, failure);
+    if (!attempt.cancelled) this.#search.noteFailure(failure, this.#now());
+    return failure;
+  }
+
+  hedgeOf({ worker }: Attempt, budget: RetryBudget): Attempt | undefined {
+    const now = this.#now();
+    // An upload is too costly to send twice for being late, and a call with an address has only one worker.
+    if (this.#streamsRequests || this.route.address !== undefined || !this.#mayHedge(now) || budget.left(now) === 0) return undefined;
+    const other = this.#search.findNow(now, worker);
+    return other && budget.tryRetry(now) ? this.#attemptAt(other, 'hedge', now) : undefined;
+  }
+
+  async replacementOf({ worker }: Attempt, signal: AbortSignal): Promise<Attempt | undefined> {
+    if (!this.#mayHedge(this.#now()) || this.route.context.registry.isCurrent(worker)) return undefined;
+    this.#hasSecond ??= this.#askForSecond?.().then(
+      (source) => this.#switchTo(source),
+      () => false,
+    );
+    if (this.#hasSecond && (!(await this.#hasSecond) || signal.aborted)) return undefined;
+    return this.#wait.forReplacement(worker, (other, now) => this.#attemptAt(other, 'hedge', now), signal);
+  }
+
+  /** Has later attempts send this upload. Returns false if it can be read only once, since a full worker may refuse it. */
+  #switchTo(source: unknown): boolean {
+    const requests = toRequests(source as Iterable<unknown>);
+    if (isReplayable(requests)) this.#request = requests;
+    else releaseRequests(requests);
+    return this.#request === requests;
+  }
+
+  #mayHedge(now: number): boolean {
+    return now < this.deadlineAt && !this.signal?.aborted && this.policy.mayHedge(this.maxAttempts, now);
+  }
+
+  lostOne(failure: Failure): void {
+    this.policy.failedBesideHedge(failure);
+  }
+
+  discard(response: T): void {
+    this.#sender.discard?.(response);
+  }
+
+  get #wait(): WorkerWait {
+    this.#lazyWait ??= new WorkerWait(this, this.#search);
+    return this.#lazyWait;
+  }
+
+  #waitForWorker(reason: keyof AttemptCounts): Promise<Attempt> {
+    if (this.patience?.() === 'nothing') throw new RpcError('NOT_FOUND', 'No further worker has a free slot', { notTaken: true });
+    this.#onWait?.();
+    return this.#wait.forWorker((worker, now) => this.#attemptAt(worker, reason, now), this.#wasTaken);
+  }
+
+  #attemptAt(worker: Worker, reason: keyof AttemptCounts, now: number): Attempt {
+    const { attempts, runtime } = this.route.context;
+    this.made++;
+    this.policy.attempted(now);
+    attempts[reason]++;
+    runtime.meter.attempts[reason]++;
+    return new Attempt(this, worker, now);
+  }
+
+  #record({ worker, startedAt, cancelled }: Attempt, failure: Failure): void {
+    const { error } = failure;
+    const now = this.#now();
+    const failed = { worker: worker.label, ms: Math.round(now - startedAt), code: error.code };
+    this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), failed];
+    this.#wasTaken ||= !error.notTaken;
+    this.#hasLostWorker = failure.kind === 'lost' || failure.kind === 'shutdown';
+    if (!cancelled) this.policy.failed(failure, now);
+  }
+
+  /** Waits until it is time for the next attempt. @throws RpcError the failure, when it ends the call. */
+  async #pauseAfter(failure: Failure): Promise<void> {
+    const { error } = failure;
+    const { context, method } = this.route;
+    const { signal } = this;
+    const mayRunAgain = this.#isIdempotent && this.#requests === undefined;
+    if (this.#streamsRequests && (!(error.notTaken || mayRunAgain) || this.#requests?.rewind() === false)) throw error;
+    if (signal?.aborted) throw abortError(method.name, signal);
+    const now = this.#now();
+    this.#wait.noteFailure(failure);
+    const ms = this.policy.delayMs(failure, {
+      now,
+      isIdempotent: this.#isIdempotent,
+      maxAttempts: this.maxAttempts,
+      outlook: this.#search.outlook(failure, now),
+      isStuck: () => this.#wait.remainingMs(now) <= 0,
+      budget: this.route.budgets.retries,
+      random: context.runtime.random,
+    });
+    if (now + ms >= this.deadlineAt) throw error;
+    if (ms === 0) return;
+    await context.waiting.pause(ms, signal);
+    if (signal?.aborted) throw abortError(method.name, signal);
+    if (this.#now() >= this.deadlineAt) throw error;
+  }
+
+  /** Interceptors may read a stream of requests ahead, so the connection has to be there first, and the worker must have the method. */
+  async #connect(worker: Worker): Promise<void> {
+    const { context, method } = this.route;
+    const { clock } = context.runtime;
+    const check = async (): Promise<void> => {
+      if (await context.connections.client(worker).lacks(method.name)) throw unknownMethod(method);
+    };
+    try {
+      // If the wait ends early, the call fails as it starts.
+      await waitFor(check(), { clock, signal: this.signal, ms: this.deadlineAt - clock.now() });
+    } catch (thrown) {
+      const error = RpcError.from(thrown);
+      if (error.code !== 'CANCELLED') throw changedError(error, { notTaken: true });
+      throw new RpcError('UNAVAILABLE', `${worker.label} went away while the connection was opened`, { notTaken: true, cause: error });
+    }
+  }
+
+  #withAttempts(error: RpcError): RpcError {
+    const { nodeId } = this.options;
+    // An error about the call itself stays as it is.
+    const isAboutWorker = (error.notTaken && !isUnreadable(error)) || this.#hasLostWorker;
+    const message = nodeId !== undefined && isAboutWorker ? `Worker "${nodeId}": ${error.message}` : error.message;
+    return changedError(error, { message, attempts: this.#failures, notTaken: error.notTaken && !this.#wasTaken });
+  }
+
+  get maxAttempts(): number {
+    return Math.min(this.route.method.maxAttempts ?? this.route.context.maxAttempts, MAX_ATTEMPTS);
+  }
+
+  #now(): number {
+    return this.route.context.runtime.clock.now();
+  }
+}
+
+/** gRPC's cap (gRFC A6): more attempts make an overload worse. */
+const MAX_ATTEMPTS = 5;
+const MAX_SHOWN_ATTEMPTS = 10;
+const NO_FAILURES: readonly FailedAttempt[] = Object.freeze([]);

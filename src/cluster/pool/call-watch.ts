@@ -1,0 +1,144 @@
+import { channel } from 'node:diagnostics_channel';
+import type { Clock } from '../../base/interfaces/environment.ts';
+import type { CallOptions, Channel } from '../../rpc/channel.ts';
+import { type Interceptor, intercept } from '../../rpc/interceptors.ts';
+import type { AvoidedWorkers, CallsAtWorker, FirstItems } from '../../rpc/meters/service-meter.ts';
+import { isInternal } from '../../rpc/observed-calls.ts';
+import { serviceOf } from '../../rpc/reflection.ts';
+import { DONE } from '../../rpc/streams/iteration.ts';
+import type { AnyMethod } from '../../rpc/wire/method.ts';
+import type { CallWatcher, OwnCalls } from './own-calls.ts';
+import type { PoolHost } from './pool-host.ts';
+import type { MethodStatsTable } from './routing/method-stats.ts';
+
+/** A call as its caller made it, however many attempts and resumptions it takes. */
+export interface WatchedCall {
+  readonly method: AnyMethod;
+  readonly request: unknown;
+  readonly options: CallOptions;
+}
+
+/** Follows the calls of a cluster client for a trace. */
+export interface CallTracer {
+  /** Surrounds a whole call. */
+  readonly interceptor: Interceptor;
+  /** Runs in the async context of the call. Returns what to call when the wait has ended. */
+  beginWait(call: Omit<WatchedCall, 'request'>): () => void;
+}
+
+/** Published on {@link CALL_WATCH_CHANNEL} when a cluster client is made. Subscribers add to the list. */
+export interface CallWatchMessage {
+  readonly tracers: CallTracer[];
+}
+
+export const CALL_WATCH_CHANNEL = 'rpcnet:call-watch';
+
+/** Shows the calls of one cluster client to operators, in the figures of its node and in traces, and its streams to {@link OwnCalls}. */
+export class CallWatch {
+  readonly #host: PoolHost;
+  readonly #atWorkers: () => readonly CallsAtWorker[];
+  readonly #avoided: () => readonly AvoidedWorkers[];
+  readonly #ownCalls: OwnCalls;
+  readonly #tracers: CallTracer[] = [];
+
+  /** `atWorkers` and `inTrouble` are called only when figures are read. */
+  constructor(host: PoolHost, atWorkers: () => readonly CallsAtWorker[], inTrouble: MethodStatsTable['inTrouble']) {
+    this.#ownCalls = host.ownCalls;
+    this.#host = host;
+    this.#atWorkers = atWorkers;
+    this.#avoided = () => inTrouble(host.runtime.clock.now()).map(({ method, avoided }) => ({ name: serviceOf(method), avoided }));
+    host.meters.serviceMeters.avoided.add(this.#avoided);
+    host.meters.serviceMeters.callers.add(atWorkers);
+    channel(CALL_WATCH_CHANNEL).publish({ tracers: this.#tracers } satisfies CallWatchMessage);
+  }
+
+  /** Makes a call with a single response through `run`. */
+  unary<TCall extends WatchedCall, T>(call: TCall, run: (call: TCall) => Promise<T>): Promise<T> {
+    if (this.#tracers.length === 0) return run(call);
+    const unary = (_: AnyMethod, request: unknown, options: CallOptions): Promise<T> => run({ ...call, request, options });
+    return this.#traced({ unary }).unary(call.method, call.request, call.options) as Promise<T>;
+  }
+
+  /** Makes a call with a stream of responses through `run`. */
+  stream<TCall extends WatchedCall, T>(
+    call: TCall,
+    run: (call: TCall, watcher: CallWatcher) => AsyncIterableIterator<T>,
+  ): AsyncIterableIterator<T> {
+    const counted = (call: TCall): AsyncIterableIterator<T> => this.#ownCalls.stream((watcher) => run(call, watcher), call);
+    const items = this.#tracers.length === 0 ? counted(call) : this.#tracedStream(call, counted);
+    const { runtime } = this.#host;
+    const { isCounting, serviceMeters } = this.#host.meters;
+    if (!(isCounting || runtime.meter.isOn) || isInternal(call.method)) return items;
+    return new TimedStream(items, serviceMeters.of(serviceOf(call.method.name)).clientFirstItems, runtime.clock);
+  }
+
+  /**
+   * The call begins to wait for a worker; to be called in its async context. `since` is when it began, if no handler has had it yet.
+   * Returns what to call once when the wait has ended.
+   */
+  beginWait(call: Omit<WatchedCall, 'request'>, since: number | undefined): () => void {
+    const { runtime } = this.#host;
+    const { serviceMeters } = this.#host.meters;
+    const endWait = serviceMeters.of(serviceOf(call.method.name)).beginWait(since);
+    const { meterName } = call.options;
+    const endOwnWait = meterName === undefined ? undefined : serviceMeters.of(meterName).beginWait(since);
+    const endSpans = this.#tracers.map((tracer) => tracer.beginWait(call));
+    runtime.meter.waitingCalls++;
+    return () => {
+      runtime.meter.waitingCalls--;
+      endWait();
+      endOwnWait?.();
+      for (const end of endSpans) end();
+    };
+  }
+
+  close(): void {
+    this.#host.meters.serviceMeters.callers.delete(this.#atWorkers);
+    this.#host.meters.serviceMeters.avoided.delete(this.#avoided);
+  }
+
+  #tracedStream<TCall extends WatchedCall, T>(call: TCall, run: (call: TCall) => AsyncIterableIterator<T>): AsyncIterableIterator<T> {
+    const stream = (_: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<T> => run({ ...call, request, options });
+    return this.#traced({ stream }).stream(call.method, call.request, call.options) as AsyncIterableIterator<T>;
+  }
+
+  /** `inner` has the one method of a channel that the call needs. */
+  #traced(inner: Partial<Record<'unary' | 'stream', unknown>>): Channel {
+    return intercept(
+      inner as Channel,
+      this.#tracers.map(({ interceptor }) => interceptor),
+    );
+  }
+}
+
+/** Notes the time to the first item, from the first read: that starts the call. Later items pass through without another promise. */
+class TimedStream<T> implements AsyncIterableIterator<T> {
+  readonly #items: AsyncIterator<T>;
+  readonly #clock: Clock;
+  #firstItems: FirstItems | undefined;
+
+  constructor(items: AsyncIterator<T>, firstItems: FirstItems, clock: Clock) {
+    this.#items = items;
+    this.#firstItems = firstItems;
+    this.#clock = clock;
+  }
+
+  next(): Promise<IteratorResult<T>> {
+    const firstItems = this.#firstItems;
+    if (firstItems === undefined) return this.#items.next();
+    this.#firstItems = undefined;
+    const startedAt = this.#clock.now();
+    return this.#items.next().then((result) => {
+      if (!result.done) firstItems.note(startedAt);
+      return result;
+    });
+  }
+
+  return(): Promise<IteratorResult<T>> {
+    return this.#items.return?.() ?? Promise.resolve(DONE);
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+}

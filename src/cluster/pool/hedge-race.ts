@@ -1,0 +1,142 @@
+import { AsyncResource } from 'node:async_hooks';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Failure } from '../../rpc/retry/failure.ts';
+import type { RetryBudget } from '../../rpc/retry/retry-budget.ts';
+import type { Attempt } from './attempt.ts';
+
+/** The attempt that got the response, or the first item of a stream. It has not ended yet. */
+export interface Success<T> {
+  readonly kind: 'success';
+  readonly attempt: Attempt;
+  readonly response: T;
+  readonly at: number;
+}
+
+/** What a race needs of its call. */
+export interface RacedCall<T> {
+  send(attempt: Attempt): Promise<T>;
+  succeeded(attempt: Attempt, response: T): Success<T>;
+  failed(attempt: Attempt, thrown: unknown): Failure;
+  /** Begins an attempt at another worker, if one is free and the budget allows it. */
+  hedgeOf(attempt: Attempt, budget: RetryBudget): Attempt | undefined;
+  /** Begins an attempt at the next worker that has a slot, unless the signal aborts first. */
+  replacementOf(attempt: Attempt, signal: AbortSignal): Promise<Attempt | undefined>;
+  /** An attempt has failed while the other one still runs. */
+  lostOne(failure: Failure): void;
+  discard(response: T): void;
+}
+
+/** Hedging: runs an attempt, and a second one beside it when the first takes long. The first response wins. Only for idempotent calls. */
+export class HedgeRace<T> {
+  readonly #call: RacedCall<T>;
+  /** The caller's async context. A shared timer starts the hedge, and interceptors and strategies must not run in that timer's context. */
+  readonly #scope = new AsyncResource('RpcAttempts');
+  readonly #running: Attempt[] = [];
+  /** Set while a second attempt waits for a slot. */
+  #queued: AbortController | undefined;
+  /** The attempt whose worker was declared failed. */
+  #stranded: Attempt | undefined;
+  /**
+   * Set when one of two attempts was cancelled, for example because the source of an upload cannot be opened twice. A replacement would end
+   * the same way, so none is started, and the remaining attempt runs alone.
+   */
+  #staysAlone = false;
+  #settle!: (outcome: Success<T> | Failure) => void;
+
+  constructor(call: RacedCall<T>) {
+    this.#call = call;
+  }
+
+  /** Resolves with the first response, an error that is about the call, or the last failure. */
+  run(attempt: Attempt): Promise<Success<T> | Failure> {
+    return new Promise((resolve) => {
+      this.#settle = resolve;
+      this.#start(attempt);
+    });
+  }
+
+  /** Starts a second attempt at another worker, because `attempt` is slow. */
+  hedge(attempt: Attempt, budget: RetryBudget): void {
+    if (!this.#isAlone(attempt)) return;
+    try {
+      this.#scope.runInAsyncScope(() => {
+        const second = this.#call.hedgeOf(attempt, budget);
+        if (second) this.#start(second);
+      });
+    } catch (thrown) {
+      warnOf(attempt, thrown);
+    }
+  }
+
+  /**
+   * Starts a second attempt at the next free worker, because the worker of `attempt` was declared failed. The first attempt goes on: its
+   * worker may only have a blocked event loop.
+   */
+  replace(attempt: Attempt): void {
+    if (!this.#isAlone(attempt) || this.#staysAlone) return;
+    this.#stranded = attempt;
+    this.#queued = new AbortController();
+    const { signal } = this.#queued;
+    void this.#scope.runInAsyncScope(async () => {
+      const second = await this.#call.replacementOf(attempt, signal).catch((thrown: unknown) => void warnOf(attempt, thrown));
+      if (signal.aborted) return void second?.abandon();
+      this.#queued = undefined;
+      if (second) this.#start(second);
+    });
+  }
+
+  #isAlone(attempt: Attempt): boolean {
+    return this.#running.length === 1 && this.#running[0] === attempt && !this.#queued && !attempt.isCommitted;
+  }
+
+  #leaveQueue(): void {
+    this.#queued?.abort();
+    this.#queued = undefined;
+  }
+
+  /** Cancels the other attempt, if one runs or waits. */
+  commit(attempt: Attempt): void {
+    this.#leaveQueue();
+    const index = this.#running.findIndex((other) => other !== attempt);
+    if (index >= 0 && this.#running.includes(attempt)) this.#running.splice(index, 1)[0]?.cancel(attempt);
+  }
+
+  #start(attempt: Attempt): void {
+    this.#running.push(attempt);
+    this.#call.send(attempt).then(
+      (response) => this.#responded(attempt, response),
+      (thrown: unknown) => this.#failed(attempt, this.#call.failed(attempt, thrown)),
+    );
+  }
+
+  #responded(attempt: Attempt, response: T): void {
+    if (!attempt.cancelled) return this.#finish(attempt, this.#call.succeeded(attempt, response));
+    attempt.abandon();
+    this.#call.discard(response);
+  }
+
+  #failed(attempt: Attempt, failure: Failure): void {
+    if (attempt.cancelled) return;
+    this.#running.splice(this.#running.indexOf(attempt), 1);
+    if (failure.kind === 'callError' || this.#running.length === 0) return this.#finish(attempt, failure);
+    this.#call.lostOne(failure);
+    this.#staysAlone ||= failure.kind === 'cancelled';
+    // A full worker reserves its next slot only for a call that is in the queue.
+    if (failure.kind === 'full' && this.#stranded) this.replace(this.#stranded);
+  }
+
+  #finish(attempt: Attempt, outcome: Success<T> | Failure): void {
+    this.#settle(outcome);
+    this.#leaveQueue();
+    for (let other = this.#running.pop(); other; other = this.#running.pop()) if (other !== attempt) other.cancel(attempt);
+  }
+}
+
+/**
+ * Logs an error from starting a second attempt, such as one of a custom strategy. The call goes on: its first attempt may still succeed.
+ */
+function warnOf({ owner }: Attempt, thrown: unknown): void {
+  const { context, method } = owner.route;
+  if (context.connections.isClosed) return;
+  context.registry.warn('could not choose a second worker for a slow call', RpcError.from(thrown), { method: method.name });
+}

@@ -1,0 +1,144 @@
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock } from '../../base/interfaces/environment.ts';
+import type { CallHandle } from '../../rpc/channel.ts';
+import type { RetryPolicy } from '../../rpc/retry/retry-policy.ts';
+import { isActive, type NodeInfo, type NodeState } from '../swim/node-info.ts';
+import { type CandidatePool, isMatch } from './routing/candidates.ts';
+import type { Worker, WorkerEvent } from './routing/worker.ts';
+import type { WorkerConnections } from './worker-connections.ts';
+import type { WorkerRegistry } from './worker-registry.ts';
+
+/** What {@link KeyedStreams} sees of an attempt. */
+interface KeyedAttempt extends Pick<CallHandle, 'call'> {
+  readonly worker: Worker;
+  readonly owner: { readonly policy: RetryPolicy; readonly route: { readonly target: Worker | undefined; readonly pool: CandidatePool } };
+  leaveFailedOwner(error: RpcError): void;
+}
+
+/** One process of a worker. A restart under the same node id has a higher epoch. */
+type WorkerProcess = Pick<Worker, 'nodeId' | 'epoch'>;
+
+/**
+ * Failover for the streams of methods with `@ownerOf`. In a planned change, the former owner ends
+ * the streams of a moved key. A failed owner cannot do that, so the caller ends them here.
+ *
+ * A stream becomes an orphan when its worker is declared failed or has restarted, and stops being
+ * one if the same process comes back. An orphan is ended as soon as its key has a new owner. A
+ * worker that is merely missing from the view, as when a pool forgets its nodes, has not failed.
+ */
+export class KeyedStreams {
+  readonly #registry: WorkerRegistry;
+  readonly #connections: WorkerConnections;
+  readonly #clock: Clock;
+  readonly #running = new Set<KeyedAttempt>();
+  /** The running streams whose worker has failed, each with the process that failed. */
+  readonly #orphans = new Map<KeyedAttempt, WorkerProcess>();
+  /** The failed process that a stream has last left, by the policy that its attempts share. */
+  readonly #lastLeft = new WeakMap<RetryPolicy, WorkerProcess>();
+  #hasNewFailure = false;
+  #isCheckScheduled = false;
+
+  constructor(registry: WorkerRegistry, connections: WorkerConnections, clock: Clock) {
+    this.#registry = registry;
+    this.#connections = connections;
+    this.#clock = clock;
+  }
+
+  /** Watches an attempt until {@link delete} is called for it. */
+  add(attempt: KeyedAttempt): void {
+    this.#running.add(attempt);
+    this.#forgetCrashIfBack(attempt.owner.policy);
+  }
+
+  /**
+   * A process that was declared failed and is back was only paused or cut off, and has not crashed.
+   */
+  #forgetCrashIfBack(policy: RetryPolicy): void {
+    const left = this.#lastLeft.get(policy);
+    const node = left && this.#registry.source.nodes().find(({ nodeId }) => nodeId === left.nodeId);
+    if (node === undefined || node.epoch !== left?.epoch || !isActive(node.state)) return;
+    this.#lastLeft.delete(policy);
+    policy.forgetCrash();
+  }
+
+  delete(attempt: KeyedAttempt): void {
+    this.#running.delete(attempt);
+    this.#orphans.delete(attempt);
+  }
+
+  /** Takes an event of the registry. Call it before the worker's connection is retired. */
+  handleEvent(event: WorkerEvent): void {
+    if (this.#running.size === 0) return;
+    if (event.kind === 'workerFailed') this.#hasNewFailure = true;
+    else if (event.kind === 'workerUpdated' && event.worker.epoch > event.previous.epoch) void this.#checkRestart(event.previous);
+    // A restarted worker whose tags have not arrived yet looks as if it had changed them.
+    else if (event.kind === 'workerLeft' && event.reason === 'retagged' && !this.#registry.hasDeparted(event.worker))
+      void this.#checkRestart(event.worker);
+    this.#scheduleCheck();
+  }
+
+  /**
+   * A caller can reconnect to a restarted worker before gossip reports the restart, and its streams
+   * then run at the new process already. So the streams are orphans only if their connection is
+   * dead.
+   */
+  async #checkRestart(previous: Worker): Promise<void> {
+    const attempts = [...this.#running].filter(({ worker, call }) => worker.nodeId === previous.nodeId && call?.isEnded === false);
+    if (attempts.length === 0) return;
+    try {
+      await this.#connections.expectAlive(previous, undefined);
+    } catch {
+      for (const attempt of attempts) if (this.#running.has(attempt)) this.#orphans.set(attempt, previous);
+      this.#scheduleCheck();
+    }
+  }
+
+  /** One change of the view can cause many events, and they share one check. */
+  #scheduleCheck(): void {
+    if (this.#isCheckScheduled || !(this.#hasNewFailure || this.#orphans.size > 0)) return;
+    this.#isCheckScheduled = true;
+    this.#clock.afterInput(() => this.#check());
+  }
+
+  #check(): void {
+    const { source } = this.#registry;
+    const nodes = source.nodes();
+    const hasNewFailure = this.#hasNewFailure;
+    this.#isCheckScheduled = false;
+    this.#hasNewFailure = false;
+    if (mayBeCutOff(nodes, this.#registry)) return this.#orphans.clear();
+    const byId = new Map(nodes.map((node) => [node.nodeId, node]));
+    for (const attempt of hasNewFailure ? this.#running : []) {
+      const node = byId.get(attempt.worker.nodeId);
+      if (node?.state === 'failed' && node.epoch >= attempt.worker.epoch) this.#orphans.set(attempt, node);
+    }
+    for (const [attempt, failed] of this.#orphans) {
+      const node = byId.get(failed.nodeId);
+      if (node?.epoch === failed.epoch && isActive(node.state)) this.#orphans.delete(attempt);
+      else this.#endIfMoved(attempt, failed);
+    }
+  }
+
+  #endIfMoved(attempt: KeyedAttempt, failed: WorkerProcess): void {
+    const { route, policy } = attempt.owner;
+    // In a large cluster, a node that is cut off suspects one worker after the other, and declares
+    // the first ones failed long before it loses its quorum.
+    if (route.target === undefined || route.pool.suspect.length > 0 || attempt.call?.isEnded !== false) return;
+    this.#orphans.delete(attempt);
+    this.#forgetCrashIfBack(policy);
+    this.#lastLeft.set(policy, failed);
+    const message = `${attempt.worker.label}, the owner of this call's key, has failed. A stream follows its key with the option resume`;
+    attempt.leaveFailedOwner(new RpcError('UNAVAILABLE', message));
+  }
+}
+
+/**
+ * Whether the node that has this view may be cut off itself, in which case the workers that it has
+ * declared failed probably still own their keys. The failure of a single worker is always believed,
+ * because a cluster of two nodes, or one whose callers have died, could otherwise never fail over.
+ */
+function mayBeCutOff(nodes: readonly NodeInfo[], { source, workerFilter }: WorkerRegistry): boolean {
+  const count = (wanted: NodeState): number => nodes.filter(({ state }) => state === wanted).length;
+  const failedWorkers = nodes.filter((node) => node.state === 'failed' && isMatch(workerFilter, node, () => {}));
+  return count('suspect') >= count('alive') || (source.hasQuorum?.() === false && failedWorkers.length > 1);
+}

@@ -1,0 +1,269 @@
+import { RpcError } from '../../../base/errors/rpc-error.ts';
+import { ServiceWorkers } from './service-workers.ts';
+import { firstAfter, type PickContext } from './strategies.ts';
+import { parseTagFilter, type TagFilter, type TagFilterInput } from './tag-filter.ts';
+import { isServing, type LiveWorker, mayHaveService } from './worker.ts';
+
+/** Caches which workers match a filter until the workers change, so that a call does not compare the tags of a thousand workers. */
+export class CandidatePools {
+  readonly #workers: WorkerTable;
+  readonly #onFailure: OnFilterFailure;
+  readonly #byInput = new Map<string, CandidatePool>();
+  /** Different ways to write a filter share a pool. */
+  readonly #byDescription = new Map<string, CandidatePool>();
+  readonly #byFunction = new WeakMap<object, CandidatePool>();
+  #groups = new Groups([]);
+
+  constructor(workers: WorkerTable, onFailure: OnFilterFailure) {
+    this.#workers = workers;
+    this.#onFailure = onFailure;
+  }
+
+  /** Returns the workers that match now; valid until they change. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
+  poolFor(input: TagFilterInput): CandidatePool {
+    return (typeof input === 'function' ? this.#functionPool(input) : this.#pairsPool(input)).updated();
+  }
+
+  /** Returns a pool that is shared with no other filter. */
+  create(filter: TagFilter): CandidatePool {
+    return new CandidatePool(filter, { workers: this.#workers, onFailure: this.#onFailure });
+  }
+
+  /** The same object for all pools that have the same workers now. A pool keeps it while workers come and go, as long as the others of its group agree. */
+  groupOf(pool: CandidatePool): WorkerGroup {
+    const workers = this.#workers.ordered;
+    pool.updated();
+    if (this.#groups.workers !== workers || this.#groups.size > MAX_REMEMBERED_FILTERS) this.#groups = new Groups(workers);
+    if (pool.groupedBy !== this.#groups) this.#groups.add(pool);
+    return pool.group;
+  }
+
+  #functionPool(input: TagFilterInput & object): CandidatePool {
+    const pool = this.#byFunction.get(input) ?? this.create(parseTagFilter(input));
+    this.#byFunction.set(input, pool);
+    return pool;
+  }
+
+  #pairsPool(input: TagFilterInput): CandidatePool {
+    // An object is read each time, because it may have changed.
+    const known = typeof input === 'string' ? this.#byInput.get(input) : undefined;
+    if (known) return known;
+    const filter = parseTagFilter(input);
+    const pool = this.#byDescription.get(filter.description) ?? this.create(filter);
+    remember(this.#byDescription, filter.description, pool);
+    if (typeof input === 'string') remember(this.#byInput, input, pool);
+    return pool;
+  }
+}
+
+/** The workers that match one filter, and perhaps have one service. Each list is in ascending order of node id. */
+export class CandidatePool {
+  readonly filter: TagFilter;
+  /** Undefined for the pool of a filter alone. */
+  readonly service: string | undefined;
+  /** The pool of the same filter without a service. */
+  readonly anyService: CandidatePool;
+  /** What a strategy gets for calls without a key. Created once, because this is the hot path. */
+  readonly context: PickContext = { pool: this };
+  /** All workers of the pool, the local node included. */
+  matching: readonly LiveWorker[] = [];
+  healthy: readonly LiveWorker[] = [];
+  suspect: readonly LiveWorker[] = [];
+  /** The local node, if it could take the calls of this pool, and only the lack of `includeLocal` keeps it out of `healthy`. */
+  leftOut: LiveWorker | undefined;
+  /** The first worker that the filter threw for. */
+  failure: FilterFailure | undefined;
+  /** See {@link CandidatePools.groupOf}. */
+  group: WorkerGroup = { nodeIds: NO_IDS };
+  groupedBy: object | undefined;
+  readonly #source: PoolSource;
+  #workers: readonly LiveWorker[] = [];
+  #owners: readonly LiveWorker[] | undefined;
+  #nodeIds: ReadonlySet<string> | undefined;
+  #serviceWorkers: ServiceWorkers | undefined;
+  #byService: Map<string, CandidatePool> | undefined;
+
+  constructor(filter: TagFilter, source: PoolSource, narrowed?: { readonly from: CandidatePool; readonly service: string }) {
+    this.filter = filter;
+    this.service = narrowed?.service;
+    this.anyService = narrowed?.from ?? this;
+    this.#source = source;
+  }
+
+  /** Returns the workers of this pool that have the service, or may have it: see {@link mayHaveService}. */
+  withService(service: string): CandidatePool {
+    this.#byService ??= new Map();
+    let pool = this.#byService.get(service);
+    if (pool === undefined) {
+      pool = new CandidatePool(this.filter, this.#source, { from: this, service });
+      remember(this.#byService, service, pool);
+    }
+    return pool.updated();
+  }
+
+  /** The `matching` workers, without the local node once it has left its cluster. */
+  get members(): readonly LiveWorker[] {
+    return this.matching.filter(({ nodeId }) => nodeId !== this.#source.workers.leavingId);
+  }
+
+  /**
+   * The workers among which keys are shared: the ready ones. A worker that does not announce its services may lack this one, so it counts
+   * only while no worker of the pool does.
+   */
+  get owners(): readonly LiveWorker[] {
+    if (this.#owners !== undefined) return this.#owners;
+    const { members } = this;
+    const announced = members.filter(({ services = [] }) => services.length > 0);
+    const counted = announced.length > 0 ? announced : members.filter(({ services }) => services === undefined);
+    this.#owners = counted.filter(({ tags }) => isServing(tags, this.service ?? ''));
+    return this.#owners;
+  }
+
+  /** What the `matching` workers say about the pool's service, or without one about their servers. */
+  get serviceWorkers(): ServiceWorkers {
+    this.#serviceWorkers ??= new ServiceWorkers(this.service ?? '', this.matching);
+    return this.#serviceWorkers;
+  }
+
+  /** The ids of the `matching` workers. */
+  get nodeIds(): ReadonlySet<string> {
+    this.#nodeIds ??= new Set(this.matching.map(({ nodeId }) => nodeId));
+    return this.#nodeIds;
+  }
+
+  /** Brings the lists up to date if the workers have changed, and returns the pool. */
+  updated(): this {
+    const { ordered, leftOutId } = this.#source.workers;
+    if (ordered === this.#workers) return this;
+    this.matching = this.#match(ordered);
+    const local = this.matching.find(({ nodeId }) => nodeId === leftOutId);
+    this.leftOut = this.service !== undefined && local?.services?.length === 0 ? undefined : local;
+    this.healthy = this.matching.filter((worker) => worker.health === 'healthy' && worker !== local);
+    this.suspect = this.matching.filter((worker) => worker.health === 'suspect' && worker !== local);
+    this.#owners = undefined;
+    this.#nodeIds = undefined;
+    this.#serviceWorkers = undefined;
+    this.#workers = ordered;
+    return this;
+  }
+
+  #match(workers: readonly LiveWorker[]): readonly LiveWorker[] {
+    const { service } = this;
+    if (service !== undefined) {
+      this.failure = this.anyService.updated().failure;
+      return this.anyService.matching.filter((worker) => mayHaveService(worker, service));
+    }
+    this.failure = undefined;
+    const noteFailure = (failure: FilterFailure): void => {
+      this.failure ??= failure;
+      this.#source.onFailure(failure);
+    };
+    return workers.filter((worker) => isMatch(this.filter, worker, noteFailure));
+  }
+}
+
+interface PoolSource {
+  readonly workers: WorkerTable;
+  readonly onFailure: OnFilterFailure;
+}
+
+/** The workers that one or more filters match. */
+export interface WorkerGroup {
+  nodeIds: ReadonlySet<string>;
+}
+
+const NO_IDS: ReadonlySet<string> = new Set();
+
+/** The groups of pools, for as long as the workers stay the same. */
+class Groups {
+  readonly workers: readonly LiveWorker[];
+  readonly #byNodeIds = new Map<string, WorkerGroup>();
+  readonly #inUse = new Set<object>();
+
+  constructor(workers: readonly LiveWorker[]) {
+    this.workers = workers;
+  }
+
+  get size(): number {
+    return this.#inUse.size;
+  }
+
+  add(pool: CandidatePool): void {
+    const nodeIds = [...pool.healthy, ...pool.suspect].map(({ nodeId }) => nodeId);
+    const key = JSON.stringify(nodeIds);
+    const known = this.#byNodeIds.get(key);
+    pool.group = known ?? (this.#inUse.has(pool.group) ? { nodeIds: NO_IDS } : pool.group);
+    pool.groupedBy = this;
+    if (known !== undefined) return;
+    pool.group.nodeIds = new Set(nodeIds);
+    this.#byNodeIds.set(key, pool.group);
+    this.#inUse.add(pool.group);
+  }
+}
+
+/** A function of the application may throw, for example at a missing tag. The node then does not match, so that one odd node does not fail all calls. */
+export function isMatch(filter: TagFilter, { nodeId, tags }: Pick<LiveWorker, 'nodeId' | 'tags'>, onFailure: OnFilterFailure): boolean {
+  try {
+    return filter.matches(tags);
+  } catch (thrown) {
+    onFailure({ filter, nodeId, error: RpcError.from(thrown) });
+    return false;
+  }
+}
+
+/** What a filter threw for a node. */
+export interface FilterFailure {
+  readonly filter: TagFilter;
+  readonly nodeId: string;
+  readonly error: RpcError;
+}
+
+type OnFilterFailure = (failure: FilterFailure) => void;
+
+/** The cache is limited, because filters may contain user input. */
+function remember(pools: Map<string, CandidatePool>, name: string, pool: CandidatePool): void {
+  if (pools.size >= MAX_REMEMBERED_FILTERS) pools.clear();
+  pools.set(name, pool);
+}
+
+const MAX_REMEMBERED_FILTERS = 1000;
+
+/** Workers by id, and in the order of their ids. */
+export class WorkerTable {
+  readonly #byId = new Map<string, LiveWorker>();
+  #ordered: readonly LiveWorker[] = [];
+  /** The id of the local node, unless `includeLocal` is set. Only calls that ask for this worker reach it. */
+  leftOutId: string | undefined;
+  /** The id of the local node, once it has left its cluster. It owns no keys then. */
+  leavingId: string | undefined;
+
+  /** In ascending order of node id. Every change creates a new array. */
+  get ordered(): readonly LiveWorker[] {
+    return this.#ordered;
+  }
+
+  /** As `ordered`, without the worker that is left out. */
+  get listed(): readonly LiveWorker[] {
+    return this.size === this.#ordered.length ? this.#ordered : this.#ordered.filter(({ nodeId }) => nodeId !== this.leftOutId);
+  }
+
+  /** How many workers are `listed`. */
+  get size(): number {
+    return this.#ordered.length - (this.leftOutId !== undefined && this.#byId.has(this.leftOutId) ? 1 : 0);
+  }
+
+  get(nodeId: string): LiveWorker | undefined {
+    return this.#byId.get(nodeId);
+  }
+
+  /** Adds a worker, or replaces the one with its id. */
+  put(worker: LiveWorker): void {
+    const replaced = this.#byId.has(worker.nodeId) ? 1 : 0;
+    this.#ordered = this.#ordered.toSpliced(firstAfter(this.#ordered, worker.nodeId) - replaced, replaced, worker);
+    this.#byId.set(worker.nodeId, worker);
+  }
+
+  delete(nodeId: string): void {
+    if (this.#byId.delete(nodeId)) this.#ordered = this.#ordered.toSpliced(firstAfter(this.#ordered, nodeId) - 1, 1);
+  }
+}

@@ -1,0 +1,96 @@
+/** The errors of a call that has found no worker: what was looked for, what is there, and what to check. */
+import { RpcError } from '../../../base/errors/rpc-error.ts';
+import { isActive, type NodeInfo, type Tags } from '../../swim/node-info.ts';
+import { type CandidatePool, isMatch } from './candidates.ts';
+import type { TagFilter } from './tag-filter.ts';
+import { isServing, mayHaveService, type Worker } from './worker.ts';
+
+/** What a registry knows when a call fails. */
+export interface KnownWorkers {
+  /** All workers, whatever the call's filter. */
+  readonly workers: readonly Worker[];
+  readonly workerFilter: TagFilter;
+  /** The result of {@link findElsewhere}. */
+  readonly elsewhere: string | undefined;
+}
+
+/** The error for a call that any worker of the pool could have taken. */
+export function noWorkerError(pool: CandidatePool, { workers, workerFilter, elsewhere }: KnownWorkers): RpcError {
+  const matching = [...pool.healthy, ...pool.suspect];
+  const [example] = workers;
+  const { failure, service = '' } = pool;
+  const known = workers.length === 1 ? '1 worker is known' : `${workers.length} workers are known`;
+  let reason = `${known}, but all ${matching.length} that match have failed this call or were excluded by the caller`;
+  if (pool.leftOut && matching.length === 0)
+    reason = isServing(pool.leftOut.tags, service)
+      ? `only this node matches. ${LOCAL_ADVICE}`
+      : 'only this node matches, and its health is NOT_SERVING';
+  else if (elsewhere && !failure) reason = `${known}${example ? ', but none matches' : ''}. ${elsewhere}`;
+  else if (!example)
+    reason = `0 workers are known. Check that workers are running, that they joined this cluster, and that their tags include ${workerFilter.description}`;
+  else if (matching.length === 0 && failure)
+    reason = `${known}, but none matches. The filter threw for ${failure.nodeId}: ${failure.error.message}`;
+  else if (matching.length === 0)
+    reason = `${known}, but none matches. Check the tags of the workers: ${example.label} at ${example.address} has ${listTags(example.tags)}`;
+  else if (!matching.some(({ tags }) => isServing(tags, service))) reason = `${known}, but none that matches is ready: ${NOT_READY}`;
+  return new RpcError('UNAVAILABLE', `No worker for ${pool.filter.description}: ${reason}`, {
+    notTaken: true,
+    ...(failure && { cause: failure.error }),
+  });
+}
+
+/** If no worker of the pool announces its service, returns a sentence that names a node which does, and the tags that it lacks. */
+export function findElsewhere(
+  { service = '', matching, filter }: CandidatePool,
+  nodes: readonly NodeInfo[],
+  workerFilter: TagFilter,
+): string | undefined {
+  if (matching.some(({ services }) => services?.includes(service))) return undefined;
+  const node = nodes.find(({ state, services }) => isActive(state) && services?.includes(service));
+  if (node === undefined) return undefined;
+  const lack = isMatch(workerFilter, node, () => {})
+    ? `does not match the filter ${filter.description}`
+    : `is no worker: add the tag ${workerFilter.description} there, or set workerFilter here`;
+  return `The node ${node.nodeId} has ${service}, but ${lack}. Its tags are ${listTags(node.tags)}`;
+}
+
+/** The services of these nodes, each once. */
+export function announcedServices(nodes: readonly NodeInfo[]): readonly string[] {
+  return [...new Set(nodes.flatMap(({ services = [] }) => services))];
+}
+
+/** The error for a call that names a node. The call's own error says which one. `worker` is the node as a worker, if it is one. */
+export function namedWorkerError(pool: CandidatePool, { node, worker, workerFilter }: NamedNode): RpcError {
+  const { service = '' } = pool;
+  const unavailable = (reason: string): RpcError => new RpcError('UNAVAILABLE', reason, { notTaken: true });
+  if (worker === undefined) {
+    if (node === undefined) return unavailable('no node has this id. Check the id, and that the node has joined this cluster');
+    if (!isActive(node.state)) return unavailable(node.state === 'left' ? 'it has left the cluster' : 'it was declared failed');
+    return unavailable(`the node is no worker. Its tags must include ${workerFilter.description}, and are ${listTags(node.tags)}`);
+  }
+  if (!mayHaveService(worker, service)) {
+    const message = `it lacks the service ${service}, and has ${worker.services?.join(', ') || 'none'}`;
+    return new RpcError('UNIMPLEMENTED', message, { notTaken: true });
+  }
+  if (!pool.nodeIds.has(worker.nodeId))
+    return unavailable(`it does not match the filter ${pool.filter.description}. Its tags are ${listTags(worker.tags)}`);
+  if (!isServing(worker.tags, service)) return unavailable('it is not ready: its health is NOT_SERVING');
+  return unavailable(`it cannot be reached at ${worker.address}`);
+}
+
+interface NamedNode {
+  readonly node: NodeInfo | undefined;
+  readonly worker: Worker | undefined;
+  readonly workerFilter: TagFilter;
+}
+
+function listTags(tags: Tags): string {
+  const pairs = Object.entries(tags).map(([key, value]) => `${key}=${value}`);
+  const hidden = pairs.splice(MAX_SHOWN_TAGS).length;
+  return `${pairs.join(',') || 'none'}${hidden > 0 ? ` and ${hidden} more` : ''}`;
+}
+
+/** What to tell a node that could have served its own call. */
+export const LOCAL_ADVICE = 'A node calls itself only with workers: { includeLocal: true }';
+const NOT_READY = 'their health is NOT_SERVING. If they are starting, raise waitForWorkerMs';
+const MAX_SHOWN_TAGS = 8;

@@ -1,0 +1,62 @@
+import { RpcError } from '../../../base/errors/rpc-error.ts';
+import type { MembershipEvent } from '../../swim/effects.ts';
+import type { NodeInfo } from '../../swim/node-info.ts';
+import { expectNodeSource, type NodeSource } from './node-source.ts';
+import { parseTagFilter, type TagFilterInput } from './tag-filter.ts';
+
+/**
+ * A read-only view of all nodes of a cluster, with their state, tags and last contact. It keeps no copy, so each answer is what the membership knows at
+ * that moment. Failed and departed nodes are included until the membership forgets them.
+ *
+ * @example
+ * const registry = new NodeRegistry(cluster);
+ * for (const { nodeId, state, lastContactMs } of registry.nodes('zone=eu')) console.log(nodeId, state, lastContactMs);
+ */
+export class NodeRegistry {
+  readonly #source: NodeSource;
+  readonly #subscriptions = new Set<() => void>();
+  #isClosed = false;
+
+  /** @throws RpcError `INVALID_ARGUMENT` when the source is not a cluster. */
+  constructor(source: NodeSource) {
+    expectNodeSource(source);
+    this.#source = source;
+  }
+
+  /** How many nodes are known, in any state. */
+  get size(): number {
+    return this.#source.nodes().length;
+  }
+
+  /** One node, in any state. */
+  node(nodeId: string): NodeInfo | undefined {
+    const source = this.#source;
+    return source.node ? source.node(nodeId) : source.nodes().find((node) => node.nodeId === nodeId);
+  }
+
+  /** The nodes whose tags match, in any state; without a filter, all of them. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
+  nodes(filter: TagFilterInput = {}): readonly NodeInfo[] {
+    const { matches } = parseTagFilter(filter);
+    return this.#source.nodes().filter(({ tags }) => matches(tags));
+  }
+
+  /**
+   * Calls `listener` after every change, in order. Returns a function that unsubscribes it. A change of the load or the last contact has no event.
+   * @throws RpcError `FAILED_PRECONDITION` after {@link close}.
+   */
+  subscribe(listener: (event: MembershipEvent) => void): () => void {
+    if (this.#isClosed) throw new RpcError('FAILED_PRECONDITION', 'This NodeRegistry is closed: create another one to subscribe');
+    const unsubscribe = this.#source.subscribe(listener, { coalesceMs: 0 });
+    this.#subscriptions.add(unsubscribe);
+    return () => {
+      if (this.#subscriptions.delete(unsubscribe)) unsubscribe();
+    };
+  }
+
+  /** Ends all subscriptions that were made through this registry. The nodes stay readable. Idempotent. */
+  close(): void {
+    this.#isClosed = true;
+    for (const unsubscribe of this.#subscriptions) unsubscribe();
+    this.#subscriptions.clear();
+  }
+}

@@ -1,0 +1,84 @@
+import { passedOn } from '../../base/errors/failed-call.ts';
+import type { RpcError } from '../../base/errors/rpc-error.ts';
+import type { LogFields } from '../../base/interfaces/environment.ts';
+import { CallObservation } from '../../rpc/observed-calls.ts';
+import { holdRequests } from '../../rpc/streams/held-requests.ts';
+import { type StreamSource, toRequests } from '../../rpc/streams/request-source.ts';
+import { NO_METADATA, traceIdOf } from '../../rpc/wire/metadata.ts';
+import { CallAttempts, type Ending, type Sender } from './call-attempts.ts';
+import { expectPublic } from './call-options.ts';
+import type { ClientContext, ClusterCall } from './client-context.ts';
+import type { Success } from './hedge-race.ts';
+
+/** Makes a call to a pool that has a single response. `WorkerStream` makes those with a stream of responses. Never throws. */
+export function callForResponse(context: ClientContext, given: ClusterCall): Promise<unknown> {
+  const call = given.method.kind === 'unary' ? given : { ...given, request: toRequests(given.request as StreamSource<unknown>) };
+  const releaseRequests = call === given ? undefined : holdRequests(call.request);
+  if (!context.ownCalls.beginUnary()) {
+    releaseRequests?.();
+    return context.ownCalls.refuse(call.method.name, call.options);
+  }
+  const ending = new ResponseEnding(context, call.method.name, releaseRequests);
+  try {
+    ending.observation = observe(context, call);
+    return new CallAttempts(context, call, UNARY).run(ending);
+  } catch (thrown) {
+    return new Promise(() => ending.failed(thrown));
+  }
+}
+
+/** Begins to follow a call, if it is to be counted or logged. @throws RpcError `INVALID_ARGUMENT` for an internal method or a wrong filter */
+export function observe(
+  { runtime, registry, isLogged }: ClientContext,
+  { method, filter, options }: ClusterCall,
+): CallObservation | undefined {
+  const { clock, meter, logger } = runtime;
+  if (!meter.isOn && !isLogged) return undefined;
+  expectPublic(method.name);
+  const { description } = registry.poolOf(filter).filter;
+  const observer = { clock, meter: meter.isOn ? meter.to(description).of(method.name) : undefined, logger: isLogged ? logger : undefined };
+  return new CallObservation(observer, { method: method.name, workers: description, trace_id: traceIdOf(options.metadata ?? NO_METADATA) });
+}
+
+/** What a log line says of a call that has failed. */
+export function attemptFields({ attempts }: RpcError): LogFields {
+  return { worker: attempts.at(-1)?.worker, attempts: attempts.length };
+}
+
+class ResponseEnding implements Ending<unknown, unknown> {
+  observation: CallObservation | undefined = undefined;
+  readonly #context: ClientContext;
+  readonly #method: string;
+  readonly #releaseRequests: (() => void) | undefined;
+
+  constructor(context: ClientContext, method: string, releaseRequests: (() => void) | undefined) {
+    this.#context = context;
+    this.#method = method;
+    this.#releaseRequests = releaseRequests;
+  }
+
+  succeeded({ attempt, response, at }: Success<unknown>): unknown {
+    attempt.succeed(at);
+    this.observation?.end(undefined, { worker: attempt.worker.label, attempts: attempt.owner.made });
+    this.#end();
+    return response;
+  }
+
+  failed(thrown: unknown): never {
+    const error = passedOn(thrown, this.#method);
+    this.observation?.end(error, attemptFields(error));
+    this.#end();
+    throw error;
+  }
+
+  #end(): void {
+    this.#releaseRequests?.();
+    this.#context.ownCalls.endUnary();
+  }
+}
+
+const UNARY: Sender<unknown> = {
+  send({ owner: { route }, worker, startedAt, callOptions }, request) {
+    return route.context.connections.client(worker, startedAt).unary(route.method, request, callOptions);
+  },
+};

@@ -1,0 +1,234 @@
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { type AnySignal, onAbort } from '../../base/util/abort.ts';
+import { type BackoffSettings, backoffMs, Deferred, waitFor } from '../../base/util/wait.ts';
+import { withSignal } from '../../rpc/call-signal.ts';
+import type { Client } from '../../rpc/client/client.ts';
+import type { ClientOptions } from '../../rpc/client/client-options.ts';
+import { ConnectionPool } from '../../rpc/client/connection-pool.ts';
+import { DEFAULT_CALL_SETTINGS } from '../../rpc/engine/call-settings.ts';
+import { healthCheckMethod, KEPT_MS, outsideRoomMethod, roomMethod } from '../../rpc/health.ts';
+import { LogThrottle } from '../../rpc/throttled-log.ts';
+import type { PoolHost } from './pool-host.ts';
+import type { Worker } from './routing/worker.ts';
+import type { NodeIds } from './routing/worker-health.ts';
+
+export interface WorkerConnectionsOptions {
+  readonly idleMs: number;
+  readonly connection: ClientOptions | undefined;
+  /** A worker can be reached again. */
+  readonly onReachable: () => void;
+  /** A connection to a worker has opened, so its `maxCalls` is known. */
+  readonly onConnected: (nodeId: string) => void;
+}
+
+/** Makes the calls to one worker. */
+export type WorkerClient = Pick<Client, 'unary' | 'stream' | 'lacks'>;
+
+interface CapacityRequest {
+  readonly service: string;
+  /** The priority of the most urgent call that waits. */
+  readonly priority: number;
+  /** Aborting it ends the wait, as if the worker had capacity. */
+  readonly withdrawal: AbortController;
+  readonly retryAfterMs: number;
+  readonly onCapacity: () => void;
+  /** Whether a call has begun since `onCapacity`. */
+  readonly isUsed: () => boolean;
+}
+
+/**
+ * The connections of a cluster client to its workers. Its {@link PoolHost} says how they are opened and verified.
+ *
+ * When a connection breaks or cannot be opened, the worker gets no calls until it can be reached again. That is tried in the background, so
+ * that no call waits for it.
+ */
+export class WorkerConnections {
+  /** What stands in for the clients of workers that are no nodes, by their ids. */
+  readonly direct: Map<string, WorkerClient> = new Map();
+  readonly #host: PoolHost;
+  readonly #pool: ConnectionPool;
+  readonly #unreachable = new Map<string, Worker>();
+  readonly #stillUnreachable = new Set<string>();
+  readonly #onReachable: () => void;
+  readonly #unsubscribe: () => void;
+  /** Aborts the requests for capacity, by node id. They would keep the connection to an unresponsive worker open. */
+  readonly #asking = new Map<string, AbortController>();
+  readonly #refusals: LogThrottle;
+  readonly #refreshes: LogThrottle;
+  #isClosed = false;
+
+  constructor(host: PoolHost, { idleMs, connection, onReachable, onConnected }: WorkerConnectionsOptions) {
+    this.#host = host;
+    this.#refusals = new LogThrottle(host.runtime.clock);
+    this.#refreshes = new LogThrottle(host.runtime.clock, 1_000);
+    this.#onReachable = onReachable;
+    this.#pool = new ConnectionPool({
+      ...host.dialOptions(connection),
+      runtime: host.runtime,
+      idleMs,
+      onConnected: ({ nodeId = '' }) => onConnected(nodeId),
+    });
+    this.#unsubscribe = host.onExpulsion((nodeId) => this.#pool.expel(nodeId));
+  }
+
+  /** The client for a worker. Do not close it: it belongs to the pool. */
+  client(worker: Worker, now?: number): WorkerClient {
+    return (this.direct.size === 0 ? undefined : this.direct.get(worker.nodeId)) ?? this.#pool.client(worker, now);
+  }
+
+  /** Whether there is a connection to the worker right now. */
+  isOpen(worker: Worker): boolean {
+    return this.#pool.isOpen(worker) || this.direct.has(worker.nodeId);
+  }
+
+  /** How many calls the connection to a worker takes. The default of servers until the worker has said so. */
+  maxCalls(worker: Worker): number {
+    return this.#pool.maxCalls(worker) ?? DEFAULT_CALL_SETTINGS.maxCalls;
+  }
+
+  /** Asks a worker for any response. @throws RpcError `UNAVAILABLE` as `notTaken` if none comes, `CANCELLED` at the signal */
+  async expectAlive(worker: Worker, signal: AnySignal | undefined): Promise<void> {
+    try {
+      await this.client(worker).unary(healthCheckMethod, '', withSignal({ timeoutMs: ALIVE_TIMEOUT_MS, idempotent: false }, signal));
+    } catch (thrown) {
+      const cause = RpcError.from(thrown);
+      if (signal?.aborted) throw cause;
+      if (cause.code === 'UNAVAILABLE' || cause.code === 'DEADLINE_EXCEEDED')
+        throw new RpcError('UNAVAILABLE', `${worker.label} does not respond: ${cause.message}`, { notTaken: true, cause });
+    }
+  }
+
+  /** A worker keeps refusing a key that it owns in this caller's view. Asks it for its own view, at most once a second. */
+  refreshView(worker: Worker): void {
+    if (this.#refreshes.allows('')) this.#host.refreshView?.(worker);
+  }
+
+  /** Workers that cannot be reached, by node id. */
+  get unreachable(): NodeIds {
+    return this.#unreachable;
+  }
+
+  /** The unreachable workers to which a reconnect has failed too. The others may only have taken longer to connect than a call's timeout. */
+  get stillUnreachable(): NodeIds {
+    return this.#stillUnreachable;
+  }
+
+  /** The node ids of the unreachable workers, as a list. */
+  get unreachableIds(): readonly string[] {
+    return [...this.#unreachable.keys()];
+  }
+
+  /** The connection to a worker broke or could not be opened. Returns whether that is news. */
+  lost(worker: Worker, error: RpcError): boolean {
+    const { nodeId, label, address } = worker;
+    if (this.#unreachable.has(nodeId) || this.#isClosed) return false;
+    this.#unreachable.set(nodeId, worker);
+    this.#host.runtime.logger.info('a worker cannot be reached and gets no calls for now', {
+      worker: label,
+      address,
+      reason: error.message,
+    });
+    void this.#reconnect(worker);
+    return true;
+  }
+
+  /**
+   * Calls `onCapacity` when a worker that refused a call of the service has a free slot again. The worker reserves it for the call that
+   * begins then. If the request fails, waits for the `retryAfterMs` of the refusal instead.
+   */
+  async awaitCapacity(worker: Worker, request: CapacityRequest): Promise<void> {
+    const { service, priority, withdrawal, retryAfterMs, onCapacity, isUsed } = request;
+    const { clock } = this.#host.runtime;
+    const kept = new Deferred<void>();
+    const asking = this.#asking.get(worker.nodeId) ?? new AbortController();
+    this.#asking.set(worker.nodeId, asking);
+    const leaveSignal = onAbort(asking.signal, () => withdrawal.abort());
+    const { signal } = withdrawal;
+    const client = this.#pool.client(worker);
+    const metadata = this.#host.credentials?.(this.#pool.peer(worker));
+    const options = { signal, priority, onResponseMetadata: () => kept.resolve() };
+    const offer = metadata
+      ? client.streamUnintercepted(roomMethod, service, { ...options, metadata })
+      : client.stream(outsideRoomMethod, service, options);
+    await Promise.race([kept.promise, offer.next()]).catch((thrown: unknown) => {
+      if (metadata === undefined) this.#warnOfRefusal(worker, RpcError.from(thrown));
+      return waitFor(undefined, { clock, ms: retryAfterMs, signal });
+    });
+    onCapacity();
+    await new Promise<void>((resolve) => clock.afterInput(resolve));
+    // If a call has started, hold the slot until it arrives and the worker ends the stream. Otherwise release it for another caller.
+    if (isUsed())
+      await waitFor(
+        offer.next().catch(() => undefined),
+        { clock, ms: KEPT_MS },
+      );
+    await offer.return?.().catch(() => undefined);
+    leaveSignal();
+  }
+
+  #warnOfRefusal({ nodeId, label }: Worker, { code, message }: RpcError): void {
+    if (code === 'CANCELLED' || code === 'UNAVAILABLE' || !this.#refusals.allows(nodeId)) return;
+    const advice = code === 'UNIMPLEMENTED' ? 'upgrade it' : 'check its outsideCallers, and let rpcnet.pool.room pass its interceptors';
+    this.#host.runtime.logger.warn(`a full worker reserves no slot for this pool, so members are served first: ${advice}`, {
+      worker: label,
+      reason: message,
+    });
+  }
+
+  /** The worker is gone or has restarted: no new calls go over its connection. */
+  retire(worker: Worker): void {
+    this.#unreachable.delete(worker.nodeId);
+    this.#stillUnreachable.delete(worker.nodeId);
+    this.#asking.get(worker.nodeId)?.abort();
+    this.#asking.delete(worker.nodeId);
+    this.#pool.retire(worker);
+  }
+
+  /** The worker answered just now. This counts only if it has not restarted since it was chosen. */
+  noteContact({ nodeId, epoch }: Worker, now?: number): void {
+    this.#host.noteContact?.(nodeId, epoch, now);
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  /** Closes every connection. Idempotent. */
+  close(): void {
+    this.#isClosed = true;
+    for (const asking of this.#asking.values()) asking.abort();
+    this.#unsubscribe();
+    this.#unreachable.clear();
+    this.#pool.close();
+  }
+
+  async #reconnect(worker: Worker): Promise<void> {
+    const { nodeId, label, address } = worker;
+    const { clock, random, logger } = this.#host.runtime;
+    const isDue = (): boolean => this.#unreachable.get(nodeId) === worker;
+    for (let attempt = 1; isDue(); attempt++) {
+      if (this.#host.quiet !== undefined) await this.#host.quiet;
+      if (!isDue()) return;
+      try {
+        // A handshake takes several of the worker's event-loop iterations, and those of a busy one are long.
+        await this.#pool.client(worker).connectPatiently(TIMEOUT_FACTOR);
+        if (!isDue()) return;
+        this.#unreachable.delete(nodeId);
+        this.#stillUnreachable.delete(nodeId);
+        logger.info('a worker can be reached again', { worker: label, address });
+        return this.#onReachable();
+      } catch (error) {
+        if (isDue()) this.#stillUnreachable.add(nodeId);
+        logger.debug('a worker still cannot be reached', { worker: label, address, reason: RpcError.from(error).message });
+        const pause = new Deferred<void>();
+        clock.schedule(backoffMs(attempt, RECONNECT_BACKOFF, random), pause.resolve, { unref: true });
+        await pause.promise;
+      }
+    }
+  }
+}
+
+const ALIVE_TIMEOUT_MS = 2_000;
+const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 3_000, jitter: 0.2 };
+/** 10 s by default, which is as long as a server waits for a handshake. */
+const TIMEOUT_FACTOR = 5;

@@ -1,0 +1,504 @@
+import { expectNames, invalidSecret } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import type { Clock, LogFields } from '../../base/interfaces/environment.ts';
+import { systemClock, systemRandom } from '../../base/system/system-clock.ts';
+import { adapt } from '../../base/util/adapters.ts';
+import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
+import { keepRecent } from '../../base/util/lists.ts';
+import { warnOfMisnamed, warnOfWrongTypes, warnOnce } from '../../rpc/mistakes.ts';
+import { isWorkerFault } from '../../rpc/retry/failure.ts';
+import type { MembershipEvent } from '../swim/effects.ts';
+import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
+import type { Affinity } from './routing/affinity.ts';
+import { type CandidatePool, CandidatePools, type FilterFailure, isMatch, type WorkerGroup, WorkerTable } from './routing/candidates.ts';
+import type { ErrorRates } from './routing/error-rates.ts';
+import { announcedServices, findElsewhere, namedWorkerError, noWorkerError } from './routing/no-worker.ts';
+import { expectNodeSource, type NodeSource } from './routing/node-source.ts';
+import { freeWorkers } from './routing/pick.ts';
+import { createStrategy, type Strategy, type StrategyName } from './routing/strategies.ts';
+import { parseTagFilter, type TagFilter, type TagFilterInput } from './routing/tag-filter.ts';
+import {
+  createWorker,
+  isSameWorker,
+  type LiveWorker,
+  mayHaveService,
+  toSnapshot,
+  type Worker,
+  type WorkerEvent,
+} from './routing/worker.ts';
+import type { NodeIds } from './routing/worker-health.ts';
+import { listSets, NO_SETS, WorkerHealth } from './routing/worker-health.ts';
+import { type CallToken, WorkerLoads } from './routing/worker-loads.ts';
+
+export interface WorkerRegistryOptions {
+  /** The tags that make a node a worker. Default `role=worker`. */
+  readonly workerFilter?: string | Tags;
+  /**
+   * Whether a call to any worker may go to the node of this process. Default false, with a warning if the node calls a service that it has
+   * itself. `ownerOf`, `nodeId` and `broadcast` always count this node.
+   */
+  readonly includeLocal?: boolean;
+  /** Prefers workers whose tag `zone` is this one, while they have no more than twice as many calls each as the others. Default: no preference. */
+  readonly zone?: string;
+  /**
+   * Workers that match this filter get every call while one of them is healthy and has a free slot. Otherwise the others do. Give the
+   * preferred workers a `capacity`, or they are never full. Default: no preference.
+   *
+   * @example
+   * prefer: 'region=eu'
+   */
+  readonly prefer?: TagFilterInput;
+}
+
+export interface SelectOptions {
+  /** Node ids that must not be chosen, for example those that already failed this call. */
+  readonly exclude?: readonly string[];
+  /** Node ids that are chosen only when no other healthy worker matches. */
+  readonly avoid?: ReadonlySet<string>;
+  /** Calls that belong together go to the same worker, for as long as it is healthy and has no more than its share. */
+  readonly affinity?: Affinity;
+}
+
+/** What the choice among free workers looks at, besides their load. */
+interface ChoiceOptions {
+  readonly affinity?: Affinity | undefined;
+  /** The error rates of the method that is called. */
+  readonly errorRates?: ErrorRates;
+}
+
+/**
+ * Keeps track of the workers of a cluster, and chooses one for each call.
+ *
+ * A worker is an alive or suspect node with the tags of a worker. Healthy workers come first, then those to avoid, then suspect ones.
+ * Within the first group that has any, the strategy chooses.
+ *
+ * @example
+ * const registry = new WorkerRegistry(cluster, 'leastConnections');
+ * const { label, address } = registry.selectWorker('role=worker,zone=eu');
+ */
+export class WorkerRegistry {
+  /** @internal The cluster whose workers these are. */
+  readonly source: NodeSource;
+  /** What calls have shown about the workers, whatever the method. @internal */
+  readonly health: WorkerHealth = new WorkerHealth(() => this.workerCount());
+  readonly #clock: Pick<Clock, 'now'>;
+  readonly #strategy: Strategy;
+  /** Whether {@link ErrorRates} narrows the candidates: only for built-in strategies that go by load, to which a failing worker looks idle. */
+  readonly #heedsErrors: boolean;
+  readonly #workerFilter: TagFilter;
+  readonly #includeLocal: boolean | undefined;
+  readonly #zone: string | undefined;
+  readonly #preferred: CandidatePool | undefined;
+  readonly #workers = new WorkerTable();
+  readonly #onFilterFailure = ({ filter, nodeId, error }: FilterFailure): void =>
+    this.warn('a filter threw for a node, which counts as not matching', error, { filter: filter.description, node: nodeId });
+  readonly #pools = new CandidatePools(this.#workers, this.#onFilterFailure);
+  readonly #anyPool = this.#pools.poolFor(ANY_TAGS);
+  #acquiringService: number | undefined;
+  readonly #loads = new WorkerLoads();
+  readonly #listeners = new Set<(event: WorkerEvent) => void>();
+  readonly #stops: readonly ((() => void) | undefined)[];
+  /** Processes that are no workers any more but finish their calls: they have left, or changed their tags. By node id. */
+  readonly #departed = new Map<string, { readonly epoch: number; hasLeft: boolean }>();
+  /** Workers that were declared failed while they had calls from here, by node id. They may only be computing. */
+  readonly #silent = new Map<string, Worker>();
+  /** The ids of the workers from {@link putDirect}. */
+  readonly #direct = new Set<string>();
+  /** When each warning was last logged. */
+  readonly #warnedAt = new Map<string, number>();
+  /** The services for which {@link warnOfOwnService} has logged. */
+  readonly #warnedServices = new Set<string>();
+
+  /** @throws RpcError `INVALID_ARGUMENT` for an unknown strategy or option, or a wrong filter. */
+  constructor(
+    source: NodeSource,
+    strategy: StrategyName | Strategy = 'leastConnections',
+    options: AllowUndefined<WorkerRegistryOptions> = {},
+  ) {
+    expectNames('', options, REGISTRY_OPTIONS);
+    expectNodeSource(source);
+    this.source = source;
+    const logger = source.runtime?.logger;
+    if (logger) warnOfWrongTypes(logger, 'boolean', { includeLocal: options.includeLocal });
+    if (logger) warnOfWrongTypes(logger, 'string', { zone: options.zone });
+    this.#clock = source.runtime?.clock ?? systemClock;
+    this.#strategy =
+      typeof strategy === 'string' ? createStrategy(strategy, source.runtime?.random ?? systemRandom) : adapt('strategy', strategy);
+    this.#heedsErrors = typeof strategy === 'string' && this.#strategy.usesLoad === true;
+    this.#workerFilter = parseTagFilter(options.workerFilter ?? 'role=worker');
+    this.#includeLocal = options.includeLocal;
+    this.#preferred = options.prefer === undefined ? undefined : this.#pools.create(parseTagFilter(options.prefer, 'prefer'));
+    this.#zone = options.zone;
+    const wantedLoads = (now: number): readonly string[] => this.#loads.refresh(now).filter((nodeId) => nodeId !== this.#workers.leftOutId);
+    this.#stops = [
+      source.subscribe((event) => this.#onEvent(event), { coalesceMs: 0 }),
+      source.onLocalChange?.((node) => this.#onLocalChange(node)),
+      source.onLoad?.((report) => this.#loads.report(report)),
+      this.#strategy.usesLoad === false ? undefined : source.followLoads?.({ wantedLoads }),
+    ];
+    this.refresh();
+  }
+
+  /** @internal */
+  get workerFilter(): TagFilter {
+    return this.#workerFilter;
+  }
+
+  /** @internal */
+  get strategyName(): string {
+    return this.#strategy.name;
+  }
+
+  /** Reads all nodes from the source. @internal */
+  refresh(): void {
+    this.#reset(this.source.nodes());
+  }
+
+  /** Adds or updates a worker that is no node of the cluster, and that only this process can call. @internal */
+  putDirect(node: NodeInfo): void {
+    this.#direct.add(node.nodeId);
+    this.#emit([this.#update(node)]);
+  }
+
+  /** Matches a worker against all filters again. Needed for internal filters that read more than its tags. @internal */
+  matchAgain(nodeId: string): void {
+    const worker = this.#workers.get(nodeId);
+    if (worker === undefined) return;
+    this.#workers.put(worker);
+    this.#emit([{ kind: 'workerUpdated', worker, previous: worker }]);
+  }
+
+  /** The workers that match as they are now, in ascending order of node id. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
+  workers(filter: TagFilterInput = ANY_TAGS): readonly Worker[] {
+    const parsed = parseTagFilter(filter);
+    return this.#workers.listed.filter((worker) => isMatch(parsed, worker, this.#onFilterFailure)).map(toSnapshot);
+  }
+
+  /** How many workers there are, the suspect ones included. */
+  workerCount(): number {
+    return this.#workers.size;
+  }
+
+  /**
+   * Chooses a worker. Its `callsInFlight` stays up to date.
+   * @throws RpcError `UNAVAILABLE` when none matches, `INVALID_ARGUMENT` for a wrong filter or option.
+   */
+  selectWorker(filter: TagFilterInput = ANY_TAGS, options: AllowUndefined<SelectOptions> = {}): Worker {
+    // expectNames allocates, and this is the hot path: it is only called to report an error.
+    for (const name in options) if (!(name in SELECT_OPTIONS)) expectNames('', options, SELECT_OPTIONS);
+    const { exclude = [], avoid, affinity } = options;
+    if (typeof affinity === 'object' && 'ownerOf' in Object(affinity))
+      throw invalidSecret('affinity', 'a string or { prefixOf: string }: an owner depends on the service, so ask workers.ownerOf() for it');
+    const now = this.#clock.now();
+    const inTrouble = this.health.avoided(now);
+    const pool = this.poolOf(filter);
+    const barred = listSets(pool.serviceWorkers.notServing, exclude.length === 0 ? undefined : new Set(exclude));
+    const avoided = listSets(inTrouble, avoid);
+    const { preferred } = this;
+    const failing = preferred.length === 0 ? NO_SETS : [this.health.failing(now)];
+    // The caller has no queue, so a full worker is better than none.
+    const free = freeWorkers(pool, {
+      barred,
+      avoided,
+      failed: NO_SETS,
+      full: NO_SETS,
+      spare: NO_SETS,
+      last: listSets(this.full),
+      preferred,
+      failing,
+    });
+    const worker = this.choose(pool, free, { affinity });
+    if (worker === undefined) throw this.noWorkerError(pool);
+    return worker;
+  }
+
+  /** Has the strategy choose among the workers that the pick has left `free`. Returns undefined if there is none. @internal */
+  choose(pool: CandidatePool, free: readonly LiveWorker[], { affinity, errorRates }: ChoiceOptions): Worker | undefined {
+    if (free.length === 0) return undefined;
+    const candidates = pool.serviceWorkers.weigh(free, this.#loads, affinity !== undefined && this.#strategy.affinities !== undefined);
+    const { nodeId } =
+      errorRates?.hasFailing && this.#heedsErrors && affinity === undefined
+        ? errorRates.choose(candidates, (due) => this.#pick(due, pool))
+        : this.#pick(candidates, pool, affinity);
+    if (this.#strategy.usesLoad !== false) this.#loads.noteChoice(nodeId);
+    return this.#workers.get(nodeId);
+  }
+
+  /** The workers whose tag `capacity` is used up by calls from this process. @internal */
+  get full(): NodeIds {
+    return this.#loads.full;
+  }
+
+  /** The mark for the workers that match the option `prefer`; empty without it. @internal */
+  get preferred(): readonly NodeIds[] {
+    return this.#preferred === undefined ? NO_SETS : [this.#preferred.updated().nodeIds];
+  }
+
+  #pick(candidates: readonly LiveWorker[], pool: CandidatePool, affinity?: Affinity): LiveWorker {
+    const zone = this.#zone;
+    const context = affinity === undefined ? pool.context : { ...pool.context, affinity, poolSize: sizeOf(pool) };
+    if (zone === undefined) return this.#strategy.pick(candidates, context);
+    const home = affinity === undefined ? undefined : this.homeOf(pool, affinity);
+    // Otherwise a key would change zones whenever the load is near the threshold, and lose its cache each time.
+    const isAway = home !== undefined && home.tags.zone !== zone;
+    return this.#strategy.pick(chooseZone(candidates, zone, isAway), context);
+  }
+
+  /** The worker that is most likely to have the cache for a call. Undefined with a strategy of the application. @internal */
+  homeOf(pool: CandidatePool, affinity: Affinity): LiveWorker | undefined {
+    const [preferredIds] = this.preferred;
+    const preferred = preferredIds === undefined ? [] : pool.healthy.filter(({ nodeId }) => preferredIds.has(nodeId));
+    const first = preferred.length > 0 ? preferred : pool.healthy;
+    const near = this.#zone === undefined ? [] : first.filter(({ tags }) => tags.zone === this.#zone);
+    const nodeId = this.#strategy.affinities?.homeOf(pool.healthy, affinity, near.length > 0 ? near : first);
+    return nodeId === undefined ? undefined : this.#workers.get(nodeId);
+  }
+
+  /** The worker has refused a call with this affinity, and so has no cache of it. @internal */
+  noteRefusal(nodeId: string, affinity: Affinity): void {
+    this.#strategy.affinities?.noteRefusal(nodeId, affinity);
+  }
+
+  /** Calls with equal filters have the same pool. @internal */
+  poolOf(filter: TagFilterInput = ANY_TAGS): CandidatePool {
+    return filter === ANY_TAGS ? this.#anyPool.updated() : this.#pools.poolFor(filter);
+  }
+
+  /** The same object for all pools that have the same workers now. @internal */
+  groupOf(pool: CandidatePool): WorkerGroup {
+    return this.#pools.groupOf(pool);
+  }
+
+  /** Calls `listener` whenever a worker that was full has a free slot. Returns a function that unsubscribes it. @internal */
+  onRoom(listener: (nodeId: string) => void): () => void {
+    this.#loads.roomListeners.add(listener);
+    return () => void this.#loads.roomListeners.delete(listener);
+  }
+
+  /** Whether the worker is still there and has not restarted or moved. @internal */
+  isCurrent({ nodeId, epoch, address }: Worker): boolean {
+    const present = this.#workers.get(nodeId);
+    return present?.epoch === epoch && present.address === address;
+  }
+
+  /** Whether the worker is gone of its own will, and finishes the calls that it has. @internal */
+  hasDeparted({ nodeId, epoch }: Worker): boolean {
+    return this.#departed.get(nodeId)?.epoch === epoch;
+  }
+
+  /** Whether the worker has departed because it shuts down, and not by changing its tags. @internal */
+  hasLeft(worker: Worker): boolean {
+    return this.hasDeparted(worker) && this.#departed.get(worker.nodeId)?.hasLeft === true;
+  }
+
+  /** The workers that would be in the pool but were declared failed, while their connections still hold calls from here. @internal */
+  silentWorkers({ filter, service = '' }: CandidatePool): readonly Worker[] {
+    for (const nodeId of this.#silent.keys()) if (!this.#loads.hasOwnCalls(nodeId)) this.#silent.delete(nodeId);
+    return [...this.#silent.values()].filter((worker) => mayHaveService(worker, service) && isMatch(filter, worker, this.#onFilterFailure));
+  }
+
+  /** The error for a call that has found no worker in the pool, or not the one with `nodeId`. @internal */
+  noWorkerError(pool: CandidatePool = this.poolOf(), nodeId?: string): RpcError {
+    const obstacle = this.source.listing?.obstacle();
+    if (obstacle) return new RpcError(obstacle.code, obstacle.message, { notTaken: true });
+    const workerFilter = this.#workerFilter;
+    if (nodeId === undefined)
+      return noWorkerError(pool, { workers: this.#workers.listed, workerFilter, elsewhere: this.findElsewhere(pool) });
+    const node = this.source.nodes().find((known) => known.nodeId === nodeId);
+    return namedWorkerError(pool, { node, worker: this.#workers.get(nodeId), workerFilter });
+  }
+
+  /** If no worker of the pool announces its service, says which node does, and why that one gets no calls. @internal */
+  findElsewhere(pool: CandidatePool): string | undefined {
+    return findElsewhere(pool, this.source.nodes(), this.#workerFilter);
+  }
+
+  /** For functions that have no error to tell it: warns if a near miss of the service, or a forgotten tag, leaves the pool without it. @internal */
+  warnOfEmpty(usedIn: string, pool: CandidatePool): void {
+    const { service = '', matching } = pool.updated();
+    const logger = this.source.runtime?.logger;
+    if (!logger || matching.some(({ services }) => services?.includes(service))) return;
+    warnOfMisnamed(logger, { usedIn, service }, announcedServices(this.source.nodes()));
+    // A filter that matches no worker may be meant, and so may a listener whose workers get their tags later.
+    const elsewhere = usedIn === 'onOwnersChange' ? undefined : this.findElsewhere(this.poolOf().withService(service));
+    if (elsewhere) warnOnce(logger, `${usedIn} found no worker. ${elsewhere}`, `${usedIn} ${service}`);
+  }
+
+  /** This node calls a service that it could serve itself. Logs that once, unless the program has set `includeLocal` either way. @internal */
+  warnOfOwnService(service: string): void {
+    if (this.#includeLocal !== undefined || this.#warnedServices.has(service)) return;
+    if (!this.#workers.get(this.#workers.leftOutId ?? '')?.services?.includes(service)) return;
+    this.#warnedServices.add(service);
+    this.source.runtime?.logger?.warn(
+      'this node calls a service that it has too, and these calls fail when no other worker is left: set workers.includeLocal to true, or to false to keep calling only others',
+      { service },
+    );
+  }
+
+  /** Logs what a filter or strategy threw, at most once a minute for each message. @throws RpcError the error, if the source has no log. @internal */
+  warn(message: string, error: RpcError, fields: LogFields): void {
+    const { clock, logger } = this.source.runtime ?? {};
+    if (!clock || !logger) throw error;
+    const now = clock.now();
+    if (now - (this.#warnedAt.get(message) ?? Number.NEGATIVE_INFINITY) < WARNING_INTERVAL_MS) return;
+    this.#warnedAt.set(message, now);
+    logger.warn(message, { ...fields, reason: error.message });
+  }
+
+  /** Counts a call on a node until the returned token is released, even if the node is no longer a worker. */
+  acquire(nodeId: string): CallToken {
+    return this.#loads.acquire(nodeId, this.#acquiringService);
+  }
+
+  /** As {@link acquire}, for a call of the service with this hash. @internal */
+  acquireFor(nodeId: string, service: number): CallToken {
+    // A subclass may override `acquire`, and would pass no further argument on.
+    this.#acquiringService = service;
+    try {
+      return this.acquire(nodeId);
+    } finally {
+      this.#acquiringService = undefined;
+    }
+  }
+
+  /**
+   * Calls `listener` after every change. Returns a function that unsubscribes it. If a listener throws, the others are still called, and the error goes to the
+   * membership, which logs it.
+   */
+  subscribe(listener: (event: WorkerEvent) => void): () => void {
+    return this.subscribeWithLocal((event) => {
+      if (event.worker.nodeId !== this.#workers.leftOutId) listener(event);
+    });
+  }
+
+  /** As {@link subscribe}, with the events of the local node also if `includeLocal` is not set. @internal */
+  subscribeWithLocal(listener: (event: WorkerEvent) => void): () => void {
+    const subscription = (event: WorkerEvent): void => listener(event);
+    this.#listeners.add(subscription);
+    return () => {
+      this.#listeners.delete(subscription);
+    };
+  }
+
+  /** Stops following the cluster. Idempotent. */
+  close(): void {
+    for (const stop of this.#stops) stop?.();
+    this.#listeners.clear();
+  }
+
+  #onEvent(event: MembershipEvent): void {
+    if ('nodes' in event) this.#reset(event.nodes);
+    else if ('node' in event) this.#emit([this.#update(event.node)]);
+  }
+
+  /** A node that has left still serves its own calls while its `onClose` tasks run. So it stays a worker here, and only loses its keys. */
+  #onLocalChange(node: NodeInfo): void {
+    if (isActive(node.state)) return this.#emit([this.#update(node)]);
+    this.#workers.leavingId = node.nodeId;
+    this.matchAgain(node.nodeId);
+  }
+
+  #reset(nodes: readonly NodeInfo[]): void {
+    const present = new Set([...nodes.map((node) => node.nodeId), ...this.#direct]);
+    const forgotten = this.#workers.ordered.filter((worker) => !present.has(worker.nodeId));
+    this.#emit([...forgotten.map((worker) => this.#remove(worker, 'forgotten')), ...nodes.map((node) => this.#update(node))]);
+  }
+
+  /** Applies the current state of a node. Returns the event for subscribers if that changes a worker. */
+  #update(node: NodeInfo): WorkerEvent | undefined {
+    const previous = this.#workers.get(node.nodeId);
+    if (node.isLocal && !this.#includeLocal) this.#workers.leftOutId = node.nodeId;
+    const departed = this.#departed.get(node.nodeId);
+    if (node.state === 'failed') this.#departed.delete(node.nodeId);
+    if (node.state === 'left' && departed?.epoch === node.epoch) departed.hasLeft = true;
+    if (!this.#isWorker(node)) return previous && this.#remove(previous, node.state, node.epoch);
+    this.#silent.delete(node.nodeId);
+    if (departed?.epoch === node.epoch) this.#departed.delete(node.nodeId);
+    const isChanged = !previous || !isSameWorker(previous, node);
+    const worker = isChanged
+      ? adapt(
+          'worker',
+          createWorker(node, (error) => this.#report(node.nodeId, error)),
+        )
+      : previous;
+    if (isChanged) this.#workers.put(worker);
+    this.#loads.attach(worker, { isNewLife: previous?.epoch !== node.epoch });
+    this.#loads.report({ nodeId: node.nodeId, load: node.load, atMs: node.loadAtMs, serviceLoads: node.serviceLoads });
+    if (!isChanged) return undefined;
+    if (previous?.epoch !== node.epoch || previous.health !== worker.health) this.health.forget(node.nodeId);
+    return previous ? { kind: 'workerUpdated', worker, previous } : { kind: 'workerJoined', worker };
+  }
+
+  #remove(worker: Worker, state: NodeInfo['state'] | 'forgotten', epoch?: number): WorkerEvent {
+    const { nodeId } = worker;
+    if (state === 'failed' && this.#loads.hasOwnCalls(nodeId))
+      keepRecent(this.#silent, { key: nodeId, value: worker, limit: MAX_REMEMBERED });
+    if (state !== 'failed' && epoch === worker.epoch)
+      keepRecent(this.#departed, { key: nodeId, value: { epoch, hasLeft: state === 'left' }, limit: MAX_REMEMBERED });
+    this.#workers.delete(worker.nodeId);
+    this.#loads.detach(worker.nodeId);
+    this.health.forget(worker.nodeId);
+    if (state === 'failed') return { kind: 'workerFailed', worker };
+    return { kind: 'workerLeft', worker, reason: state === 'left' || state === 'forgotten' ? state : 'retagged' };
+  }
+
+  #report(nodeId: string, error: unknown): void {
+    const now = this.#clock.now();
+    // Calls that began before the worker was avoided say nothing new about it.
+    if (this.health.avoided(now).has(nodeId)) return;
+    if (error !== undefined && isWorkerFault(RpcError.from(error))) this.health.failed(nodeId, { startedAt: now }, now);
+    else this.health.succeeded(nodeId, now, now);
+  }
+
+  #isWorker(node: NodeInfo): boolean {
+    if (this.#direct.has(node.nodeId)) return true;
+    if (!isActive(node.state)) return false;
+    // A restarted node whose tags have not arrived yet may or may not be a worker.
+    if (!node.hasCurrentTags && Object.keys(node.tags).length === 0) return false;
+    return isMatch(this.#workerFilter, node, this.#onFilterFailure);
+  }
+
+  #emit(events: readonly (WorkerEvent | undefined)[]): void {
+    const errors: unknown[] = [];
+    for (const event of events) {
+      if (!event) continue;
+      for (const listener of this.#listeners) {
+        try {
+          listener(event);
+        } catch (error) {
+          errors.push(error);
+        }
+      }
+    }
+    if (errors.length === 1) throw errors[0];
+    if (errors.length > 1) throw new AggregateError(errors, `${errors.length} event listeners threw`);
+  }
+}
+
+function sizeOf({ healthy, suspect }: CandidatePool): number {
+  return healthy.length + suspect.length;
+}
+
+/**
+ * The workers of a zone, unless there are none or they have twice as many calls as the others. A key that `isAway` stays with the others
+ * until those have twice as many.
+ */
+function chooseZone(candidates: readonly LiveWorker[], zone: string, isAway: boolean): readonly LiveWorker[] {
+  const near = candidates.filter(({ tags }) => tags.zone === zone);
+  if (near.length === 0 || near.length === candidates.length) return candidates;
+  const far = candidates.filter(({ tags }) => tags.zone !== zone);
+  const cheapest = (workers: readonly LiveWorker[]): number => Math.min(...workers.map(({ cost }) => cost));
+  if (isAway) return 2 * cheapest(near) <= cheapest(far) ? near : far;
+  return 2 * cheapest(far) + 1 <= cheapest(near) ? candidates : near;
+}
+
+const MAX_REMEMBERED = 1_000;
+const WARNING_INTERVAL_MS = 60_000;
+const ANY_TAGS: Tags = {};
+export const REGISTRY_OPTIONS: Readonly<Record<keyof WorkerRegistryOptions, true>> = {
+  workerFilter: true,
+  includeLocal: true,
+  zone: true,
+  prefer: true,
+};
+const SELECT_OPTIONS: Readonly<Record<keyof SelectOptions, true>> = { exclude: true, avoid: true, affinity: true };

@@ -1,0 +1,266 @@
+import { AsyncResource } from 'node:async_hooks';
+import { changedError, KEY_HASH_KEY, RpcError } from '../../base/errors/rpc-error.ts';
+import { waitFor } from '../../base/util/wait.ts';
+import { abortError } from '../../rpc/client/outgoing-call.ts';
+import type { Failure } from '../../rpc/retry/failure.ts';
+import { preferenceOf } from './call-options.ts';
+import { claimTurn, noteTurn } from './follow-ups.ts';
+import { PastWait } from './past-wait.ts';
+import type { Route } from './route.ts';
+import type { Wait } from './routing/learned-limit.ts';
+import { LOCAL_ADVICE } from './routing/no-worker.ts';
+import type { Worker } from './routing/worker.ts';
+import { REFUSAL_PAUSE_MS, type SearchingCall, type WorkerSearch } from './worker-search.ts';
+
+/** The wait of one call for a worker: until its deadline while workers are busy or its owner is silent, and for `waitForWorkerMs` while there is none. */
+export class WorkerWait {
+  readonly #call: SearchingCall;
+  readonly #route: Route;
+  readonly #search: WorkerSearch;
+  /** Since when no worker takes the call. */
+  #stuckSince: number | undefined;
+  #lastFailure: Failure | undefined;
+  /**
+   * The wait of an earlier call of the same handler. If this call is lost, that wait was too long.
+   */
+  #first: Wait | undefined;
+  /** The call's last wait in a queue. */
+  #pastWait: PastWait | undefined;
+
+  constructor(call: SearchingCall, search: WorkerSearch) {
+    this.#call = call;
+    this.#route = call.route;
+    this.#search = search;
+  }
+
+  /** Remembers the failure of an attempt. If the next wait is in vain, the call fails with that error. */
+  noteFailure(failure: Failure): void {
+    this.#lastFailure = failure;
+    if (!failure.error.notTaken || failure.kind === 'full') this.#stuckSince = undefined;
+    const { connections, runtime } = this.#route.context;
+    const owner = this.#refusingOwner;
+    if (owner && this.#stuckSince !== undefined && runtime.clock.now() - this.#stuckSince >= GOSSIP_MS) connections.refreshView(owner);
+  }
+
+  /** The owner of the call's key in this caller's view, if the last attempt was told that its worker is not the owner. */
+  get #refusingOwner(): Worker | undefined {
+    return this.#lastFailure?.error.metadata[KEY_HASH_KEY] !== undefined && this.#route.address?.kind === 'owner'
+      ? this.#route.target
+      : undefined;
+  }
+
+  /**
+   * Waits for a worker that has capacity, joins, recovers or can be reached again. `wasTaken` says whether a handler may have received the
+   * call.
+   * @throws RpcError when there was none in time.
+   */
+  forWorker<T>(beginAt: BeginAt<T>, wasTaken: boolean): Promise<T> {
+    const { registry, runtime } = this.#route.context;
+    const { clock } = runtime;
+    const pending = registry.source.listing?.pending;
+    if (pending === undefined || registry.workerCount() > 0) return this.#queue(beginAt, wasTaken);
+    // The limits of the queue must not fail a call before its pool has asked for the workers.
+    this.#stuckSince ??= clock.now();
+    return waitFor(pending, { clock, signal: this.#call.signal, ms: this.#call.deadlineAt - clock.now() }).then((outcome) => {
+      if (outcome !== 'done') throw this.#gaveUp();
+      return this.#beginOrQueue(beginAt, wasTaken);
+    });
+  }
+
+  #beginOrQueue<T>(beginAt: BeginAt<T>, wasTaken: boolean): T | Promise<T> {
+    const now = this.#route.context.runtime.clock.now();
+    const worker = this.#search.findNow(now);
+    return worker ? beginAt(worker, now) : this.#queue(beginAt, wasTaken);
+  }
+
+  #queue<T>(beginAt: BeginAt<T>, wasTaken: boolean): Promise<T> {
+    const { context, method } = this.#route;
+    const { clock } = context.runtime;
+    const { options, signal, policy, startedAt, deadlineAt } = this.#call;
+    const { priority = 0, tenant = '' } = options;
+    // A model server that refuses is always free, so a request must not get past the queue and its limit by way of one.
+    const isNew = this.#lastFailure === undefined || (policy.rules.isRelayed && this.#lastFailure.kind === 'unfit' && !this.#pastWait);
+    const isBack = !isNew || policy.wasServed || policy.wasTaken;
+    if (isNew) this.#first ??= claimTurn(this.#call);
+    const isFollowUp = this.#first !== undefined;
+    // Other calls begin this one, and strategies must not see their async context.
+    const scope = new AsyncResource('RpcAttempts');
+    const begin = (): T | undefined => scope.runInAsyncScope(this.#beginAfterWait<T>, this, beginAt);
+    const maxPassed = PASSED_PER_WORKER * this.#route.pool.healthy.length;
+    const call = {
+      pool: () => this.#search.pool(),
+      priority,
+      tenant,
+      isBack,
+      isFollowUp,
+      startedAt,
+      begin,
+      isHomeFull: this.#homeCheck(),
+      maxPassed,
+      wait: this,
+    };
+    const limit = { ms: this.#nextWaitMs(this.hasBusyWorker), moreMs: () => this.#moreMs(), signal };
+    const endWait = context.watch.beginWait({ method, options }, wasTaken ? undefined : startedAt);
+    const leaveQueue = this.#noteWaiting(priority);
+    const leave = (hasBegun: boolean): void => {
+      this.#noteLeft(hasBegun);
+      leaveQueue();
+      endWait();
+    };
+    // An async function would add to the memory of each waiting call.
+    return context.waiting.wait(call, limit).then(
+      (begun) => {
+        leave(begun !== undefined);
+        if (begun !== undefined) return begun;
+        // A worker can appear right after the timer that has ended the wait, for example when a frozen process resumes.
+        if (!signal?.aborted && clock.now() < deadlineAt && this.hasBusyWorker) return this.#beginOrQueue(beginAt, wasTaken);
+        throw this.#gaveUp();
+      },
+      (error: unknown) => {
+        leave(false);
+        // A call that is shed fails, also with `resume`.
+        if (error instanceof RpcError && error.code === 'RESOURCE_EXHAUSTED') policy.giveUp();
+        throw error;
+      },
+    );
+  }
+
+  #beginAfterWait<T>(beginAt: BeginAt<T>): T | undefined {
+    const { registry, runtime } = this.#route.context;
+    const now = runtime.clock.now();
+    // A slot can come free between the deadline and its timer. The next call gets it.
+    if (now >= this.#call.deadlineAt || registry.source.listing?.isRefused) throw this.#waitedInVain();
+    const worker = this.#search.findAfterWait(now);
+    return worker && beginAt(worker, now);
+  }
+
+  /** The call has left its queue. */
+  #noteLeft(hasBegun: boolean): void {
+    const { waiting, runtime } = this.#route.context;
+    const { startedAt } = this.#call;
+    const first = this.#first ?? { startedAt, waitedMs: runtime.clock.now() - startedAt };
+    this.#pastWait = new PastWait(waiting, this.#search.firstPool(), { call: this.#call, first });
+    if (!hasBegun || this.#route.method.kind !== 'unary') return;
+    noteTurn(this.#call, first);
+    this.#pastWait.watchHandler(runtime.deadlines);
+  }
+
+  #moreMs(): number {
+    const isBusy = this.hasBusyWorker;
+    if (isBusy) this.#stuckSince = undefined;
+    return this.#nextWaitMs(isBusy);
+  }
+
+  /** The call has failed, or its caller has left it. Idempotent. */
+  noteEnd(): void {
+    this.#pastWait?.noteEnd();
+  }
+
+  /**
+   * Finds a second worker for a call whose first one is gone, ahead of the calls that have not run yet. Returns undefined if the signal
+   * aborts or the first worker comes back.
+   */
+  async forReplacement<T>(gone: Worker, beginAt: BeginAt<T>, signal: AbortSignal): Promise<T | undefined> {
+    const { registry, runtime, waiting } = this.#route.context;
+    const { clock } = runtime;
+    const { options, startedAt } = this.#call;
+    const { priority = 0, tenant = '' } = options;
+    const free = this.#search.findNow(clock.now());
+    if (free) return beginAt(free, clock.now());
+    const begin = AsyncResource.bind((): { readonly attempt?: T } | undefined => {
+      if (signal.aborted || registry.isCurrent(gone)) return {};
+      const worker = this.#search.findAfterWait(clock.now());
+      return worker && { attempt: beginAt(worker, clock.now()) };
+    });
+    const call = { pool: () => this.#search.pool(), priority, tenant, isBack: true, startedAt, begin };
+    const leaveQueue = this.#noteWaiting(priority);
+    return (await waiting.wait(call, { ms: WAIT_STEP_MS, moreMs: () => WAIT_STEP_MS, signal }).finally(leaveQueue))?.attempt;
+  }
+
+  /** Returns how much of `waitForWorkerMs` is left for a call that no worker takes. Stays above 0 while a pool still fetches its workers. */
+  remainingMs(now: number): number {
+    const { registry } = this.#route.context;
+    if (this.#route.silentOwner) {
+      this.#stuckSince = undefined;
+      return Number.POSITIVE_INFINITY;
+    }
+    const { isTooNew, unfit } = this.#call.policy;
+    if (isTooNew && !this.#route.hasPossibleReader(unfit)) return 0;
+    this.#stuckSince ??= now;
+    // In this order, rounding leaves no remainder that is too small to add to the time.
+    const ms = this.#stuckSince + Math.max(this.#call.waitForWorkerMs, this.#refusingOwner ? OLD_VIEW_MS : 0) - now;
+    return registry.source.listing?.pending === undefined ? ms : Math.max(ms, REFUSAL_PAUSE_MS);
+  }
+
+  /** Whether the call waits for a slot, and not for a worker to appear. */
+  get hasBusyWorker(): boolean {
+    return this.#route.hasBusyWorker(this.#call.policy.unfit);
+  }
+
+  #noteWaiting(priority: number): () => void {
+    const { capacity, address, target } = this.#route;
+    return capacity.noteWaiting(priority, address?.kind === 'node' ? address.nodeId : target?.nodeId);
+  }
+
+  /** How long to wait before looking again; 0 or less when the time is up. Busy workers will have capacity; others may never come. */
+  #nextWaitMs(isBusy: boolean): number {
+    const now = this.#route.context.runtime.clock.now();
+    const ms = Math.min(this.#call.deadlineAt - now, WAIT_STEP_MS);
+    return isBusy ? ms : Math.min(ms, this.remainingMs(now));
+  }
+
+  /** For a call with an affinity, returns a function that tells whether the worker with its cache is full. */
+  #homeCheck(): (() => boolean) | undefined {
+    const { context, capacity } = this.#route;
+    const affinity = preferenceOf(this.#call.options);
+    const home = affinity === undefined ? undefined : context.registry.homeOf(this.#route.pool, affinity);
+    return home && (() => context.registry.full.has(home.nodeId) || capacity.full.has(home.nodeId));
+  }
+
+  #gaveUp(): RpcError {
+    const { signal } = this.#call;
+    return signal?.aborted ? abortError(this.#route.method.name, signal) : this.#waitedInVain();
+  }
+
+  #waitedInVain(): RpcError {
+    const route = this.#route;
+    const { registry, runtime } = route.context;
+    const waitsAsNew = this.#lastFailure?.kind === 'unfit' && this.#call.patience?.() === 'worker';
+    const { kind, error } = (waitsAsNew ? undefined : this.#lastFailure) ?? {};
+    route.stats.timedOut(runtime.clock.now());
+    this.#call.policy.giveUp();
+    const missing = route.missingMethodError();
+    if (missing) return missing;
+    const { silentOwner } = route;
+    if (silentOwner) {
+      const message = `${route.method.name} timed out while ${silentOwner.label}, the owner of its key, did not respond. Its keys move once it is declared failed`;
+      return new RpcError('DEADLINE_EXCEEDED', message, { notTaken: true, ...(error && { cause: error }) });
+    }
+    if (!this.hasBusyWorker && error && kind !== 'full' && route.address === undefined && route.pool.leftOut)
+      return changedError(error, { message: `${error.message}. No other worker is left. ${LOCAL_ADVICE}` });
+    // A worker that was full and has gone since does not explain the failure.
+    if (!this.hasBusyWorker) return (kind === 'full' ? undefined : error) ?? registry.noWorkerError(route.pool, this.#call.options.nodeId);
+    // A worker that could not read the request does not explain the failure while another one is busy.
+    if (error && kind !== 'missing' && kind !== 'full' && !this.#call.policy.isTooNew) return error;
+    const timeoutMs = Math.round(this.#call.deadlineAt - this.#call.startedAt);
+    const busy = route.target === undefined ? 'all workers were' : `${route.target.label} was`;
+    const message = this.#call.policy.isTooNew
+      ? `${route.method.name} timed out after ${timeoutMs} ms, while it waited for a busy worker that might accept its request`
+      : `${route.method.name} timed out while ${busy} busy. Its ${timeoutMs} ms include the wait for a slot: ${QUEUE_ADVICE}`;
+    if (error && kind === 'full') return changedError(error, { message: `${message}. The last refusal: ${error.message}` });
+    return new RpcError('DEADLINE_EXCEEDED', message, { notTaken: true });
+  }
+}
+
+/** Begins an attempt. The attempt must take its slot at once, before the next waiting call looks for one. */
+type BeginAt<T> = (worker: Worker, now: number) => T;
+
+const QUEUE_ADVICE = 'make fewer calls at once, raise timeoutMs or defaultTimeoutMs, or add workers';
+/** How long a call looks for the owner of its key while workers refuse it, whatever `waitForWorkerMs` is. */
+const OLD_VIEW_MS = 10_000;
+/** After this long, gossip has most likely missed this caller. */
+const GOSSIP_MS = 1_000;
+/** How often a waiting call looks whether its workers are busy or gone. */
+const WAIT_STEP_MS = 1_000;
+/** For each worker, how many calls may overtake a call that waits for the worker with its cache. That worker is almost always free by then. */
+const PASSED_PER_WORKER = 4;

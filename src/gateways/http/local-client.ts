@@ -1,0 +1,44 @@
+import { Server } from '../../node/server.ts';
+import type { CloseOptions } from '../../node/server-shutdown.ts';
+import { Client } from '../../rpc/client/client.ts';
+import type { Runtime } from '../../rpc/runtime.ts';
+import { IN_PROCESS } from '../../rpc/server/server-options.ts';
+import type { ServiceRegistration } from '../../rpc/service.ts';
+import { createMemoryNetwork } from '../../transports/memory/memory-network.ts';
+import { GATEWAY_CLOSED } from './drain.ts';
+
+interface LocalLimits {
+  readonly maxMessageBytes: number;
+  readonly maxBufferedBytes: number;
+}
+
+/** A client, and what closes its server. */
+export interface LocalClient {
+  readonly client: Client;
+  close(options: CloseOptions): Promise<void>;
+}
+
+/** Returns a client for a service of this process. As with a remote call, values are checked, and deadlines and cancellation work. */
+export function createLocalClient(service: ServiceRegistration, runtime: Runtime, limits: LocalLimits): LocalClient {
+  const { maxMessageBytes, maxBufferedBytes } = limits;
+  const network = createMemoryNetwork(runtime);
+  const server = new Server({
+    tuning: { maxBufferedBytes },
+    cert: IN_PROCESS,
+    key: IN_PROCESS,
+    runtime,
+    transport: network.transport(),
+    maxMessageBytes,
+  });
+  const listening = server.register(service).listen(ADDRESS);
+  const client = new Client(ADDRESS, { runtime, transport: network.transport(), maxMessageBytes });
+  const close = async (options: CloseOptions): Promise<void> => {
+    await listening;
+    await server.close(options);
+    // Calls that the server has not taken would wait for it to come back.
+    client.abort(GATEWAY_CLOSED);
+  };
+  return { client, close };
+}
+
+const ADDRESS = '127.0.0.1:1';

@@ -1,0 +1,122 @@
+import type { BusboyInstance } from '@fastify/busboy';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { Deferred, waitFor } from '../../base/util/wait.ts';
+import { HttpError } from './http-error.ts';
+import { type BodyLimits, MAX_FIELDS } from './request-bodies.ts';
+import { STALL_TIMEOUT_MS } from './request-memory.ts';
+import type { UploadBody } from './upload-body.ts';
+
+/** What a client says about its file. Both are untrusted text: never use the name as a path. */
+export interface UploadedFile {
+  /** Without folders. Only a form has one. */
+  readonly name: string | undefined;
+  readonly contentType: string | undefined;
+}
+
+/** A body of the type `multipart/form-data`: fields, and then one file. The parser gets a chunk only when its output has been taken. */
+export class MultipartForm {
+  readonly fields: [name: string, value: string][] = [];
+  readonly #parser: BusboyInstance;
+  readonly #body: UploadBody;
+  readonly #limits: BodyLimits;
+  readonly #fileChunks: Uint8Array[] = [];
+  #file: UploadedFile | undefined;
+  #error: RpcError | undefined;
+  /** Resolves when the parser has taken a chunk, or has finished or failed. */
+  #parsed = new Deferred<void>();
+  #isFinished = false;
+  #isBodyOver = false;
+  /** All that was read and is not the file. */
+  #otherBytes = 0;
+
+  /** @throws RpcError `INVALID_ARGUMENT` for a type without a boundary */
+  static async open(contentType: string, body: UploadBody, limits: BodyLimits): Promise<MultipartForm> {
+    const { Busboy } = await import('@fastify/busboy');
+    try {
+      const parser = new Busboy({ headers: { 'content-type': contentType }, limits: { fieldSize: Number.POSITIVE_INFINITY } });
+      return new MultipartForm(parser, body, limits);
+    } catch {
+      throw invalid(`Expected a Content-Type with a boundary, got ${contentType}: with FormData, let fetch set that header`);
+    }
+  }
+
+  private constructor(parser: BusboyInstance, body: UploadBody, limits: BodyLimits) {
+    this.#parser = parser;
+    this.#body = body;
+    this.#limits = limits;
+    const onError = (): void => this.#refuse('The form is incomplete or malformed: send it again');
+    parser.on('error', onError);
+    parser.on('finish', () => {
+      this.#isFinished = true;
+      this.#parsed.resolve();
+    });
+    parser.on('field', (name = '', value) => {
+      if (this.#file !== undefined) this.#refuse(`The field ${JSON.stringify(name)} comes after the file: put the file last in the form`);
+      else if (this.fields.push([name, value]) > MAX_FIELDS) this.#refuse(`The form has more than ${MAX_FIELDS} fields`);
+    });
+    parser.on('file', (...[, stream, name, , contentType]) => {
+      if (this.#file !== undefined) this.#refuse('The form has more than one file: send one in each request');
+      // What browsers send for an input without a file.
+      if (name === '') this.#refuse(NO_FILE);
+      this.#file ??= { name, contentType };
+      stream.on('error', onError).on('data', (chunk: Buffer) => {
+        this.#otherBytes -= chunk.length;
+        // The parser reuses the buffer in which it keeps what may be the beginning of a boundary.
+        this.#fileChunks.push(chunk.length <= MAX_BOUNDARY_BYTES ? Buffer.from(chunk) : chunk);
+      });
+      // After a first read, a stream emits each chunk at once, before that buffer changes.
+      stream.read(0);
+    });
+  }
+
+  /** Reads up to the beginning of the file. The fields count as memory of `request`. @throws RpcError */
+  async readFields(request: AbortSignal): Promise<UploadedFile> {
+    while (this.#file === undefined) {
+      if (this.#isBodyOver) throw invalid(NO_FILE);
+      await this.#limits.memory.addPending(request, await this.#parseChunk());
+    }
+    return this.#file;
+  }
+
+  /** Returns the next chunk of the file, and undefined once the whole form has proved to be complete. @throws RpcError */
+  async read(): Promise<Uint8Array | undefined> {
+    while (this.#fileChunks.length === 0 && !this.#isBodyOver) await this.#parseChunk();
+    return this.#fileChunks.shift();
+  }
+
+  /** Returns the size of the chunk. */
+  async #parseChunk(): Promise<number> {
+    const { maxBodyBytes, runtime } = this.#limits;
+    const chunk = await this.#body.read();
+    this.#isBodyOver = chunk === undefined;
+    this.#otherBytes += chunk?.length ?? 0;
+    if (!this.#isFinished && this.#error === undefined) {
+      const parsed = new Deferred<void>();
+      this.#parsed = parsed;
+      if (chunk === undefined) this.#parser.end();
+      else this.#parser.write(chunk, () => parsed.resolve());
+      const outcome = await waitFor(parsed.promise, { clock: runtime.clock, ms: STALL_TIMEOUT_MS, signal: this.#body.signal });
+      if (outcome !== 'done') this.#refuse('The form could not be read to its end');
+      // The parser's streams emit their events in later ticks, which all run before this promise continues.
+      await new Promise((resolve) => process.nextTick(resolve));
+    }
+    if (this.#error !== undefined) throw this.#error;
+    if (this.#otherBytes > maxBodyBytes)
+      throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The form has more than ${maxBodyBytes} bytes besides its file` });
+    return chunk?.length ?? 0;
+  }
+
+  #refuse(message: string): void {
+    this.#error ??= invalid(message);
+    this.#parsed.resolve();
+  }
+}
+
+function invalid(message: string): RpcError {
+  return new RpcError('INVALID_ARGUMENT', message);
+}
+
+/** The parser refuses a longer one. */
+const MAX_BOUNDARY_BYTES = 256;
+
+const NO_FILE = 'The form has no file: choose one, and send it after the other fields';

@@ -1,0 +1,474 @@
+import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
+import { explain, failedWorkerOf } from '../../base/errors/explain.ts';
+import { isCallOutcome, RpcError } from '../../base/errors/rpc-error.ts';
+import type { YieldCounter } from '../../base/util/scheduler.ts';
+import { waitFor } from '../../base/util/wait.ts';
+import type { Channel, RequestOrStream, StreamOptions } from '../../rpc/channel.ts';
+import { codeForCaller } from '../../rpc/server/handler-errors.ts';
+import { withParameters } from '../../rpc/streams/upload.ts';
+import type { ThrottledLog } from '../../rpc/throttled-log.ts';
+import { readQuery } from '../../rpc/wire/dynamic/read-fields.ts';
+import { type Metadata, traceIdOf } from '../../rpc/wire/metadata.ts';
+import type { MethodDescriptor } from '../../rpc/wire/method.ts';
+import { type DownloadOptions, downloadHeaders, openDownload } from './download.ts';
+import { GATEWAY_CLOSED } from './drain.ts';
+import { END_ID, type Events, errorEvent, eventStream, KEEP_ALIVE_MS } from './event-stream.ts';
+import { HttpError, type PublicError, toPublicError } from './http-error.ts';
+import { type CheckedRequest, JsonMethod } from './json-method.ts';
+import type { UploadedFile } from './multipart-form.ts';
+import { ReadAhead } from './read-ahead.ts';
+import {
+  type BodyLimits,
+  decompress,
+  MAX_FIELDS,
+  type ParsedJson,
+  parseBody,
+  type RequestBody,
+  readBody,
+  tooLargeError,
+} from './request-bodies.ts';
+import { bodyTakenError } from './shared-body.ts';
+import { DEFAULT_MAX_FILE_BYTES, expectUpload, openUpload, type UploadLimits } from './upload.ts';
+import { UploadBody } from './upload-body.ts';
+import { returnsBytes, UploadMethod } from './upload-method.ts';
+
+/** A request over HTTP, before it is passed on. */
+export interface HttpCall<TRequest> {
+  /**
+   * The parameters of the method by their names, as its handler gets them: checked, and with the defaults and transformations of a schema.
+   */
+  readonly request: Readonly<TRequest>;
+  /** By lower-case name. */
+  readonly headers: Readonly<Record<string, string | undefined>>;
+  /** The uploaded file, if the request is an upload. */
+  readonly file?: UploadedFile;
+}
+
+/** The options of a call. The signal is not among them: the call ends when the client leaves. */
+export type HttpCallOptions<TRequest, TResponse> = {
+  readonly [K in Exclude<keyof StreamOptions<TRequest, TResponse>, 'signal'>]?: StreamOptions<TRequest, TResponse>[K] | undefined;
+};
+
+/** Returns the options of the call that a request becomes. To refuse the request, it throws an `RpcError`. */
+export type ChooseOptions<TRequest, TResponse, TReceived = TRequest> = (
+  call: HttpCall<ParametersOf<TReceived>>,
+) => HttpCallOptions<TRequest, TResponse> | Promise<HttpCallOptions<TRequest, TResponse>>;
+
+/** For an upload, the parameters before the stream. */
+type ParametersOf<T> = string extends keyof T ? T : '$parameters' extends keyof T ? Exclude<T['$parameters' & keyof T], undefined> : T;
+
+/** Settings of a route; every one optional. */
+export interface RouteOptions<TRequest, TResponse, TReceived = TRequest> {
+  /** Returns the options of each call. */
+  readonly options?: ChooseOptions<TRequest, TResponse, TReceived> | undefined;
+  /** The largest file of an upload, in bytes; 413 above it. Default 1 GiB. */
+  readonly maxFileBytes?: number | undefined;
+  /** Sends the bytes that the method returns as a file. A function is called for each request, after `options`. Default: JSON or events. */
+  readonly download?:
+    | DownloadOptions
+    | ((call: HttpCall<ParametersOf<TReceived>>) => DownloadOptions | Promise<DownloadOptions>)
+    | undefined;
+}
+
+/** A request, whatever it came with. */
+export interface HttpRequest {
+  readonly method: string;
+  readonly path: string;
+  /** With its port, as the client has named it. */
+  readonly host: string | undefined;
+  /** What follows the `?`. */
+  readonly query: string;
+  /** By lower-case name. */
+  readonly headers: Readonly<Record<string, string | undefined>>;
+  /** Aborts when the client has left, or with `GATEWAY_CLOSED`. */
+  readonly signal: AbortSignal;
+  /** @throws RpcError when a framework has consumed it */
+  body(): RequestBody;
+  /** Set if the client sends its body only when it is asked to. Idempotent. */
+  readonly invite?: (() => void) | undefined;
+}
+
+/** What is sent back: a text, or a stream of events or bytes. A stream that rejects must not look complete to the client. */
+export interface HttpResponse {
+  readonly status: number;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body: string | undefined | Events;
+}
+
+export interface RouteParts<TRequest, TResponse> extends BodyLimits {
+  readonly method: MethodDescriptor<TRequest, TResponse>;
+  readonly settings: RouteOptions<TRequest, TResponse, unknown>;
+  readonly forwardHeaders: readonly string[];
+  readonly channel: Channel;
+  /** False if the gateway runs the service itself. */
+  readonly isRemote: boolean;
+  /** Shared by all routes of the gateway. */
+  readonly eventCounter: YieldCounter;
+  readonly log: ThrottledLog;
+}
+
+/** A method at its path: makes a call of each request. */
+export class Route<TRequest, TResponse> {
+  readonly #parts: RouteParts<TRequest, TResponse>;
+  readonly #json: JsonMethod<TRequest, TResponse>;
+  readonly #upload: UploadMethod<TRequest, TResponse> | undefined;
+  readonly #limits: UploadLimits;
+
+  /** @throws RpcError `INVALID_ARGUMENT` for a method that HTTP cannot serve, or a wrong setting */
+  constructor(parts: RouteParts<TRequest, TResponse>) {
+    const { name, kind } = parts.method;
+    expectNames('', parts.settings, { options: true, maxFileBytes: true, download: true });
+    const { options, maxFileBytes, download } = parts.settings;
+    this.#parts = parts;
+    this.#json = new JsonMethod(parts.method);
+    this.#upload = kind === 'clientStreaming' || kind === 'bidirectional' ? new UploadMethod(parts.method, this.#json) : undefined;
+    this.#limits = { ...parts, maxFileBytes: maxFileBytes ?? DEFAULT_MAX_FILE_BYTES };
+    expectInteger('maxFileBytes', this.#limits.maxFileBytes, 1);
+    if (options !== undefined && typeof options !== 'function') throw invalidArgument('options', 'a function', options);
+    if (maxFileBytes !== undefined && this.#upload === undefined)
+      throw new RpcError('INVALID_ARGUMENT', `${name} takes no stream, so maxFileBytes has no effect: maxBodyBytes limits its requests`);
+    if (download !== undefined && !returnsBytes(this.#json.layout))
+      throw new RpcError('INVALID_ARGUMENT', `${name} cannot be a download: let it return a stream of Uint8Array`);
+    if (download !== undefined && typeof download !== 'function') downloadHeaders(download);
+  }
+
+  /** Undefined unless the route takes uploads. */
+  get maxFileBytes(): number | undefined {
+    return this.#upload && this.#limits.maxFileBytes;
+  }
+
+  /** Undefined unless the response is a download. */
+  get downloadType(): string | undefined {
+    const { download } = this.#parts.settings;
+    return typeof download === 'function' ? '*/*' : download && downloadHeaders(download)['content-type'];
+  }
+
+  get method(): string {
+    return this.#parts.method.name;
+  }
+
+  /** Never rejects. */
+  async respond(http: HttpRequest): Promise<HttpResponse> {
+    try {
+      const isOver = this.#parts.method.kind === 'serverStreaming' && http.headers['last-event-id'] === END_ID;
+      return isOver ? NO_CONTENT : await this.#call(http);
+    } catch (thrown) {
+      const error = await this.#toPublicError(thrown, http);
+      const { status, body } = error;
+      // An EventSource gives up for good at any other status than 200, so it gets an error that may pass as an event.
+      if (error.mayPass && http.method === 'GET' && http.headers.accept === 'text/event-stream')
+        return { status: 200, headers: EVENT_STREAM, body: errorEvent(error) };
+      const retryAfter = body.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(body.retryAfterMs / 1_000)) };
+      return jsonResponse(status, body, {
+        ...retryAfter,
+        ...(status === 401 && { 'www-authenticate': 'Bearer' }),
+        ...(thrown instanceof HttpError ? thrown.headers : {}),
+      });
+    }
+  }
+
+  async #call(http: HttpRequest): Promise<HttpResponse> {
+    if (this.#upload !== undefined) return this.#callWithFile(http, this.#upload);
+    const { request, received } = await this.#readRequest(http);
+    return this.#send(http, request, { request: (await received) as Readonly<unknown>, headers: http.headers });
+  }
+
+  async #callWithFile(http: HttpRequest, upload: UploadMethod<TRequest, TResponse>): Promise<HttpResponse> {
+    const { method, memory, runtime } = this.#parts;
+    expectUpload(http, this.#limits);
+    const body = new UploadBody(http.body(), http.signal, runtime);
+    try {
+      const { file, fields, chunks } = await openUpload(http, body, this.#limits);
+      const { request, received } = await memory.activate(http.signal, () => {
+        const checked = upload.toParameters(fieldsOf(http.query), fields);
+        const characters = (fields ?? []).reduce((sum, [name, value]) => sum + name.length + value.length, http.query.length);
+        return { ...checked, memoryBytes: checked.memoryBytes + 2 * characters };
+      });
+      const call = { request: (await received) as Readonly<unknown>, headers: http.headers, file };
+      const requests = (method.upload ? withParameters(request, chunks) : chunks) as AsyncIterable<TRequest>;
+      const response = await this.#send({ ...http, upload: body }, requests, call);
+      if (typeof response.body === 'object') {
+        const held = new ReadAhead(response.body, body, runtime.clock);
+        const length = await held.hold();
+        return {
+          ...response,
+          headers: { ...response.headers, ...(length !== undefined && { 'content-length': `${length}` }) },
+          body: held,
+        };
+      }
+      body.close();
+      return response;
+    } catch (thrown) {
+      body.close();
+      throw body.failure ?? thrown;
+    }
+  }
+
+  async #send(http: Exchange, request: RequestOrStream<TRequest>, call: HttpCall<unknown>): Promise<HttpResponse> {
+    const { method, channel, settings } = this.#parts;
+    const options = await this.#callOptions(http, call);
+    http.invite?.();
+    const { download } = settings;
+    if (download !== undefined) {
+      const headers = {
+        ...NOT_STORED,
+        ...(typeof download === 'function' ? await chosenHeaders(download, call) : downloadHeaders(download)),
+      };
+      const body = await this.#download(http, request, options);
+      if (http.method === 'HEAD') await body.return();
+      return { status: 200, headers, body: http.method === 'HEAD' ? undefined : body };
+    }
+    if (this.#hasItems) return this.#stream(http, request as TRequest, options);
+    // The calls of all requests that have arrived together start in one tick, and so share packets.
+    if (this.#parts.isRemote && this.#upload === undefined) await this.#parts.eventCounter.wait();
+    const json = this.#json.fromResponse(await channel.unary(method, request, options));
+    return json === undefined ? NO_CONTENT : jsonResponse(200, json);
+  }
+
+  get #hasItems(): boolean {
+    const { kind } = this.#parts.method;
+    return kind === 'serverStreaming' || kind === 'bidirectional';
+  }
+
+  async #download(http: Exchange, request: RequestOrStream<TRequest>, options: StreamOptions<TRequest, TResponse>): Promise<Events> {
+    const { method, channel } = this.#parts;
+    const items = this.#hasItems ? channel.stream(method, request, options) : oneItem(channel.unary(method, request, options));
+    return openDownload(items, async (thrown) => {
+      // The client gets no message, so the log has it, whatever its code.
+      if (!http.signal.aborted) this.#logFailure(http.upload?.failure ?? thrown, http);
+      const { code, message } = (await this.#toPublicError(thrown, http, false)).body;
+      return new RpcError(code, message);
+    });
+  }
+
+  async #stream(http: Exchange, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpResponse> {
+    const { method, runtime, channel, eventCounter } = this.#parts;
+    if (http.method === 'HEAD') return { status: 200, headers: EVENT_STREAM, body: undefined };
+    const isResumable = http.method === 'GET' && options.resume !== undefined;
+    const cursor = isResumable ? await this.#readCursor(http.headers['last-event-id']) : undefined;
+    const call = cursor?.count ? await this.#resumed(http, { request, options }, cursor) : { request, options };
+    // The client may have made it up, and the cursor lasts as long as the stream.
+    if (cursor) cursor.last = undefined;
+    const items = channel.stream(method, call.request, call.options);
+    const first = items.next();
+    // An error that comes soon gets a status of its own.
+    const outcome = await waitFor(first, { clock: runtime.clock, ms: http.method === 'GET' ? SUBSCRIPTION_HEADERS_MS : KEEP_ALIVE_MS });
+    const body = eventStream(items, first, {
+      clock: runtime.clock,
+      counter: eventCounter,
+      startsQuiet: outcome !== 'done',
+      toEvent: (item) => {
+        const data = `data: ${JSON.stringify(this.#json.fromResponse(item) ?? null)}`;
+        return cursor === undefined ? data : `id: ${this.#eventId(++cursor.count, item)}\n${data}`;
+      },
+      toError: (thrown) => this.#toPublicError(thrown, http),
+    });
+    return { status: 200, headers: EVENT_STREAM, body };
+  }
+
+  /** The id is all that `resume` needs for the rest of the stream, at any gateway. */
+  #eventId(count: number, item: TResponse): string {
+    const id = `${count}.${this.#json.toBytes(item).toString('base64url')}`;
+    if (id.length > LONG_ID_BYTES) {
+      this.#parts.log.note(
+        'warn',
+        'an event id may be too long for a header, so an EventSource cannot resume after it: send smaller items',
+        {
+          key: this.method,
+          fields: () => ({ method: this.method, bytes: id.length }),
+        },
+      );
+    }
+    return id;
+  }
+
+  /** The call for the rest of a stream. The client may have forged the cursor, so `chooseOptions` sees that request too. */
+  async #resumed(
+    http: HttpRequest,
+    { request, options }: StreamCall<TRequest, TResponse>,
+    { last, count }: Cursor<TResponse>,
+  ): Promise<StreamCall<TRequest, TResponse>> {
+    const after = async (item: TResponse, more: number): Promise<TRequest> =>
+      (await options.resume?.(request, item, count + more)) ?? request;
+    const rest = await after(last as TResponse, 0);
+    const received = { request: (await this.#json.toReceived(rest)) as Readonly<unknown>, headers: http.headers };
+    return { request: rest, options: { ...(await this.#callOptions(http, received)), resume: (_, item, more) => after(item, more) } };
+  }
+
+  /** Where an `EventSource` was when it lost its connection. @throws RpcError `INVALID_ARGUMENT` */
+  async #readCursor(id: string | undefined): Promise<Cursor<TResponse>> {
+    if (id === undefined) return { count: 0, last: undefined };
+    try {
+      const [, count, last] = /^([1-9]\d{0,14})\.([\w-]*)$/.exec(id) ?? [];
+      if (last === undefined) throw new RangeError('not a count and an item');
+      return { count: Number(count), last: await this.#json.fromBytes(Buffer.from(last, 'base64url')) };
+    } catch {
+      throw new RpcError('INVALID_ARGUMENT', `There was no event with the id ${id}`);
+    }
+  }
+
+  async #readRequest(http: HttpRequest): Promise<CheckedRequest<TRequest>> {
+    const parse = await this.#receive(http);
+    return this.#parts.memory.activate(http.signal, () => {
+      const { json, memoryBytes } = parse();
+      const checked = this.#json.toRequest(json);
+      return { request: checked.request, received: checked.received, memoryBytes: memoryBytes + checked.memoryBytes };
+    });
+  }
+
+  /** Waits until the request is complete, and returns a function that parses it. */
+  async #receive(http: HttpRequest): Promise<() => ParsedJson> {
+    const { method, query, headers, signal } = http;
+    if ((method === 'GET' || method === 'HEAD') && this.#parts.method.safe)
+      return () => ({ json: readQuery(fieldsOf(query), this.#json.layout), memoryBytes: 2 * query.length });
+    this.#expectJsonPost(http);
+    const body = http.body();
+    const announcedBytes = Number(headers['content-length']) || 0;
+    if (body.kind === 'parsed') return () => ({ json: body.json, memoryBytes: 2 * announcedBytes });
+    // The middleware that has read it has decompressed it too.
+    if (body.kind === 'bytes') return () => parseRequest(body.bytes);
+    if (announcedBytes > this.#parts.maxBodyBytes) throw tooLargeError(this.#parts.maxBodyBytes);
+    http.invite?.();
+    const bytes = body.chunks === undefined ? Buffer.alloc(0) : await readBody(body.chunks, signal, this.#parts);
+    // A framework may have made its `Request` from a stream that another reader had emptied.
+    if (bytes.length === 0 && announcedBytes > 0) throw bodyTakenError();
+    return () => parseRequest(decompress(bytes, headers['content-encoding'], this.#parts.maxBodyBytes));
+  }
+
+  /** A request that changes something must declare JSON: browsers then send a CORS preflight for pages of other origins. */
+  #expectJsonPost({ method, headers }: HttpRequest): void {
+    const { safe = false } = this.#parts.method;
+    if (method !== 'POST') {
+      const allow = safe ? 'GET, HEAD, POST' : 'POST';
+      throw new HttpError(405, 'UNIMPLEMENTED', {
+        message: `Expected ${safe ? 'GET or POST' : 'POST'}, got ${method}`,
+        headers: { allow },
+      });
+    }
+    const type = headers['content-type'];
+    if (/^application\/json *(?:;|$)/iu.test(type ?? '')) return;
+    const message = `Expected JSON with the header "Content-Type: application/json", got ${type ?? 'none'}`;
+    throw new HttpError(415, 'INVALID_ARGUMENT', { message });
+  }
+
+  async #callOptions(http: Exchange, call: HttpCall<unknown>): Promise<StreamOptions<TRequest, TResponse>> {
+    const { settings, forwardHeaders } = this.#parts;
+    const { headers } = http;
+    const { signal } = http.upload ?? http;
+    try {
+      const options = await settings.options?.(call);
+      const metadata: Metadata = { ...pick(headers, forwardHeaders), ...options?.metadata };
+      return Object.assign({}, options, { metadata, signal, isRelaying: () => !signal.aborted }) as StreamOptions<TRequest, TResponse>;
+    } catch (thrown) {
+      throw fromCallback(thrown, 'chooseOptions');
+    }
+  }
+
+  async #toPublicError(cause: unknown, http: Exchange, logsHidden = true): Promise<PublicError> {
+    const thrown = http.upload?.failure ?? cause;
+    const error = http.signal.reason === GATEWAY_CLOSED ? GATEWAY_CLOSED : RpcError.from(thrown);
+    const { isHidden, ...shown } = toPublicError(error, await this.#json.fromDetails(error));
+    if (isHidden && logsHidden && !http.signal.aborted) this.#logFailure(thrown, http);
+    return shown;
+  }
+
+  #logFailure(thrown: unknown, { headers }: HttpRequest): void {
+    const { name: method } = this.#parts.method;
+    const { code, message } = RpcError.from(thrown);
+    const worker = failedWorkerOf(thrown);
+    this.#parts.log.note('warn', 'a call over HTTP failed', {
+      key: `${method} ${code} ${worker}`,
+      // An error that is none of a call comes from `chooseOptions`: its stack says where.
+      fields: () => ({
+        method,
+        code,
+        ...(worker !== undefined && { worker }),
+        error: thrown instanceof RpcError ? message : explain(thrown),
+        trace_id: traceIdOf(pick(headers, ['traceparent'])),
+      }),
+    });
+  }
+}
+
+/** A request whose call has begun. */
+interface Exchange extends HttpRequest {
+  readonly upload?: UploadBody;
+}
+
+/** How far a stream has come. */
+interface Cursor<TResponse> {
+  count: number;
+  last: TResponse | undefined;
+}
+
+interface StreamCall<TRequest, TResponse> {
+  readonly request: TRequest;
+  readonly options: StreamOptions<TRequest, TResponse>;
+}
+
+async function chosenHeaders(
+  choose: (call: HttpCall<unknown>) => DownloadOptions | Promise<DownloadOptions>,
+  call: HttpCall<unknown>,
+): Promise<Record<string, string>> {
+  try {
+    return downloadHeaders(await choose(call));
+  } catch (thrown) {
+    throw fromCallback(thrown, 'download');
+  }
+}
+
+/** As in a handler: the error of another call is not meant for this client. */
+function fromCallback(thrown: unknown, name: string): unknown {
+  if (!(thrown instanceof RpcError && isCallOutcome(thrown))) return thrown;
+  return new RpcError(codeForCaller(thrown), `A call that ${name} made failed with ${thrown.code}: ${thrown.message}`);
+}
+
+async function* oneItem<T>(item: Promise<T>): AsyncGenerator<T> {
+  yield await item;
+}
+
+/** Clients send no body to a method without parameters. */
+function parseRequest(bytes: Buffer): ParsedJson {
+  return bytes.length === 0 ? { json: {}, memoryBytes: 0 } : parseBody(bytes);
+}
+
+function fieldsOf(query: string): URLSearchParams {
+  if (query.split('&', MAX_FIELDS + 1).length > MAX_FIELDS)
+    throw new RpcError('INVALID_ARGUMENT', `The query has more than ${MAX_FIELDS} fields: send them as JSON with POST`);
+  try {
+    // URLSearchParams would replace such bytes without a word. It takes a `%` without digits as it is.
+    decodeURIComponent(query.replace(/%(?![0-9a-f]{2})/gi, '_'));
+  } catch {
+    throw new RpcError('INVALID_ARGUMENT', 'The query has bytes that are not UTF-8: encode its values with encodeURIComponent()');
+  }
+  return new URLSearchParams(query);
+}
+
+function pick(headers: HttpRequest['headers'], names: readonly string[]): Record<string, string> {
+  return Object.fromEntries(names.flatMap((name) => (headers[name] === undefined ? [] : [[name, headers[name]]])));
+}
+
+/** A response with JSON. */
+export function jsonResponse(status: number, value: unknown, headers: Readonly<Record<string, string>> = {}): HttpResponse {
+  const body = JSON.stringify(value);
+  const own = { 'content-type': 'application/json', 'content-length': String(Buffer.byteLength(body)) };
+  // A literal that begins with a spread would give each response a hidden class of its own in Node.js 20.
+  return { status, headers: Object.assign({}, NOT_STORED, own, headers), body };
+}
+
+/** nginx refuses a header above 8 KiB, and Node.js headers above 16 KiB together. */
+const LONG_ID_BYTES = 8_000;
+
+/** How long a `GET` waits for its first item before its headers are sent. */
+const SUBSCRIPTION_HEADERS_MS = 1_000;
+
+const NOT_STORED = { 'cache-control': 'no-store', 'x-content-type-options': 'nosniff' };
+const NO_CONTENT: HttpResponse = { status: 204, headers: NOT_STORED, body: undefined };
+
+/** Nothing on the way may hold events back: to compress them, or to fill a buffer as nginx does. */
+const EVENT_STREAM = {
+  ...NOT_STORED,
+  'content-type': 'text/event-stream',
+  'cache-control': 'no-store, no-transform',
+  'x-accel-buffering': 'no',
+};

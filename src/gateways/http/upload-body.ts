@@ -1,0 +1,123 @@
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { onAbort } from '../../base/util/abort.ts';
+import { Deferred, waitFor } from '../../base/util/wait.ts';
+import type { Runtime } from '../../rpc/runtime.ts';
+import { DISCARD_MS } from './client-connection.ts';
+import { HttpError } from './http-error.ts';
+import { type RequestBody, stalledError } from './request-bodies.ts';
+import { STALL_TIMEOUT_MS } from './request-memory.ts';
+import { iterateBody } from './shared-body.ts';
+
+/**
+ * The body of an upload, read as fast as its call takes it.
+ *
+ * - *open* until the last chunk was read, or until {@link close} or {@link fail}.
+ * - *over*: what the client still sends is discarded, because a browser reads no response before it has sent everything.
+ */
+export class UploadBody {
+  readonly #chunks: AsyncIterator<Uint8Array> | Iterator<Uint8Array>;
+  readonly #runtime: Runtime;
+  readonly #ended = new AbortController();
+  /** A read that has begun, or the rest of a large chunk. */
+  #next: Promise<IteratorResult<Uint8Array>> | undefined;
+  readonly #over = new Deferred<void>();
+  #isOver = false;
+  #failure: RpcError | undefined;
+
+  /** @throws RpcError `INTERNAL` when a middleware has taken or changed bytes */
+  constructor(body: RequestBody, disconnected: AbortSignal, runtime: Runtime) {
+    if (body.kind === 'parsed' || body.isAltered) throw new RpcError('INTERNAL', BODY_IS_ALTERED);
+    this.#runtime = runtime;
+    this.#chunks = body.kind === 'bytes' ? [body.bytes].values() : body.chunks ? iterateBody(body.chunks) : [].values();
+    // At once: a middleware that listens for `data` has made the stream flow, and chunks would pass unread.
+    this.#next = this.#pull();
+    this.#next.catch(() => undefined);
+    if (disconnected.aborted) this.#ended.abort(disconnected.reason);
+    else onAbort(disconnected, () => this.#ended.abort(disconnected.reason));
+  }
+
+  /** Cancels the call: aborts when the client has left, or the upload has failed. */
+  get signal(): AbortSignal {
+    return this.#ended.signal;
+  }
+
+  get isOver(): boolean {
+    return this.#isOver;
+  }
+
+  /** Resolves when {@link isOver} becomes true. */
+  get over(): Promise<void> {
+    return this.#over.promise;
+  }
+
+  /** What the client is told, in place of the error of the cancelled call. */
+  get failure(): RpcError | undefined {
+    return this.#failure;
+  }
+
+  /** Returns the next chunk, and undefined at the end of a complete body. @throws RpcError */
+  async read(): Promise<Uint8Array | undefined> {
+    if (this.#isOver) throw endedError();
+    const next = this.#next ?? this.#pull();
+    this.#next = undefined;
+    const outcome = await waitFor(next, { clock: this.#runtime.clock, ms: STALL_TIMEOUT_MS, signal: this.signal });
+    if (outcome === 'timeout') throw stalledError();
+    if (outcome === 'aborted' || this.#isOver) throw endedError();
+    const { done, value } = await next;
+    if (done) {
+      this.#isOver = true;
+      this.#over.resolve();
+      return undefined;
+    }
+    if (value.length > MAX_CHUNK_BYTES) this.#next = Promise.resolve({ value: value.subarray(MAX_CHUNK_BYTES) });
+    return value.subarray(0, MAX_CHUNK_BYTES);
+  }
+
+  /** Cancels the call, so that its handler gets an error and not the end of the file. */
+  fail(error: RpcError): void {
+    if (!this.signal.aborted) this.#failure = error;
+    this.#ended.abort(error);
+    this.close();
+  }
+
+  /** The call needs no more of the body. Idempotent. */
+  close(): void {
+    if (this.#isOver) return;
+    this.#isOver = true;
+    this.#over.resolve();
+    // The response is decided, so a body that breaks off changes nothing.
+    this.#discard().catch(() => undefined);
+  }
+
+  async #pull(): Promise<IteratorResult<Uint8Array>> {
+    try {
+      return await this.#chunks.next();
+    } catch (cause) {
+      if (cause instanceof HttpError) throw cause;
+      throw new RpcError('INVALID_ARGUMENT', 'The body broke off before its end: send the file again', { cause });
+    }
+  }
+
+  async #discard(): Promise<void> {
+    const { clock, scheduler } = this.#runtime;
+    const until = clock.now() + DISCARD_MS;
+    while (!(await this.#chunks.next()).done) {
+      if (clock.now() >= until) return void (await this.#chunks.return?.());
+      await scheduler.yield();
+    }
+  }
+}
+
+/** The error for a file above `maxFileBytes`. */
+export function fileTooLargeError(maxFileBytes: number): HttpError {
+  return new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The file has more than ${maxFileBytes} bytes` });
+}
+
+function endedError(): RpcError {
+  return new RpcError('CANCELLED', 'The request ended before its file was complete');
+}
+
+/** Each chunk becomes a message, and the body of a `Request` can be a single chunk of any size. */
+const MAX_CHUNK_BYTES = 65_536;
+
+const BODY_IS_ALTERED = 'A middleware has read or parsed the upload before the gateway got the request: turn it off for this path';

@@ -1,0 +1,120 @@
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { HttpError } from './http-error.ts';
+import { MultipartForm, type UploadedFile } from './multipart-form.ts';
+import type { BodyLimits } from './request-bodies.ts';
+import { bodyTakenError } from './shared-body.ts';
+import { fileTooLargeError, type UploadBody } from './upload-body.ts';
+
+/** A file that is about to arrive, as the body of a request or in its form. */
+export interface Upload {
+  readonly file: UploadedFile;
+  /** The other fields, if the file comes in a form. */
+  readonly fields: readonly (readonly [name: string, value: string])[] | undefined;
+  /** Ends only if the file is complete. */
+  readonly chunks: AsyncIterable<Uint8Array>;
+}
+
+/** What limits the uploads of a route. */
+export interface UploadLimits extends BodyLimits {
+  readonly maxFileBytes: number;
+}
+
+interface RequestHead {
+  readonly method: string;
+  readonly headers: Readonly<Record<string, string | undefined>>;
+  readonly host: string | undefined;
+  readonly signal: AbortSignal;
+  readonly invite?: (() => void) | undefined;
+}
+
+/** Refuses what the headers alone rule out. @throws RpcError */
+export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: UploadLimits): void {
+  const { method, headers } = http;
+  if (method !== 'POST' && method !== 'PUT')
+    throw new HttpError(405, 'UNIMPLEMENTED', { message: `Expected POST or PUT, got ${method}`, headers: { allow: 'POST, PUT' } });
+  // Any page can POST a form or a file with the user's cookies. Before a PUT, browsers send a CORS preflight.
+  if (method === 'POST' && isCrossOrigin(http))
+    throw new HttpError(403, 'PERMISSION_DENIED', {
+      message: `A page of another origin (${headers.origin ?? 'unknown'}) cannot upload with POST: use PUT, and allow it with CORS. If the page is your own, let your proxy pass its host and port in X-Forwarded-Host`,
+    });
+  const encoding = headers['content-encoding']?.trim().toLowerCase() || 'identity';
+  if (encoding !== 'identity')
+    throw new HttpError(415, 'INVALID_ARGUMENT', {
+      message: `Expected an upload without Content-Encoding, got ${encoding}`,
+      headers: { 'accept-encoding': 'identity' },
+    });
+  const range = headers['content-range'];
+  // RFC 9110, 14.5.
+  if (range !== undefined && !isWholeFile(range))
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `Expected a whole file, got Content-Range: ${range}. An upload cannot be resumed or split: send all of it in one request`,
+    );
+  if (isForm(http)) {
+    if (Number(headers['content-length']) > maxFileBytes + maxBodyBytes) throw fileTooLargeError(maxFileBytes);
+    return;
+  }
+  // A browser's form that is not multipart sends the name of its file in place of the content.
+  if (headers['sec-fetch-mode'] === 'navigate')
+    throw new HttpError(415, 'INVALID_ARGUMENT', { message: 'The form has sent no file: give it enctype="multipart/form-data"' });
+  if (Number(headers['content-length']) > maxFileBytes) throw fileTooLargeError(maxFileBytes);
+}
+
+/** Reads what comes before the file. @throws RpcError */
+export async function openUpload(http: RequestHead, body: UploadBody, limits: UploadLimits): Promise<Upload> {
+  const contentType = http.headers['content-type'];
+  const form = isForm(http) ? await MultipartForm.open(contentType ?? '', body, limits) : undefined;
+  if (form !== undefined) http.invite?.();
+  const file = (await form?.readFields(http.signal)) ?? { name: undefined, contentType };
+  const mayBeEmpty = form !== undefined || !(Number(http.headers['content-length']) > 0);
+  return { file, fields: form?.fields, chunks: readFile(form ?? body, body, { maxFileBytes: limits.maxFileBytes, mayBeEmpty }) };
+}
+
+async function* readFile(
+  source: Pick<UploadBody, 'read'>,
+  body: UploadBody,
+  { maxFileBytes, mayBeEmpty }: { readonly maxFileBytes: number; readonly mayBeEmpty: boolean },
+): AsyncGenerator<Uint8Array> {
+  let bytes = 0;
+  try {
+    for (let chunk = await source.read(); chunk !== undefined; chunk = await source.read()) {
+      bytes += chunk.length;
+      if (bytes > maxFileBytes) throw fileTooLargeError(maxFileBytes);
+      if (chunk.length > 0) yield chunk;
+    }
+    // A framework may have made its `Request` from a stream that another reader had emptied. A file
+    // that is merely short proves nothing: a middleware may have decoded it and kept the header.
+    if (bytes === 0 && !mayBeEmpty) throw bodyTakenError();
+  } catch (thrown) {
+    const error = RpcError.from(thrown);
+    // `CANCELLED`: the call has ended for a reason of its own.
+    if (error.code !== 'CANCELLED') body.fail(error);
+    throw error;
+  }
+}
+
+function isWholeFile(range: string): boolean {
+  const [, last, size] = /^bytes[ =]0-(-1|\d+)\/(\d+)$/iu.exec(range) ?? [];
+  return Number(last) + 1 === Number(size);
+}
+
+function isForm({ headers }: RequestHead): boolean {
+  return /^multipart\/form-data *(?:;|$)/iu.test(headers['content-type'] ?? '');
+}
+
+/** Browsers send `Sec-Fetch-Site` only to HTTPS and localhost, and `Origin` with every POST. Other clients send neither. */
+function isCrossOrigin({ headers, host }: RequestHead): boolean {
+  const { origin, 'sec-fetch-site': site } = headers;
+  if (site !== undefined) return site !== 'same-origin' && site !== 'none';
+  if (origin === undefined) return false;
+  if (!URL.canParse(origin)) return true;
+  const page = new URL(origin);
+  // Each proxy of a chain appends a host, and may spell out the default port.
+  const forwarded = headers['x-forwarded-host']?.split(',', 1)[0]?.trim();
+  return ![host, forwarded].some((own) => {
+    const url = `${page.protocol}//${own}`;
+    return own && URL.canParse(url) && new URL(url).host === page.host;
+  });
+}
+
+export const DEFAULT_MAX_FILE_BYTES: number = 1024 * 1024 * 1024;

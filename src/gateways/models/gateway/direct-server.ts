@@ -1,0 +1,144 @@
+import { RpcError } from '../../../base/errors/rpc-error.ts';
+import { onAbort } from '../../../base/util/abort.ts';
+import { MODEL_SERVICE, MODEL_TAG, SERVER_TAG } from '../../../cluster/admin/model-tags.ts';
+import { CAPACITY_TAG_PREFIX } from '../../../cluster/admin/service-readings.ts';
+import { notServingTags } from '../../../cluster/pool/routing/worker.ts';
+import type { WorkerClient } from '../../../cluster/pool/worker-connections.ts';
+import type { NodeInfo, Tags } from '../../../cluster/swim/node-info.ts';
+import type { ClusterNode } from '../../../node/join-cluster.ts';
+import { signalOf } from '../../../rpc/call-signal.ts';
+import type { CallOptions } from '../../../rpc/channel.ts';
+import { abortError } from '../../../rpc/client/outgoing-call.ts';
+import { AdaptiveLimit } from '../../../rpc/engine/adaptive-limit.ts';
+import { unknownMethod } from '../../../rpc/engine/served-methods.ts';
+import type { Slots } from '../../../rpc/meters/service-meter.ts';
+import { ThrottledLog } from '../../../rpc/throttled-log.ts';
+import type { AnyMethod } from '../../../rpc/wire/method.ts';
+import { listMethod, ollamaStatusMethod } from '../relay/model-list.ts';
+import { type RelayedRequest, relayMethod, slotlessMethod } from '../relay/relay-method.ts';
+import type { ModelServer } from '../upstream/model-server.ts';
+import { warnOfRefusedKey } from '../upstream/server-log.ts';
+import type { ServerState } from '../upstream/server-watch.ts';
+import type { UpstreamCall } from '../upstream/upstream-call.ts';
+
+/**
+ * A model server that a gateway calls itself, without a sidecar. It is a worker of the gateway's node alone, with the tags that a sidecar
+ * would have, and it takes the place of the client for that worker. So the pool treats both kinds alike.
+ */
+export class DirectServer implements WorkerClient {
+  readonly name: string;
+  readonly #server: ModelServer;
+  readonly #node: ClusterNode;
+  readonly #limit: number | AdaptiveLimit | undefined;
+  #state: ServerState | undefined;
+  #tags: Tags = {};
+  #capacity = Number.POSITIVE_INFINITY;
+  #inFlight = 0;
+
+  constructor(server: ModelServer, node: ClusterNode, capacity: number | 'auto' | undefined) {
+    this.#server = server;
+    this.#node = node;
+    this.name = server.upstream.nameOn(undefined);
+    this.#limit = capacity === 'auto' ? new AdaptiveLimit() : capacity;
+  }
+
+  /** The models that the server is taken to have, because it lists none. */
+  get assumedModels(): readonly string[] {
+    return this.#state?.listed === undefined ? [...new Set(this.#state?.models.map(({ ownName }) => ownName))] : [];
+  }
+
+  /** Adds the server to the pool. Resolves after its first health check. */
+  start(log: ThrottledLog = new ThrottledLog(this.#node.server.runtime)): Promise<void> {
+    const { server } = this.#node;
+    server.addCloseTask('connection to the model server', () => this.#server.close());
+    this.#publish();
+    return this.#server.watch(server.runtime.clock, this.#server.fixedTags, {
+      onChange: (state, tags) => {
+        this.#state = state;
+        this.#tags = tags;
+        this.#publish();
+      },
+      onKeyRefused: (status) => warnOfRefusedKey(log, { server: this.name, node: undefined }, status),
+    });
+  }
+
+  stream<T>(method: AnyMethod, request: unknown, options: CallOptions = {}): AsyncIterableIterator<T> {
+    const { timeoutMs = 0, handle } = options;
+    const signal = signalOf(options);
+    const takesSlot = method.name === relayMethod.name;
+    if (!takesSlot && method.name !== slotlessMethod.name) throw unknownMethod(method);
+    if (handle?.cancelled) throw handle.cancelled;
+    if (signal?.aborted) throw abortError(method.name, signal);
+    const { clock } = this.#node.server.runtime;
+    const startedAt = clock.now();
+    const timedOut = (): RpcError => new RpcError('DEADLINE_EXCEEDED', `${this.name} did not finish its response in time`);
+    const timer = timeoutMs > 0 ? clock.schedule(timeoutMs, () => call.cancel(timedOut())) : undefined;
+    const leaveSignal = signal && onAbort(signal, () => call.cancel(abortError(method.name, signal)));
+    const onEnd = (error: RpcError | undefined): void => {
+      timer?.cancel();
+      leaveSignal?.();
+      if (!takesSlot) return;
+      this.#inFlight--;
+      if (typeof this.#limit !== 'object' || error !== undefined) return;
+      this.#limit.noteEnd(startedAt, clock.now());
+      if (this.#limit.max !== this.#capacity) this.#publish();
+    };
+    const call: UpstreamCall = this.#server.relay(request as RelayedRequest, { isVerbatim: true, onEnd });
+    if (takesSlot && ++this.#inFlight >= this.#capacity && typeof this.#limit === 'object') this.#limit.noteReached();
+    if (handle) handle.call = { cancel: (error) => call.cancel(error), ...NO_CONNECTION };
+    return call as AsyncIterableIterator<unknown> as AsyncIterableIterator<T>;
+  }
+
+  async unary<T>(method: AnyMethod, request: unknown): Promise<T> {
+    if (method.name === ollamaStatusMethod.name) return (await this.#server.ollamaStatus(request as Uint8Array)) as T;
+    if (method.name !== listMethod.name) throw unknownMethod(method);
+    return (await this.#server.list(request as Uint8Array)) as T;
+  }
+
+  async lacks(name: string): Promise<boolean> {
+    return name !== relayMethod.name && name !== slotlessMethod.name;
+  }
+
+  #publish(): void {
+    const { workers, server, cluster } = this.#node;
+    const limit = this.#limit;
+    this.#capacity = (typeof limit === 'object' ? limit.max : limit) ?? this.#state?.slots ?? Number.POSITIVE_INFINITY;
+    const tags = {
+      ...this.#server.fixedTags,
+      ...this.#tags,
+      [SERVER_TAG]: this.name,
+      ...notServingTags(this.#isReady ? [] : ['']),
+      ...(Number.isFinite(this.#capacity) && { [CAPACITY_TAG_PREFIX + MODEL_SERVICE]: String(this.#capacity) }),
+    };
+    const node: NodeInfo = { ...ALIVE, nodeId: this.name, address: this.name, tags };
+    const isNew = !server.serviceMeters.directServers.has(this.name);
+    server.serviceMeters.directServers.set(this.name, { tags, slots: () => this.#slots() });
+    cluster.inspector.noteEvent(
+      isNew ? { kind: 'nodeJoined', node, version: 0 } : { kind: 'nodeTagsUpdated', node, previousTags: tags, version: 0 },
+    );
+    workers.putDirectWorker(node, this);
+  }
+
+  get #isReady(): boolean {
+    return this.#state !== undefined && this.#state.fault === undefined;
+  }
+
+  /** Models of one server share its slots, so each row shows all of them. */
+  #slots(): readonly Slots[] {
+    const names = [MODEL_SERVICE, ...Object.keys(this.#tags).filter((key) => key.startsWith(MODEL_TAG))];
+    return names.map((name) => ({ name, used: this.#inFlight, capacity: this.#isReady ? this.#capacity : 0 }));
+  }
+}
+
+const NO_CONNECTION = { isConnectionLost: false, isEnded: false, sender: undefined, inbound: undefined } as const;
+const ALIVE = {
+  epoch: 0,
+  incarnation: 0,
+  state: 'alive',
+  gossipAddress: '',
+  hasCurrentTags: true,
+  load: 0,
+  loadAtMs: undefined,
+  lastContactMs: undefined,
+  isLocal: false,
+} as const;

@@ -1,0 +1,203 @@
+import { BlockList, isIP } from 'node:net';
+import { invalidArgument, invalidSecret } from '../../../base/errors/expect.ts';
+import { changedError, RpcError } from '../../../base/errors/rpc-error.ts';
+import { formatAddress } from '../../../base/util/address.ts';
+import type { AllowUndefined } from '../../../base/util/allow-undefined.ts';
+import { waitFor } from '../../../base/util/wait.ts';
+import { expectAddress } from '../../../cluster/options.ts';
+import { type ClusterNode, type JoinOptions, joinCluster } from '../../../node/join-cluster.ts';
+import { type CloseOptions, expectCloseOptions } from '../../../node/server-shutdown.ts';
+import { oneAtATime } from '../../../rpc/one-at-a-time.ts';
+import { resolveRuntime } from '../../../rpc/runtime.ts';
+import { IN_PROCESS } from '../../../rpc/server/server-options.ts';
+import { createMemoryNetwork } from '../../../transports/memory/memory-network.ts';
+import { Drain } from '../../http/drain.ts';
+import { type ApiKey, ApiKeys } from '../api-keys.ts';
+import { type ModelNodeOptions, nodeOptions } from '../model-node.ts';
+import { ModelServer } from '../upstream/model-server.ts';
+import { Cors } from './cors.ts';
+import { DirectServer } from './direct-server.ts';
+import { GatewayHttp } from './gateway-http.ts';
+import { createRouting, ROUTING_OPTIONS, type RoutingOptions, type RoutingSettings, readRoutingOptions } from './routing.ts';
+import { warnOfSharedNames } from './setup-warnings.ts';
+
+/** How a gateway serves its pool, besides the options of `joinCluster`. */
+export interface GatewayOptions extends ModelNodeOptions, RoutingOptions {
+  /**
+   * The URLs of model servers that the gateway calls itself. Without `listen` and `seeds`, it then joins no cluster: it needs no
+   * certificates, and opens no port but that for HTTP. Default: none.
+   */
+  readonly servers?: readonly (string | URL)[];
+  /**
+   * Further `servers`, such as slow ones. They get requests only while no other server with the model has a free slot, so the others need
+   * known slots: see `capacity`. Default: none.
+   */
+  readonly fallbacks?: readonly (string | URL)[];
+  /** How many requests each of the `servers` gets at once from this gateway. Default: the slots of llama.cpp, else no limit. */
+  readonly capacity?: number | 'auto';
+  /** The path that each of the `servers` is asked every second. Default `/v1/models`. */
+  readonly health?: string;
+  /** Paths of the `servers` whose requests are safe to repeat, whatever their method. They count among `paths`. Default: none. */
+  readonly idempotentPaths?: readonly string[];
+  /** Sent to the `servers` as a bearer token, in place of the client's. */
+  readonly serverApiKey?: string;
+  /** The origins of web pages that may call the gateway, besides loopback and desktop programs; `*` is any. Default: none. */
+  readonly cors?: readonly string[];
+  /** `host:port` for HTTP. Any other host than loopback needs `apiKeys` or `open`. Default `127.0.0.1:8080`. */
+  readonly http?: string;
+  /** Clients must send one of these, as a bearer token or as `x-api-key`. Default: none is needed, and their `Authorization` is passed on. */
+  readonly apiKeys?: readonly ApiKey[];
+  /** Serves everybody who reaches the address, without keys. Default false. */
+  readonly open?: boolean;
+}
+
+/** A gateway that runs. */
+export interface ModelGateway extends AsyncDisposable {
+  /** The base URL for OpenAI clients, such as `http://127.0.0.1:8080/v1`. */
+  readonly url: string;
+  readonly node: ClusterNode;
+  /** The names of the models that it takes requests for now. */
+  readonly models: readonly string[];
+  /** Takes no more requests, finishes those that it has, and leaves the cluster. After `graceMs`, streams end with an error event. */
+  close(options?: AllowUndefined<CloseOptions>): Promise<void>;
+}
+
+/**
+ * Serves the models of its `servers`, and of the workers of its cluster, at one address. It waits up to two seconds for the first health
+ * checks of its `servers`.
+ *
+ * A stream ends with `[DONE]` or an error event. Three servers at most run one request. A model stays known for ten minutes after its last server has gone.
+ *
+ * @throws RpcError `INVALID_ARGUMENT` for a wrong option, `ALREADY_EXISTS` when a port is in use, otherwise as `joinCluster`
+ *
+ * @example
+ * const gateway = await startGateway({ servers: ['http://10.0.0.5:8000', 'http://10.0.0.6:8000'] });
+ * const openai = new OpenAI({ baseURL: gateway.url, apiKey: 'none' });
+ */
+export async function startGateway(options: AllowUndefined<GatewayOptions> = {}): Promise<ModelGateway> {
+  const join = nodeOptions(options, OWN_OPTIONS);
+  const { address, keys, cors, servers, routing } = readOptions(options as GatewayOptions);
+  const node = await joinAsGateway(servers.length > 0 && join.listen === undefined && !join.seeds?.length ? withoutNetwork(join) : join);
+  const { runtime, settings } = node.server;
+  const { clock } = runtime;
+  const { catalog, router, log } = createRouting(node, routing);
+  const http = new GatewayHttp(router, { keys, cors, log, maxBufferedBytes: settings.maxBufferedBytes });
+  const drain = new Drain(runtime);
+  const direct = servers.map((server) => new DirectServer(server, node, options.capacity));
+  warnOfSharedNames(node.workers.registry, direct, log.logger);
+  const checks = Promise.all(direct.map((server) => server.start(log.throttled)));
+  await waitFor(
+    checks.then(() => catalog.settled()),
+    { clock, ms: FIRST_CHECK_MS },
+  );
+  const listener = oneAtATime((request, response) => void http.serve(request, response, drain.begin(response)));
+  const bound = await drain.listen(address, listener).catch(async (error: RpcError) => {
+    await node.close({ graceMs: 0 });
+    throw error.code === 'ALREADY_EXISTS' ? changedError(error, { message: `The port of ${address} is in use: ${OTHER_PORT}` }) : error;
+  });
+  router.noteStart();
+  const atSignal = join.closeOnSignal || {};
+  node.server.addCloseTask('model gateway', () => drain.close(atSignal.graceMs));
+  const close = async (closeOptions: CloseOptions = atSignal): Promise<void> => {
+    expectCloseOptions('', closeOptions);
+    await Promise.all([drain.close(closeOptions.graceMs), node.close(closeOptions)]);
+  };
+  return {
+    url: `http://${bound}/v1`,
+    node,
+    get models() {
+      return catalog.models.map(({ name }) => name);
+    },
+    close,
+    [Symbol.asyncDispose]: close,
+  };
+}
+
+/** The program counts as a gateway from the start, because a signal may come while it waits for its seeds. */
+async function joinAsGateway(options: JoinOptions): Promise<ClusterNode> {
+  const endServing = resolveRuntime(options).shutdown?.noteServing('gateway');
+  try {
+    const node = await joinCluster(options);
+    node.server.addCloseTask('serving state of the model gateway', () => endServing?.());
+    return node;
+  } catch (error) {
+    endServing?.();
+    throw error;
+  }
+}
+
+interface GatewaySettings {
+  readonly address: string;
+  readonly keys: ApiKeys;
+  readonly cors: Cors;
+  readonly servers: readonly ModelServer[];
+  readonly routing: RoutingSettings;
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` */
+function readOptions(options: GatewayOptions): GatewaySettings {
+  const { http: address = '127.0.0.1:8080', apiKeys = [], open = false, servers: mains = [], fallbacks = [] } = options;
+  const { capacity, health, serverApiKey: apiKey, idempotentPaths } = options;
+  const { host, port } = expectAddress('http', address);
+  const routing = readRoutingOptions(options);
+  const { models, paths } = routing.declared;
+  if (typeof open !== 'boolean') throw invalidArgument('open', 'true or false', open);
+  if (!Array.isArray(mains)) throw invalidSecret('servers', 'a list of URLs');
+  if (!Array.isArray(fallbacks)) throw invalidSecret('fallbacks', 'a list of URLs');
+  const urls = [...mains, ...fallbacks];
+  if (urls.length === 0 && (capacity ?? health ?? idempotentPaths) !== undefined)
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      'The option capacity, the option health and idempotentPaths need the option servers. A sidecar has its own',
+    );
+  const fallbackModels = models.map((model) => ({ ...model, name: model.ownName }));
+  const shared = { capacity, health, apiKey, fallbackModels, idempotentPaths, paths: paths[0] ? paths : undefined };
+  const servers = urls.map((url, index) => new ModelServer(url, { ...shared, fallback: index >= mains.length }));
+  const takesLoopback = ['localhost', '127.0.0.1', '::1', '0.0.0.0', '::'].includes(host);
+  const names = servers.map(({ upstream }) => upstream.nameOn(takesLoopback ? host : undefined));
+  if (names.includes(formatAddress(host, port)))
+    throw new RpcError('INVALID_ARGUMENT', `A server has the gateway's port ${port}: ${OTHER_PORT}`);
+  const twice = servers.map(({ upstream }) => upstream.nameOn(undefined)).find((name, index, all) => all.indexOf(name) < index);
+  if (twice !== undefined) throw new RpcError('INVALID_ARGUMENT', `The server ${twice} is given twice: give each server once`);
+  const keys = new ApiKeys(apiKeys);
+  if (keys.isEmpty && !open) expectLoopback(host);
+  return { address, keys, cors: new Cors(options.cors ?? []), servers, routing };
+}
+
+/** The options of a node that is alone on a network in memory. */
+function withoutNetwork(join: JoinOptions): JoinOptions {
+  if (join.runtime !== undefined) return join;
+  const system = resolveRuntime({});
+  const network = createMemoryNetwork({ clock: system.clock, random: system.random });
+  const transport = network.transport({ certificate: { commonName: 'gateway' } });
+  const runtime = { ...system, transport, datagrams: network.datagrams(), identity: { cert: IN_PROCESS, key: IN_PROCESS, ca: IN_PROCESS } };
+  const admin = process.env.RPCNET_ADMIN;
+  return { nodeId: 'gateway', ...(admin && { admin }), ...join, runtime };
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` */
+function expectLoopback(host: string): void {
+  const loopback = new BlockList();
+  loopback.addSubnet('127.0.0.0', 8);
+  loopback.addAddress('::1', 'ipv6');
+  const isLocal = host === 'localhost' || (isIP(host) !== 0 && loopback.check(host, isIP(host) === 6 ? 'ipv6' : 'ipv4'));
+  if (isLocal) return;
+  const advice = 'Give it API keys (apiKeys or RPCNET_API_KEYS), or say that it is open (--open)';
+  throw new RpcError('INVALID_ARGUMENT', `On ${host}, everybody who reaches the gateway could use its models. ${advice}`);
+}
+
+const FIRST_CHECK_MS = 2_000;
+const OTHER_PORT = 'choose another address with the option http';
+const OWN_OPTIONS: Readonly<Record<Exclude<keyof GatewayOptions, keyof ModelNodeOptions>, true>> = {
+  servers: true,
+  fallbacks: true,
+  capacity: true,
+  health: true,
+  serverApiKey: true,
+  cors: true,
+  http: true,
+  apiKeys: true,
+  open: true,
+  idempotentPaths: true,
+  ...ROUTING_OPTIONS,
+};

@@ -1,0 +1,88 @@
+import type { Clock } from '../../../base/interfaces/environment.ts';
+import { shorten } from '../../../base/util/shorten.ts';
+import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
+import { jsonResponse } from '../../http/route.ts';
+import type { SentResponse } from '../../http/send-response.ts';
+import { toOpenAiModel } from '../dialects/openai.ts';
+import { OLLAMA_STATUS_PATHS, withoutLatest } from '../relay/model-list.ts';
+import { isOllamas } from '../relay/offers.ts';
+import { RequestError } from '../relay/openai-error.ts';
+import type { Catalog } from './catalog.ts';
+import { FreshLists } from './fresh-lists.ts';
+import { ModelWait } from './model-wait.ts';
+import { OllamaStatus } from './ollama-status.ts';
+
+/** What a gateway itself tells clients about its models: the lists, and that a model is unknown. */
+export class ModelDirectory {
+  readonly wait: ModelWait;
+  readonly #catalog: Catalog;
+  readonly #lists: FreshLists;
+  readonly #ollama: OllamaStatus;
+  readonly #timeoutMs: number;
+
+  constructor(workers: ClusterClient, catalog: Catalog, { clock, timeoutMs }: { clock: Clock; timeoutMs: number }) {
+    this.wait = new ModelWait(workers.registry, clock, workers.waitForWorkerMs);
+    this.#catalog = catalog;
+    this.#lists = new FreshLists(workers, clock);
+    this.#ollama = new OllamaStatus(workers, catalog, clock);
+    this.#timeoutMs = timeoutMs;
+  }
+
+  /**
+   * Returns the route if the gateway answers this path itself, with {@link respond}, and otherwise undefined. It always answers
+   * `/v1/models`. It answers `/` and Ollama's status paths only if no model server exposes the path, which `isListed` tells.
+   */
+  routeOf(path: string, isListed: boolean): string | undefined {
+    if (/^\/v1\/models(?:\/|$)/u.test(path)) return '/v1/models';
+    return !isListed && (path === '/' || OLLAMA_STATUS_PATHS.includes(path)) ? path : undefined;
+  }
+
+  /** @throws RequestError */
+  async respond(path: string, signal: AbortSignal): Promise<SentResponse> {
+    const catalog = this.#catalog;
+    await catalog.settled();
+    // Programs for Ollama test their connection here, and some compare the text.
+    if (path === '/')
+      return { status: 200, headers: TEXT_TYPE, body: `${catalog.models.some(isOllamas) ? 'Ollama' : 'RpcNet'} is running` };
+    if (OLLAMA_STATUS_PATHS.includes(path)) return jsonResponse(200, await this.#ollama.read(path));
+    const escaped = path.slice('/v1/models/'.length);
+    if (escaped === '') return jsonResponse(200, { object: 'list', data: catalog.models.map(toOpenAiModel) });
+    const name = new URLSearchParams(`id=${escaped.replaceAll('+', '%2B').replaceAll('&', '%26')}`).get('id') as string;
+    await this.waitFor(name, signal);
+    const pool = catalog.poolOf(name);
+    if (pool === undefined) throw this.unknownModel(name);
+    const details = catalog.models.find((model) => withoutLatest(model.name) === withoutLatest(pool.name))?.details ?? {};
+    return jsonResponse(200, toOpenAiModel({ name, ownName: name, details }));
+  }
+
+  /** Waits until a model is known, or known not to exist. Without a name, any model will do. @throws RequestError with status 503 */
+  async waitFor(name: string | undefined, signal: AbortSignal): Promise<void> {
+    const catalog = this.#catalog;
+    const isKnown = async (): Promise<boolean> => {
+      await catalog.settled();
+      return name === undefined ? catalog.models.length > 0 : catalog.poolOf(name) !== undefined;
+    };
+    if (!(await isKnown())) await this.wait.during(this.#lists.fetch(), isKnown);
+    if (await this.wait.until(isKnown, { signal, timeoutMs: this.#timeoutMs })) return;
+    const what = name === undefined ? 'a model' : `the model "${shorten(name)}"`;
+    const message = `No server has ${what} yet, but servers may still be starting. Try again later. ${this.#knownModels()}`;
+    throw new RequestError(503, 'unavailable', { message, param: 'model' });
+  }
+
+  unknownModel(model: unknown): RequestError {
+    const known = this.#knownModels();
+    if (typeof model !== 'string' || model === '')
+      return new RequestError(400, 'missing_model', { message: `The body needs "model", the name of a model. ${known}`, param: 'model' });
+    return new RequestError(404, 'model_not_found', { message: `The model "${shorten(model)}" does not exist. ${known}`, param: 'model' });
+  }
+
+  #knownModels(): string {
+    const names = this.#catalog.models.map(({ name }) => name);
+    const more = names.splice(MAX_SHOWN_MODELS).length;
+    if (names.length === 0) return 'There is no model yet: start a server of --server, or run rpcnet expose beside one';
+    return `The models are: ${names.join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+  }
+}
+
+const TEXT_TYPE = { 'content-type': 'text/plain; charset=utf-8' };
+const MAX_SHOWN_MODELS = 50;

@@ -1,0 +1,281 @@
+import { RpcError } from '../../../base/errors/rpc-error.ts';
+import { assertNever } from '../../../base/util/assert-never.ts';
+import { shorten } from '../../../base/util/shorten.ts';
+import { isMainServer, MODEL_TAG, PATH_TAG } from '../../../cluster/admin/model-tags.ts';
+import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
+import type { ServiceMeters } from '../../../rpc/meters/service-meter.ts';
+import type { Runtime } from '../../../rpc/runtime.ts';
+import { GATEWAY_CLOSED } from '../../http/drain.ts';
+import { jsonResponse } from '../../http/route.ts';
+import type { SentResponse } from '../../http/send-response.ts';
+import { readOpaque } from '../dialects/dialect.ts';
+import { type ModelBody, readModelBody, withModel } from '../dialects/model-body.ts';
+import { OLLAMA } from '../dialects/ollama.ts';
+import { OPENAI } from '../dialects/openai.ts';
+import { readPrompt } from '../dialects/prompt.ts';
+import { dialectOf, needsModels, OVERRIDABLE_ROUTES, ROUTES, type Route, STORED_RESPONSE_PATH, WITHOUT_V1 } from '../dialects/routes.ts';
+import { isListedByOllama } from '../relay/offers.ts';
+import { type OpenAiError, RequestError, toOpenAiError } from '../relay/openai-error.ts';
+import { matchesPath } from '../relay/path-patterns.ts';
+import { type HeaderList, headerOf } from '../relay/relay-method.ts';
+import { BodyMemory, type IncomingBody } from './body-memory.ts';
+import { BrokenPrompts } from './broken-prompts.ts';
+import type { Catalog, ModelPool, PathPool } from './catalog.ts';
+import { ModelDirectory } from './model-directory.ts';
+import { PoolRequest, type PoolSettings, type RoutedRequest } from './pool-request.ts';
+import { CLIENT_LEFT, type RequestRecord } from './request-record.ts';
+import { chooseServers, type InferenceRequest, type ServerChoice } from './server-choice.ts';
+import { StrandedRequests } from './stranded-requests.ts';
+
+export interface RouterSettings {
+  readonly resume: boolean;
+  readonly maxBodyBytes: number;
+  readonly timeoutMs: number;
+  readonly stallMs: number;
+}
+
+/** A request as a client has made it. */
+export interface ClientRequest {
+  readonly method: string;
+  /** The path with its query. */
+  readonly target: string;
+  /** The headers for the server. */
+  readonly headers: HeaderList;
+  readonly body: IncomingBody;
+  /** Aborts when the request has ended, and identifies it. */
+  readonly signal: AbortSignal;
+  readonly record: RequestRecord;
+}
+
+/** What a router needs of a node, or of a pool outside the cluster. */
+export interface RouterHost {
+  readonly workers: ClusterClient;
+  readonly server: {
+    readonly runtime: Runtime;
+    readonly serviceMeters: ServiceMeters;
+    readonly settings: { readonly maxBufferedBytes: number };
+  };
+}
+
+/** Sends each request to a server that has its model, or that has listed its path. */
+export class ModelRouter {
+  readonly #node: RouterHost;
+  readonly #catalog: Catalog;
+  readonly #directory: ModelDirectory;
+  readonly #pool: PoolSettings;
+  readonly #memory: BodyMemory;
+  /** The row of the model of each request that has a slot, or waits for one. */
+  readonly #running = new Map<AbortSignal, string>();
+
+  constructor(node: RouterHost, catalog: Catalog, { resume, maxBodyBytes, timeoutMs, stallMs }: RouterSettings) {
+    const { runtime, serviceMeters } = node.server;
+    const { maxBufferedBytes } = node.server.settings;
+    const { clock } = runtime;
+    this.#node = node;
+    this.#catalog = catalog;
+    this.#directory = new ModelDirectory(node.workers, catalog, { clock, timeoutMs });
+    this.#pool = {
+      workers: node.workers,
+      clock,
+      broken: new BrokenPrompts(clock),
+      stranded: new StrandedRequests(node.workers.registry, clock, stallMs),
+      expectsMain: (filter) =>
+        catalog.hasMainServer(filter) ||
+        node.workers.registry.poolOf(isMainServer).matching.some((main) => this.#directory.wait.isStarting(main)),
+      isOllama: (worker) => catalog.offersAt(worker).models.some(isListedByOllama),
+      rescuers: new Set(),
+      resumes: resume,
+      timeoutMs,
+      stallMs,
+      maxResponseBytes: maxBufferedBytes / 2,
+      toPublic,
+    };
+    this.#memory = new BodyMemory(runtime, { maxBodyBytes, maxBufferedBytes });
+    serviceMeters.isModelGateway = true;
+    serviceMeters.callers.add(() => {
+      const counts = new Map(catalog.models.map(({ name }) => [MODEL_TAG + name, 0]));
+      for (const name of this.#running.values()) counts.set(name, (counts.get(name) ?? 0) + 1);
+      return [...counts].map(([name, count]) => ({ name, count: Math.max(0, count - (serviceMeters.byName.get(name)?.waiting ?? 0)) }));
+    });
+  }
+
+  /** The gateway has opened its port. */
+  noteStart(): void {
+    this.#directory.wait.noteStart();
+  }
+
+  /** Resolves when the response has begun. Never rejects. Call {@link end} when it is over. */
+  respond(request: ClientRequest): Promise<SentResponse> {
+    return this.#respond(request).catch((error: unknown) => this.refuse(request, RpcError.from(error)));
+  }
+
+  /** The response to a request that goes to no server. */
+  refuse({ target, signal, record }: ClientRequest, error: RpcError): SentResponse {
+    const shown = toPublic(error, signal);
+    const path = pathOf(target);
+    // The text of an error about the request may quote its prompt.
+    record.failed(shown.status, shown.status >= 500 && shown.body.error.param === null ? error : undefined);
+    return jsonResponse(shown.status, dialectOf(path).errorBody(shown), shown.headers);
+  }
+
+  /** The request with this signal has ended. Idempotent. */
+  end(signal: AbortSignal): void {
+    this.#running.delete(signal);
+    this.#memory.release(signal);
+  }
+
+  /** Whether a server has listed a path. */
+  hasPath(path: string): boolean {
+    return this.#catalog.serversOf(path, 'all') !== undefined;
+  }
+
+  async #respond(request: ClientRequest): Promise<SentResponse> {
+    const { method, target, record, signal } = request;
+    const path = pathOf(target);
+    const listed = this.#serversOfPath(method, path);
+    const route = ROUTES.get(path) ?? (listed ? undefined : OVERRIDABLE_ROUTES.get(path));
+    if (listed === undefined && WITHOUT_V1.includes(path)) return this.#respond({ ...request, target: `/v1${target}` });
+    record.path = method === 'GET' || method === 'HEAD' ? this.#directory.routeOf(path, listed !== undefined) : undefined;
+    if (record.path !== undefined) return this.#directory.respond(path, signal);
+    if (route === undefined && listed === undefined) {
+      const advice = 'OpenAI clients need a base URL that ends with /v1. A server passes other paths only with --path';
+      throw new RequestError(404, 'unknown_url', { message: `There is nothing at ${method} ${shorten(path)}. ${advice}` });
+    }
+    record.path = route ? path : listed?.pattern;
+    if (method !== 'POST' && listed === undefined)
+      throw new RequestError(405, 'method_not_allowed', { message: `Expected POST, got ${method}`, headers: { allow: 'POST' } });
+    const isInference = route !== undefined && method === 'POST';
+    const bytes = await this.#memory.read(isInference ? request.body : { ...request.body, encoding: undefined }, signal);
+    const headers = request.headers.filter(([name]) => !(isInference && name === 'content-encoding'));
+    if (headerOf(headers, 'x-request-id') === undefined) headers.push(['x-request-id', record.id]);
+    const read = { method, target, headers, signal, record, bytes, path };
+    return isInference ? this.#infer(read, route, listed) : this.#forward(read, listed as PathPool);
+  }
+
+  #serversOfPath(method: string, path: string): PathPool | undefined {
+    if (needsModels(path)) return undefined;
+    const isStoredResponse = method === 'GET' && matchesPath(STORED_RESPONSE_PATH, path) && this.#catalog.models.length > 0;
+    return this.#catalog.serversOf(path, 'all') ?? (isStoredResponse ? this.#catalog.modelServers(STORED_RESPONSE_PATH) : undefined);
+  }
+
+  async #infer(request: ReadRequest, route: Route, listed: PathPool | undefined): Promise<SentResponse> {
+    const { path, bytes, signal } = request;
+    const choice = await this.#choose({ path, bytes, body: this.#readBody(request, route.modelAlias), listed }, signal);
+    switch (choice.kind) {
+      case 'model': {
+        const inference = new PoolRequest(this.#toInference(request, route, choice), this.#pool);
+        const response = await inference.respond();
+        return inference.lacksRoute && choice.fallback ? this.#forward(request, choice.fallback) : response;
+      }
+      case 'path':
+        return this.#forward(request, choice.pool);
+      case 'unknownModel':
+        throw this.#directory.unknownModel(choice.model);
+      case 'unreadable':
+        throw choice.error;
+      default:
+        return assertNever(choice, 'choice of servers');
+    }
+  }
+
+  async #choose(request: InferenceRequest, signal: AbortSignal): Promise<ServerChoice> {
+    const choice = chooseServers(request, this.#catalog);
+    if (choice.kind === 'unknownModel') {
+      const name = typeof choice.model === 'string' && choice.model !== '' ? choice.model : undefined;
+      if (name !== undefined || !needsModels(request.path)) await this.#directory.waitFor(name, signal);
+    } else if (choice.isProvisional) await this.#catalog.settled();
+    else return choice;
+    return chooseServers(request, this.#catalog);
+  }
+
+  #toInference(request: ReadRequest, route: Route, { body, pool }: { body: ModelBody; pool: ModelPool }): RoutedRequest {
+    const { method, target, bytes, signal, record } = request;
+    const { json, model } = body;
+    const meterName = MODEL_TAG + pool.name;
+    const format = route.generates && route.dialect.prompt;
+    const member = format?.conversation.find((name) => json?.body.opening(name) !== undefined);
+    const conversation = (member && json?.body.opening(member)) || bytes;
+    const prompt = json && format && member ? readPrompt(json, member, format) : undefined;
+    const affinity = prompt && { affinity: { prefixOf: conversation.toString('latin1', 0, BLAMED_BYTES), prompt } };
+    const streams = body.stream ?? route.streamsByDefault ?? false;
+    // curl calls a body a form unless it is told otherwise.
+    const headers = json ? [...request.headers.filter(([name]) => name !== 'content-type'), JSON_TYPE] : request.headers;
+    record.model = pool.name;
+    record.enter(this.#node.server.serviceMeters.of(meterName));
+    const { isSlotless = false } = route;
+    const ollamaOptions = route.dialect === OLLAMA ? json?.value.options : undefined;
+    if (!isSlotless) this.#running.set(signal, meterName);
+    return {
+      request: { method, target, headers, body: bytes },
+      filter: pool.filter,
+      dialect: route.dialect,
+      streams,
+      isSlotless,
+      hasStoredHistory: Boolean(json?.value.previous_response_id),
+      prompt: conversation,
+      read: route.dialect.prepare(streams ? json : undefined),
+      bodyAt: model === undefined ? undefined : renaming(pool, model, headerOf(headers, 'content-type')),
+      modelAt: json && !isSlotless ? (worker) => ({ model: pool.nameAt(worker) ?? pool.name, options: ollamaOptions }) : undefined,
+      options: Object.assign(callOptionsOf(request, true), { meterName }, affinity),
+      record,
+    };
+  }
+
+  /** Passes any other request on as it is. It may change something, so it is repeated only if it reached no server, only reads, or is marked. */
+  #forward(request: ReadRequest, { pattern, filter, isIdempotent }: PathPool): Promise<SentResponse> {
+    const { method, target, headers, bytes, path, record } = request;
+    const contentType = headerOf(headers, 'content-type');
+    // Servers have further routes for their models, such as vLLM's `/v1/score`.
+    const mayNameModel = path.startsWith('/v1/') && !ROUTES.has(path) && contentType?.startsWith('application/json');
+    const body = mayNameModel ? this.#readBody(request) : undefined;
+    const model = body instanceof RpcError ? undefined : body?.model;
+    const pool = typeof model === 'string' ? this.#catalog.poolOf(model, pattern) : undefined;
+    const options = callOptionsOf(request, isIdempotent || method === 'GET' || method === 'HEAD');
+    const isSlotless = method === 'GET' && pattern === STORED_RESPONSE_PATH;
+    record.model = pool?.name;
+    record.enter(this.#node.server.serviceMeters.of(PATH_TAG + pattern));
+    const routed = { request: { method, target, headers, body: bytes }, filter: pool?.filter ?? filter, streams: false, options, record };
+    const bodyAt = pool && renaming(pool, model, contentType);
+    return new PoolRequest({ ...routed, dialect: OPENAI, read: readOpaque, bodyAt, isSlotless }, this.#pool).respond();
+  }
+
+  /** Returns the error for a body that cannot be read, because a server that has listed the path may still take it. */
+  #readBody({ bytes, headers }: ReadRequest, modelAlias?: string): ModelBody | RpcError {
+    try {
+      const body = readModelBody(bytes, headerOf(headers, 'content-type'), this.#memory.maxParsedBytes);
+      return modelAlias === undefined || body.model ? body : { ...body, model: body.json?.value[modelAlias] };
+    } catch (error) {
+      return RpcError.from(error);
+    }
+  }
+}
+
+type ReadRequest = Omit<ClientRequest, 'body'> & { readonly bytes: Buffer; readonly path: string };
+
+/** Each API key is a tenant, so that one key's batch does not hold up the others. */
+function callOptionsOf({ signal, record }: ReadRequest, idempotent: boolean): RoutedRequest['options'] {
+  return { signal, isRelaying: () => !signal.aborted, idempotent, tenant: record.keyName ?? '' };
+}
+
+/** Returns what gives a body the name that a worker knows its model by. */
+function renaming(pool: ModelPool, requested: unknown, contentType: string | undefined): RoutedRequest['bodyAt'] {
+  return (worker, bytes) => {
+    const name = pool.nameAt(worker);
+    return name === undefined || name === requested ? bytes : withModel(bytes, contentType, name);
+  };
+}
+
+function pathOf(target: string): string {
+  return target.split('?', 1)[0] as string;
+}
+
+function toPublic(error: RpcError, signal: AbortSignal): OpenAiError {
+  if (signal.reason === GATEWAY_CLOSED) return toOpenAiError(new RequestError(503, 'unavailable', { message: GATEWAY_CLOSED.message }));
+  return toOpenAiError(signal.aborted ? new RequestError(CLIENT_LEFT, 'cancelled', { message: REQUEST_ENDED.message }) : error);
+}
+
+/** Shared, because a new reason would cost each request a stack trace. */
+export const REQUEST_ENDED: RpcError = new RpcError('CANCELLED', 'The HTTP request has ended');
+/** As much of a prompt as the pool compares to find one that keeps failing. */
+const BLAMED_BYTES = 256;
+const JSON_TYPE = ['content-type', 'application/json'] as const;

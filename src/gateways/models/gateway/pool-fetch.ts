@@ -1,0 +1,214 @@
+import { expectNames, invalidArgument } from '../../../base/errors/expect.ts';
+import { RpcError } from '../../../base/errors/rpc-error.ts';
+import { onAbort } from '../../../base/util/abort.ts';
+import type { AllowUndefined } from '../../../base/util/allow-undefined.ts';
+import { Pool } from '../../../node/create-pool.ts';
+import { ClusterNode } from '../../../node/join-cluster.ts';
+import { DEFAULT_MAX_BUFFERED_BYTES } from '../../../rpc/server/server-options.ts';
+import { isBytes } from '../../../rpc/wire/values/built-ins.ts';
+import type { SentResponse } from '../../http/send-response.ts';
+import { RequestError } from '../relay/openai-error.ts';
+import { endToEndHeaders } from '../relay/relay-method.ts';
+import { type ModelRouter, REQUEST_ENDED } from './model-router.ts';
+import { type GatewayLog, RequestRecord } from './request-record.ts';
+import { createRouting, ROUTING_OPTIONS, type RoutingOptions, type RoutingSettings, readRoutingOptions } from './routing.ts';
+
+/**
+ * Returns a standard `fetch` whose requests go to the exposed servers of a cluster, by the rules of a gateway. Only the path and the
+ * query of a URL count, so a path alone will do. Make one for a node or for a pool of `createPool`, and keep it.
+ *
+ * As with a gateway, a request that no server can take gets a response with an error status. Bodies of requests are buffered, up to
+ * `maxBodyBytes`; those of responses stream.
+ *
+ * @throws RpcError `INVALID_ARGUMENT` for a wrong option
+ *
+ * @example
+ * const fetch = poolFetch(node);
+ * const response = await fetch('/transcribe', { method: 'POST', body: await openAsBlob('talk.wav') });
+ * const openai = new OpenAI({ baseURL: 'http://pool/v1', apiKey: 'none', fetch });
+ */
+export function poolFetch(node: ClusterNode | Pool, options: AllowUndefined<RoutingOptions> = {}): typeof fetch {
+  if (!(node instanceof ClusterNode || node instanceof Pool)) throw invalidArgument('node', 'what joinCluster or createPool returns', node);
+  expectNames('', options, ROUTING_OPTIONS);
+  const settings = readRoutingOptions(options as RoutingOptions);
+  const pool = new PoolFetch(node instanceof Pool ? routeFromOutside(node, settings) : createRouting(node, settings));
+  return async (input, init) => pool.fetch(new Request(typeof input === 'string' ? new URL(input, ANY_ORIGIN) : input, init));
+}
+
+/** A router reads its catalog before it makes a call, so an outside caller must first learn of the workers. */
+function routeFromOutside({ workers, host }: Pool, settings: RoutingSettings): FetchRouting {
+  const server = { runtime: host.runtime, ...host.meters, settings: { maxBufferedBytes: DEFAULT_MAX_BUFFERED_BYTES } };
+  const { router, log } = createRouting({ workers, server }, settings);
+  const respond: ModelRouter['respond'] = (request) =>
+    workers
+      .withWorkers('fetch', { signal: request.signal, timeoutMs: settings.timeoutMs }, () =>
+        host.ownCalls.whileOpening(() => router.respond(request)),
+      )
+      .catch((error: unknown) => router.refuse(request, new RequestError(503, 'unavailable', { message: RpcError.from(error).message })));
+  return { router: { respond, end: (signal) => router.end(signal) }, log };
+}
+
+interface FetchRouting {
+  readonly router: Pick<ModelRouter, 'respond' | 'end'>;
+  readonly log: GatewayLog;
+}
+
+class PoolFetch {
+  readonly #router: FetchRouting['router'];
+  readonly #log: GatewayLog;
+  /** A caller may drop a response without reading or cancelling its body. */
+  readonly #dropped = new FinalizationRegistry<() => void>((end) => end());
+
+  constructor({ router, log }: FetchRouting) {
+    this.#router = router;
+    this.#log = log;
+  }
+
+  /** Follows redirects as the Fetch Standard says (4.4). */
+  async fetch(first: Request): Promise<Response> {
+    for (let request = first, redirects = 0; ; redirects++) {
+      const sent: Uint8Array[] = [];
+      const response = await this.#send(request, sent);
+      const location = REDIRECTS.has(response.status) && first.redirect !== 'manual' ? response.headers.get('location') : null;
+      if (location === null)
+        return Object.defineProperties(response, { url: { value: request.url }, redirected: { value: redirects > 0 } });
+      await response.body?.cancel();
+      if (first.redirect === 'error' || redirects === MAX_REDIRECTS)
+        throw new TypeError(
+          `fetch failed: ${request.url} redirects to ${location}${redirects > 0 ? `, after ${redirects} redirects` : ''}`,
+        );
+      request = redirected(request, { url: new URL(location, request.url), status: response.status, sent });
+      if (new URL(request.url).origin !== new URL(first.url).origin) return fetch(request);
+    }
+  }
+
+  /** `sent` gets the chunks of the body. */
+  async #send(request: Request, sent: Uint8Array[]): Promise<Response> {
+    const { method, signal: aborted } = request;
+    aborted.throwIfAborted();
+    const ended = new AbortController();
+    const { signal } = ended;
+    const record = new RequestRecord(this.#log, request.headers.get('x-request-id'));
+    const { pathname, search } = new URL(request.url);
+    // The listener keeps the request alive, whose signal follows the caller's only for that long.
+    const leaveSignal = onAbort(aborted, () => end(undefined, request));
+    const end = (status?: number, _request?: Request): void => {
+      if (signal.aborted) return;
+      leaveSignal();
+      ended.abort(REQUEST_ENDED);
+      this.#router.end(signal);
+      record.end(status);
+    };
+    let failure: TypeError | undefined;
+    const chunks = keeping(request.body, sent, (cause) => {
+      failure = new TypeError('fetch failed', { cause });
+      end();
+    });
+    const body = { chunks, length: undefined, encoding: request.headers.get('content-encoding') ?? undefined };
+    const headers = endToEndHeaders([...request.headers].flat());
+    const result = await this.#router.respond({ method, target: pathname + search, headers, body, signal, record });
+    // The router may have taken memory after the abort.
+    if (signal.aborted) this.#router.end(signal);
+    aborted.throwIfAborted();
+    if (failure !== undefined) throw failure;
+    const hasBody = method !== 'HEAD' && !WITHOUT_BODY.has(result.status);
+    const content = await this.#content(result, { hasBody, aborted, end });
+    return toResponse(content, { ...result, headers: { ...result.headers, 'x-request-id': record.id } });
+  }
+
+  async #content({ status, body }: SentResponse, { hasBody, ...ending }: Ending & { readonly hasBody: boolean }): Promise<Content> {
+    if (typeof body === 'object' && 'next' in body) {
+      const stream = toStream(body, status, ending);
+      this.#dropped.register(stream, ending.end);
+      if (hasBody) return stream;
+      await stream.pipeTo(new WritableStream());
+    }
+    ending.end(status);
+    if (!hasBody) return undefined;
+    return Array.isArray(body) ? Buffer.concat(body) : (body as string | Uint8Array | undefined);
+  }
+}
+
+type Content = string | Uint8Array | ReadableStream<Uint8Array> | undefined;
+
+interface Ending {
+  readonly aborted: AbortSignal;
+  /** Ends the request. Without a status, its caller has left. Idempotent. */
+  readonly end: (status?: number) => void;
+}
+
+/** Takes strings as well as bytes, as the `fetch` of Node.js does. */
+async function* keeping(
+  chunks: ReadableStream<unknown> | null,
+  kept: Uint8Array[],
+  onFailure: (cause: unknown) => void,
+): AsyncGenerator<Uint8Array, void> {
+  try {
+    for await (const chunk of chunks ?? []) {
+      const bytes = typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
+      if (!isBytes(bytes))
+        throw new TypeError(`Expected each chunk of the body to be a Uint8Array or a string, got ${Object.prototype.toString.call(chunk)}`);
+      kept.push(bytes);
+      yield bytes;
+    }
+  } catch (cause) {
+    onFailure(cause);
+    throw cause;
+  }
+}
+
+/** Reads ahead, so that a short response ends although its caller looks only at its status. */
+function toStream(
+  parts: Exclude<SentResponse['body'], string | Buffer | Uint8Array[] | undefined>,
+  status: number,
+  { aborted, end }: Ending,
+): ReadableStream<Uint8Array> {
+  const finish = async (shown?: number): Promise<void> => {
+    await parts.return();
+    end(shown);
+  };
+  const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
+    try {
+      let part = await parts.next();
+      while (!part.done && part.value.length === 0) part = await parts.next();
+      const { done, value } = part;
+      aborted.throwIfAborted();
+      if (!done) return controller.enqueue(typeof value === 'string' ? Buffer.from(value) : value);
+      await finish(status);
+      controller.close();
+    } catch (cause) {
+      await finish();
+      throw aborted.aborted ? aborted.reason : new TypeError('terminated', { cause });
+    }
+  };
+  return new ReadableStream({ pull, cancel: () => finish() }, { highWaterMark: READ_AHEAD_BYTES, size: ({ length }) => length });
+}
+
+function toResponse(content: Content, { status, headers }: SentResponse): Response {
+  const all = new Headers(Object.entries(headers).flatMap(([name, value]) => [value ?? []].flat().map((text) => [name, String(text)])));
+  const response = new Response(content, { status: status > 599 ? 502 : status, headers: all });
+  const encoding = all.get('content-encoding');
+  if (response.body === null || (encoding !== 'gzip' && encoding !== 'deflate')) return response;
+  return new Response(response.body.pipeThrough(new DecompressionStream(encoding)), response);
+}
+
+function redirected(request: Request, { url, status, sent }: { url: URL; status: number; sent: Uint8Array[] }): Request {
+  const { method, signal } = request;
+  const isGet = status === 303 ? method !== 'HEAD' : status < 303 && method === 'POST';
+  const isElsewhere = url.origin !== new URL(request.url).origin;
+  const isDropped = (name: string): boolean => (isGet && name.startsWith('content-')) || (isElsewhere && CREDENTIALS.includes(name));
+  const headers = [...request.headers].filter(([name]) => !isDropped(name));
+  return new Request(url, {
+    method: isGet ? 'GET' : method,
+    headers,
+    signal,
+    body: isGet || sent.length === 0 ? null : Buffer.concat(sent),
+  });
+}
+
+const ANY_ORIGIN = 'http://pool';
+const REDIRECTS: ReadonlySet<number> = new Set([301, 302, 303, 307, 308]);
+const WITHOUT_BODY: ReadonlySet<number> = new Set([204, 205, 304]);
+const CREDENTIALS = ['authorization', 'x-api-key', 'cookie'];
+const MAX_REDIRECTS = 20;
+const READ_AHEAD_BYTES = 65_536;

@@ -1,0 +1,57 @@
+// Warnings about servers that work, but not as their operator has meant.
+
+import type { Logger } from '../../../base/interfaces/environment.ts';
+import { keepRecent } from '../../../base/util/lists.ts';
+import { FALLBACK_TAG, MODEL_SERVICE } from '../../../cluster/admin/model-tags.ts';
+import { CAPACITY_TAG_PREFIX } from '../../../cluster/admin/service-readings.ts';
+import { isServing, type Worker } from '../../../cluster/pool/routing/worker.ts';
+import type { WorkerRegistry } from '../../../cluster/pool/worker-registry.ts';
+import type { Tags } from '../../../cluster/swim/node-info.ts';
+import { serverNames } from '../relay/relay-method.ts';
+import { namesText } from '../upstream/server-log.ts';
+import type { Catalog } from './catalog.ts';
+import type { DirectServer } from './direct-server.ts';
+
+/** Warns once of each server that has a fallback and is never full, because its slots are unknown. */
+export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, logger: Logger): void {
+  const warned = new Map<string, true>();
+  // A fallback that has not listed its models yet may have any.
+  const standsInFor = (fallback: Worker, server: Worker): boolean => {
+    const [own, wanted] = [catalog.offersAt(fallback), catalog.offersAt(server)];
+    if (!own.hasModels && own.paths.length === 0) return wanted.hasModels;
+    return wanted.models.some(({ name }) => own.find(name)) || wanted.paths.some((path) => own.paths.includes(path));
+  };
+  const check = (): void => {
+    const fallbacks = registry.poolOf(isFallback).matching;
+    for (const server of fallbacks.length === 0 ? [] : registry.poolOf(isNeverFull).matching) {
+      const names = serverNames(server);
+      if (warned.has(names.server) || !fallbacks.some((fallback) => standsInFor(fallback, server))) continue;
+      keepRecent(warned, { key: names.server, value: true, limit: MAX_WARNED });
+      logger.warn('the slots of this server are unknown, so a fallback helps only when it fails: give it --capacity', names);
+    }
+  };
+  check();
+  registry.subscribe(check);
+}
+
+/** Warns once if several of a gateway's own servers list no models, and so each gets the requests for several. */
+export function warnOfSharedNames(registry: WorkerRegistry, servers: readonly DirectServer[], logger: Logger): void {
+  const unsubscribe = registry.subscribe(() => {
+    const [first, ...others] = servers.filter(({ assumedModels }) => assumedModels.length > 1);
+    if (first === undefined || others.length === 0) return;
+    unsubscribe();
+    const fields = { servers: namesText([first, ...others].map(({ name }) => name)), models: namesText(first.assumedModels) };
+    const advice = 'If their models differ, give each a sidecar: rpcnet expose URL --model NAME';
+    logger.warn(`several servers list no models, so each gets the requests for every --model. ${advice}`, fields);
+  });
+}
+
+function isFallback(tags: Tags): boolean {
+  return FALLBACK_TAG in tags;
+}
+
+function isNeverFull(tags: Tags): boolean {
+  return !isFallback(tags) && isServing(tags, MODEL_SERVICE) && !(CAPACITY_TAG_PREFIX + MODEL_SERVICE in tags);
+}
+
+const MAX_WARNED = 10_000;

@@ -1,0 +1,156 @@
+import { randomUUID } from 'node:crypto';
+import { invalidArgument } from '../../../base/errors/expect.ts';
+import { RpcError } from '../../../base/errors/rpc-error.ts';
+import { systemClock } from '../../../base/system/system-clock.ts';
+import type { CallContext, ServiceRegistration } from '../../../rpc/service.ts';
+import { DONE } from '../dialects/completion-stream.ts';
+import { CHAT_PATH } from '../dialects/routes.ts';
+import { isObject, type JsonObject, parseJson } from '../relay/openai-error.ts';
+import { type RelayedRequest, type ResponseHead, type ResponsePart, relayService, unlistedPath } from '../relay/relay-method.ts';
+
+/** A message of a conversation. */
+export interface ChatMessage {
+  /** `system`, `developer`, `user`, `assistant` or `tool`. */
+  readonly role: string;
+  /** The text of the message. Other parts, such as images, are in {@link ChatRequest.body}. */
+  readonly content: string;
+}
+
+/** What a chat model is asked. */
+export interface ChatRequest {
+  readonly model: string;
+  readonly messages: readonly ChatMessage[];
+  /** The beginning of the answer, which the client already has: continue it, and yield only the rest. Empty for a new answer. */
+  readonly answered: string;
+  /** The generator is stopped after this many texts. */
+  readonly maxTokens: number | undefined;
+  readonly temperature: number | undefined;
+  /** The whole request, for all other parameters. */
+  readonly body: Readonly<Record<string, unknown>>;
+}
+
+/** What a generator may return. */
+export interface ChatEnd {
+  /** For `usage`. Default 0. */
+  readonly promptTokens?: number;
+  /** Default `stop`, or `length` after `maxTokens` texts. */
+  readonly finishReason?: 'stop' | 'length' | 'content_filter';
+}
+
+/** Yields the text of an answer; each text counts as one token. It should stop when `context.signal` aborts. */
+export type Generate = (request: ChatRequest, context: CallContext) => AsyncIterable<string, Returned> | Iterable<string, Returned>;
+
+// biome-ignore lint/suspicious/noConfusingVoidType: a generator without a return statement returns void
+type Returned = ChatEnd | void;
+
+/**
+ * Makes the service of a chat model: the default export of a module that `serveModel` runs in a thread.
+ *
+ * The generator yields only the text after `answered`, and may return `{ promptTokens }` for `usage`.
+ *
+ * @example
+ * export default modelService(async function* ({ messages, answered }, { signal }) { … });
+ */
+export function modelService(generate: Generate): ServiceRegistration {
+  if (typeof generate !== 'function') throw invalidArgument('generate', 'an async generator function that yields text', generate);
+  return relayService((relayed, context) => {
+    const request = toChatRequest(relayed);
+    const answer = new Answer(request, generate(request, context));
+    return request.body.stream === true ? answer.asEvents() : answer.asJson();
+  });
+}
+
+/** The answer of a generator, as OpenAI's API has it. */
+class Answer {
+  readonly #request: ChatRequest;
+  readonly #source: ReturnType<Generate>;
+  readonly #identity: JsonObject;
+  #tokens = 0;
+  #end: ChatEnd = {};
+
+  constructor(request: ChatRequest, source: ReturnType<Generate>) {
+    this.#request = request;
+    this.#source = source;
+    this.#identity = { id: `chatcmpl-${randomUUID()}`, created: Math.floor(systemClock.wallNow() / 1_000), model: request.model };
+  }
+
+  /** Nothing is sent before the first text, so that an error up to then gets a status of its own. */
+  async *asEvents(): AsyncGenerator<ResponsePart, void> {
+    let head: ResponseHead | undefined = EVENTS;
+    const event = (rest: JsonObject): string =>
+      `data: ${JSON.stringify({ ...this.#identity, object: 'chat.completion.chunk', ...rest })}\n\n`;
+    const choice = (delta: JsonObject, reason: string | null): string =>
+      event({ choices: [{ index: 0, delta: head ? { role: 'assistant', ...delta } : delta, finish_reason: reason }] });
+    for await (const content of this.#texts()) {
+      yield { head, bytes: Buffer.from(choice({ content }, null)) };
+      head = undefined;
+    }
+    const { stream_options: options } = this.#request.body;
+    const usage = isObject(options) && options.include_usage ? event({ choices: [], usage: this.#usage() }) : '';
+    yield { head, bytes: Buffer.from(choice({}, this.#finishReason()) + usage + DONE) };
+  }
+
+  async *asJson(): AsyncGenerator<ResponsePart, void> {
+    let content = '';
+    for await (const text of this.#texts()) content += text;
+    const choices = [{ index: 0, message: { role: 'assistant', content }, finish_reason: this.#finishReason() }];
+    yield {
+      head: JSON_BODY,
+      bytes: Buffer.from(JSON.stringify({ ...this.#identity, object: 'chat.completion', choices, usage: this.#usage() })),
+    };
+  }
+
+  /** Asks once more after `maxTokens` texts: a generator that heeds the limit then ends, and can return its count of the prompt. */
+  async *#texts(): AsyncGenerator<string, void> {
+    for await (const text of this.#keepingEnd()) {
+      if (typeof text !== 'string') throw new TypeError(`A chat model must yield strings, and yielded ${typeof text}`);
+      if (this.#tokens === this.#request.maxTokens) return;
+      if (text === '') continue;
+      this.#tokens++;
+      yield text;
+    }
+  }
+
+  async *#keepingEnd(): AsyncGenerator<string, void> {
+    this.#end = (yield* this.#source) ?? {};
+  }
+
+  #finishReason(): string {
+    return this.#end.finishReason ?? (this.#tokens === this.#request.maxTokens ? 'length' : 'stop');
+  }
+
+  #usage(): JsonObject {
+    const { promptTokens = 0 } = this.#end;
+    return { prompt_tokens: promptTokens, completion_tokens: this.#tokens, total_tokens: promptTokens + this.#tokens };
+  }
+}
+
+/** @throws RpcError `INVALID_ARGUMENT`, `NOT_FOUND` */
+function toChatRequest({ target, body: bytes }: RelayedRequest): ChatRequest {
+  const [path = ''] = target.split('?', 1);
+  if (path !== CHAT_PATH) throw unlistedPath(path, [CHAT_PATH]);
+  const body = parseJson(new TextDecoder().decode(bytes));
+  if (!isObject(body) || !Array.isArray(body.messages) || body.messages.length === 0)
+    throw new RpcError('INVALID_ARGUMENT', 'The body needs "messages", a list with at least one message');
+  const { temperature = null, n = null } = body;
+  const maxTokens = body.max_completion_tokens ?? body.max_tokens ?? undefined;
+  if (maxTokens !== undefined && !(Number.isSafeInteger(maxTokens) && (maxTokens as number) > 0))
+    throw invalidArgument('max_tokens', 'an integer of at least 1', maxTokens);
+  if (temperature !== null && typeof temperature !== 'number') throw invalidArgument('temperature', 'a number', temperature);
+  if ((n ?? 1) !== 1) throw invalidArgument('n', '1 for this model', n);
+  const messages = body.messages.map(toMessage);
+  const answered = body.continue_final_message === true && messages.at(-1)?.role === 'assistant' ? messages.pop()?.content : undefined;
+  const settings = { maxTokens: maxTokens as number | undefined, temperature: temperature ?? undefined };
+  return { model: String(body.model), messages, answered: answered ?? '', ...settings, body };
+}
+
+function toMessage(message: unknown, index: number): ChatMessage {
+  const { role, content = null } = isObject(message) ? message : ({} as JsonObject);
+  if (typeof role !== 'string' || !(content === null || typeof content === 'string' || Array.isArray(content)))
+    throw new RpcError('INVALID_ARGUMENT', `messages[${index}] needs a "role", and a "content" that is a text or a list of parts`);
+  const texts = Array.isArray(content) ? content.map((part) => (typeof part?.text === 'string' ? part.text : '')) : [content ?? ''];
+  return { role, content: texts.join('') };
+}
+
+const EVENTS: ResponseHead = { status: 200, headers: [['content-type', 'text/event-stream']] };
+const JSON_BODY: ResponseHead = { status: 200, headers: [['content-type', 'application/json']] };

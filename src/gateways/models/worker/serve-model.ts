@@ -1,0 +1,71 @@
+import { expectText } from '../../../base/errors/expect.ts';
+import { RpcError } from '../../../base/errors/rpc-error.ts';
+import type { AllowUndefined } from '../../../base/util/allow-undefined.ts';
+import { CONTINUES_TAG, MODEL_TAG } from '../../../cluster/admin/model-tags.ts';
+import { type ClusterNode, joinCluster } from '../../../node/join-cluster.ts';
+import type { ServiceRegistration } from '../../../rpc/service.ts';
+import { threaded } from '../../../rpc/threads/threaded.ts';
+import { CHAT_PATH } from '../dialects/routes.ts';
+import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts';
+import { type RelayedRequest, SLOTLESS_TAG, slotlessMethod, unlistedPath } from '../relay/relay-method.ts';
+import { type Generate, modelService } from './model-service.ts';
+
+/** A chat model, besides the options of `joinCluster`. It has either `generate` or `module`. */
+export interface ServeModelOptions extends ModelNodeOptions {
+  /** What clients give as `model`. */
+  readonly name: string;
+  /** Runs on the event loop, so it should await its tokens and not compute them. */
+  readonly generate?: Generate;
+  /** Runs in threads. Its default export is `modelService(generate)`. The worker is ready when it has loaded. */
+  readonly module?: URL | string;
+  /** How many threads load the `module`. Default 1. */
+  readonly threads?: number;
+  /** How many requests it gets at once. Default: one, or one for each thread. */
+  readonly capacity?: number | 'auto';
+}
+
+/**
+ * Joins a cluster as the worker of a chat model, for the gateways of `startGateway`.
+ * @throws RpcError as `joinCluster` and `threaded`
+ *
+ * @example
+ * await serveModel({ seeds: ['10.0.0.1:4001'], name: 'smol', module: new URL('./model.js', import.meta.url) });
+ */
+export async function serveModel(options: AllowUndefined<ServeModelOptions>): Promise<ClusterNode> {
+  const join = nodeOptions(options, OWN_OPTIONS);
+  const { name, threads = 1, capacity = threads } = options;
+  expectText('name', name);
+  const node = await joinCluster({
+    ...join,
+    tags: { role: 'worker', [MODEL_TAG + name]: '', [CONTINUES_TAG]: '', ...join.tags },
+    services: [{ ...serviceOf(options as ServeModelOptions), capacity }, ...(join.services ?? [])],
+  });
+  node.server.registerMethod({ kind: 'serverStreaming', method: slotlessMethod, handle: refuseRoute });
+  node.cluster.setTag(SLOTLESS_TAG, '');
+  showModels(node);
+  return node;
+}
+
+/** A chat model has no route that needs no slot. It says so at once, so that a request for one does not wait here. */
+function refuseRoute({ target }: RelayedRequest): never {
+  throw unlistedPath(target.split('?', 1)[0] as string, [CHAT_PATH]);
+}
+
+function serviceOf({ generate, module, threads }: ServeModelOptions): ServiceRegistration {
+  if (generate !== undefined && module === undefined && threads === undefined) return modelService(generate);
+  if (generate === undefined && module !== undefined)
+    return threaded(
+      modelService(() => []),
+      module,
+      { threads: threads ?? 1 },
+    );
+  throw new RpcError('INVALID_ARGUMENT', 'A model needs either generate, or a module that runs in threads');
+}
+
+const OWN_OPTIONS: Readonly<Record<Exclude<keyof ServeModelOptions, keyof ModelNodeOptions>, true>> = {
+  name: true,
+  generate: true,
+  module: true,
+  threads: true,
+  capacity: true,
+};

@@ -1,0 +1,36 @@
+// The model servers that a gateway calls without a sidecar are no nodes. Its page shows them as if they were, from its own counts.
+import type { CallReport, NodeStatus } from '../../cluster/admin/admin-protocol.ts';
+import { methodReport, serviceReport } from '../../cluster/admin/admin-report.ts';
+import type { ClusterMembership } from '../../cluster/cluster-membership.ts';
+import type { OverviewSource } from './live-overview.ts';
+
+/** Returns what a node's page shows: its cluster, and its direct servers. */
+export function withDirectServers(cluster: ClusterMembership): OverviewSource {
+  const { inspector, server, callsMade, runtime } = cluster;
+  const { directServers } = server.serviceMeters;
+  return {
+    async status() {
+      const status = await inspector.status();
+      const direct = [...directServers].map(
+        ([nodeId, { tags }]): NodeStatus => ({ nodeId, state: 'alive', address: nodeId, gossipAddress: '', tags, load: 0 }),
+      );
+      return { ...status, nodes: [...status.nodes, ...direct] };
+    },
+    async report(nodeId): Promise<CallReport> {
+      const slots = directServers.get(nodeId)?.slots();
+      if (slots === undefined) return inspector.report(nodeId);
+      const calls = callsMade.entries().filter(({ destination }) => destination === nodeId);
+      return {
+        nodeId,
+        atMs: runtime.clock.now(),
+        methods: calls.map((entry) => methodReport(entry, slots[0]?.used ?? 0)),
+        made: [],
+        services: slots.map(({ name, ...own }) => serviceReport({ name, slots: own, meter: undefined })),
+        process: NO_PROCESS,
+      };
+    },
+  };
+}
+
+/** The page shows no process for the id 0. */
+const NO_PROCESS = { pid: 0, uptimeMs: 0, busyMs: 0, memoryBytes: 0, connections: 0, nodeVersion: '' };

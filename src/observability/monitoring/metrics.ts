@@ -1,0 +1,477 @@
+import { modelServerOf } from '../../cluster/admin/model-server-status.ts';
+import { isModelRow, MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
+import { readServices, type ServiceReading, waitingIn } from '../../cluster/admin/service-readings.ts';
+import type { ClusterMembership } from '../../cluster/cluster-membership.ts';
+import type { ServerReadings } from '../../cluster/host-server.ts';
+import { isActive } from '../../cluster/swim/node-info.ts';
+import {
+  type CallStatus,
+  type ClientMeter,
+  type Durations,
+  isFailure,
+  type MeterEntry,
+  SERVER_FAULTS,
+} from '../../rpc/meters/call-meter.ts';
+import { isFailedStatus, type ModelUsage } from '../../rpc/meters/model-usage.ts';
+import { resolveRuntime } from '../../rpc/runtime.ts';
+
+/** One metric. Its name and attributes follow OpenTelemetry. */
+export interface Metric {
+  readonly name: string;
+  readonly kind: 'counter' | 'gauge' | 'histogram';
+  /** `s`, `By` or `1`, or what is counted in braces. */
+  readonly unit: string;
+  readonly description: string;
+}
+
+/** A value of a metric. */
+export interface MetricValue {
+  readonly attributes: Readonly<Record<string, string>>;
+  /** Durations when the metric is a histogram. */
+  readonly value: number | Durations;
+}
+
+/** What metrics and probes read from a server. `Server` documents the members. */
+export interface MonitoredServer extends ServerReadings {
+  readonly address: string | undefined;
+  readonly cluster: ClusterMembership | undefined;
+  readonly refusals: ReadonlyMap<string, number>;
+  readonly obstacles: readonly string[];
+  readonly lifecycleObstacles: readonly string[];
+}
+
+/** What metrics are read from. */
+interface Sources {
+  readonly clients: ClientMeter;
+  readonly server: MonitoredServer | undefined;
+  readonly cluster: ClusterMembership | undefined;
+  readonly services: readonly ServiceReading[];
+}
+
+interface ReadableMetric extends Metric {
+  read(sources: Sources): readonly MetricValue[];
+}
+
+/** Reads every metric that has a value: those of all clients of the process and, if given, those of a server and its cluster. */
+export function readMetrics(server?: MonitoredServer): readonly (Metric & { readonly values: readonly MetricValue[] })[] {
+  const sources = {
+    clients: (server?.runtime ?? resolveRuntime({})).meter,
+    server,
+    cluster: server?.cluster,
+    services: server
+      ? readServices(
+          server,
+          [...server.serviceMeters.directServers.values()].flatMap(({ slots }) => slots()),
+        )
+      : [],
+  };
+  return METRICS.map((metric) => ({ ...metric, values: metric.read(sources) })).filter(({ values }) => values.length > 0);
+}
+
+/** Every metric there is. `docs/metrics.md` lists them. */
+export const METRICS: readonly ReadableMetric[] = [
+  {
+    name: 'rpc.server.call.duration',
+    kind: 'histogram',
+    unit: 's',
+    description: 'Time from the arrival of a request until its answer is written.',
+    read: ({ server }) => (server?.meter.entries() ?? []).flatMap((entry) => durationsOf(entry, (status) => SERVER_FAULTS.has(status))),
+  },
+  {
+    name: 'rpc.client.call.duration',
+    kind: 'histogram',
+    unit: 's',
+    description: 'Time from a call to its result, waiting for a connection and further attempts included.',
+    read: ({ clients }) => clients.entries().flatMap((entry) => durationsOf(entry, isFailure)),
+  },
+  {
+    name: 'rpcnet.server.active_calls',
+    kind: 'gauge',
+    unit: '{call}',
+    description: 'Calls that are being handled.',
+    read: ({ server }) => (server?.meter.entries() ?? []).map(activeOf),
+  },
+  {
+    name: 'rpcnet.client.active_calls',
+    kind: 'gauge',
+    unit: '{call}',
+    description: 'Calls that have no result yet.',
+    read: ({ clients }) => clients.entries().map(activeOf),
+  },
+  {
+    name: 'rpcnet.client.waiting_calls',
+    kind: 'gauge',
+    unit: '{call}',
+    description: 'Calls that wait for a connection or a worker.',
+    read: ({ clients }) => one(clients.waitingCalls),
+  },
+  {
+    name: 'rpcnet.service.demand',
+    kind: 'gauge',
+    unit: '{call}',
+    description: 'Calls of this node and its outside callers that wait for a worker or run at one.',
+    read: byService(({ demand }) => (demand ? demand.waiting + demand.running : 0)),
+  },
+  {
+    name: 'rpcnet.service.waiting_calls',
+    kind: 'gauge',
+    unit: '{call}',
+    description: 'Calls of this node and its outside callers that wait for a worker, and calls that wait here for their keys.',
+    read: byService((reading) => waitingIn(reading).waiting),
+  },
+  {
+    name: 'rpcnet.service.longest_wait',
+    kind: 'gauge',
+    unit: 's',
+    description: 'How long the oldest waiting call has waited for a worker or for its key.',
+    read: byService((reading) => waitingIn(reading).longestWaitMs / 1000),
+  },
+  {
+    name: 'rpcnet.service.wait.duration',
+    kind: 'histogram',
+    unit: 's',
+    description: 'Waits for a worker that have ended.',
+    read: byService(({ meter }) => unlessEmpty(meter?.waits)),
+  },
+  {
+    name: 'rpcnet.service.used_slots',
+    kind: 'gauge',
+    unit: '{slot}',
+    description: 'Calls that hold a slot at this node.',
+    read: byService(({ slots }) => slots?.used),
+  },
+  {
+    name: 'rpcnet.service.capacity',
+    kind: 'gauge',
+    unit: '{slot}',
+    description: 'Slots of this node, if they are limited; 0 while it is not serving.',
+    read: byService(({ slots }) => (Number.isFinite(slots?.capacity) ? slots?.capacity : undefined)),
+  },
+  {
+    name: 'rpcnet.service.time_to_first_item',
+    kind: 'histogram',
+    unit: 's',
+    description: 'Time to the first item of a stream. At a client, waiting and further attempts are included.',
+    read: (sources) => [
+      ...byService(({ meter }) => unlessEmpty(meter?.serverFirstItems.all), { side: 'server' })(sources),
+      ...byService(({ meter }) => unlessEmpty(meter?.clientFirstItems.all), { side: 'client' })(sources),
+    ],
+  },
+  {
+    name: 'rpcnet.service.items',
+    kind: 'counter',
+    unit: '{item}',
+    description: 'Stream items that handlers have sent, or tokens that a gateway has passed on.',
+    read: byService(({ meter, slots }) => (slots === undefined && !meter?.items ? undefined : (meter?.items ?? 0))),
+  },
+  {
+    name: 'rpcnet.model.requests',
+    kind: 'counter',
+    unit: '{request}',
+    description: 'Requests of clients that a gateway has answered.',
+    read: byModel(({ requests }) =>
+      [...requests].map(([status, value]) => ({
+        attributes: { 'http.response.status_code': String(status), ...(isFailedStatus(status) ? { 'error.type': String(status) } : {}) },
+        value,
+      })),
+    ),
+  },
+  {
+    name: 'rpcnet.model.runs',
+    kind: 'counter',
+    unit: '{run}',
+    description: 'Requests that a model server has run for a gateway.',
+    read: byModel(({ runs }) =>
+      [...runs].flatMap(([server, outcomes]) =>
+        [...outcomes].map(([outcome, value]) => ({
+          attributes: { 'server.address': server, ...(outcome === 'ok' ? {} : { 'error.type': outcome }) },
+          value,
+        })),
+      ),
+    ),
+  },
+  {
+    name: 'rpcnet.model.tokens',
+    kind: 'counter',
+    unit: '{token}',
+    description: 'Tokens of prompts and answers that went through a gateway.',
+    read: byModel(({ tokens }) =>
+      [...tokens].flatMap(([keyName, counts]) =>
+        (['input', 'output'] as const).map((direction) => ({
+          attributes: { ...(keyName === '' ? {} : { 'key.name': keyName }), direction },
+          value: counts[direction],
+        })),
+      ),
+    ),
+  },
+  {
+    name: 'rpcnet.model.servers',
+    kind: 'gauge',
+    unit: '{server}',
+    description: 'Is 1 for the present state of each server of a model.',
+    read: modelServers,
+  },
+  {
+    name: 'rpcnet.certificate.time_left',
+    kind: 'gauge',
+    unit: 's',
+    description: 'Time until the certificate of the server or one of its issuers expires; negative after that.',
+    read: ({ server }) => {
+      const expiresMs = server?.chainEnd?.expiresMs;
+      return server && expiresMs !== undefined ? one((expiresMs - server.runtime.clock.wallNow()) / 1000) : [];
+    },
+  },
+  {
+    name: 'rpcnet.certificate.lifetime',
+    kind: 'gauge',
+    unit: 's',
+    description: 'How long the certificate that expires first is valid in all.',
+    read: ({ server }) => {
+      const lifeMs = server?.chainEnd?.lifeMs;
+      return lifeMs === undefined ? [] : one(lifeMs / 1000);
+    },
+  },
+  {
+    name: 'rpcnet.server.refused_calls',
+    kind: 'counter',
+    unit: '{call}',
+    description: 'Calls that reached no handler.',
+    read: ({ server }) => by('reason', server?.refusals),
+  },
+  {
+    name: 'rpcnet.client.attempts',
+    kind: 'counter',
+    unit: '{attempt}',
+    description: 'Attempts of cluster clients at workers.',
+    read: ({ clients }) => by('reason', Object.entries(clients.attempts)),
+  },
+  {
+    name: 'rpcnet.client.ejected_workers',
+    kind: 'gauge',
+    unit: '{node}',
+    description: 'Workers that get no calls for a while because they failed.',
+    read: ({ clients }) => one([...clients.clusterClients].reduce((sum, client) => sum + client.stats().ejectedWorkers.length, 0)),
+  },
+  {
+    name: 'rpcnet.connections',
+    kind: 'gauge',
+    unit: '{connection}',
+    description: 'Open connections.',
+    read: (sources) => bySide(sources, ({ open }) => by('network.transport', open)),
+  },
+  {
+    name: 'rpcnet.connects',
+    kind: 'counter',
+    unit: '{connection}',
+    description: 'Connections that were opened, refused or could not be opened.',
+    read: (sources) =>
+      bySide(sources, ({ attempts }) => [...attempts].map(([status, value]) => ({ attributes: errorType(status), value }))),
+  },
+  {
+    name: 'rpcnet.io',
+    kind: 'counter',
+    unit: 'By',
+    description: 'Bytes over connections, without those of the transport itself.',
+    read: (sources) =>
+      bySide(sources, ({ sentBytes, receivedBytes }) =>
+        by('network.io.direction', [
+          ['transmit', sentBytes],
+          ['receive', receivedBytes],
+        ]),
+      ),
+  },
+  {
+    name: 'rpcnet.cluster.nodes',
+    kind: 'gauge',
+    unit: '{node}',
+    description: 'Nodes by state, as this node sees them.',
+    read: ofCluster((cluster) => {
+      const { alive, suspect, failed, left } = cluster.stats();
+      return by('state', Object.entries({ alive, suspect, failed, left }));
+    }),
+  },
+  {
+    name: 'rpcnet.cluster.quorum',
+    kind: 'gauge',
+    unit: '1',
+    description: 'Whether this node reaches most of the cluster.',
+    read: ofCluster((cluster) => one(Number(cluster.hasQuorum()))),
+  },
+  {
+    name: 'rpcnet.cluster.partitioned',
+    kind: 'gauge',
+    unit: '1',
+    description: 'Whether the cluster is partitioned, as this node sees it.',
+    read: ofCluster((cluster) => one(Number(cluster.stats().isPartitioned))),
+  },
+  {
+    name: 'rpcnet.cluster.health_score',
+    kind: 'gauge',
+    unit: '1',
+    description: 'How far this node mistrusts its own judgement: 0 is healthy.',
+    read: ofCluster((cluster) => one(cluster.stats().healthScore)),
+  },
+  {
+    name: 'rpcnet.cluster.probes',
+    kind: 'counter',
+    unit: '{probe}',
+    description: 'Probes of other nodes.',
+    read: ofCluster((cluster) => {
+      const { probesSent, probesFailed, probesSavedIndirectly, probesVetoed } = cluster.stats().counters;
+      const counts = { sent: probesSent, failed: probesFailed, savedIndirectly: probesSavedIndirectly, vetoed: probesVetoed };
+      return by('outcome', Object.entries(counts));
+    }),
+  },
+  {
+    name: 'rpcnet.cluster.suspicions',
+    kind: 'counter',
+    unit: '{suspicion}',
+    description: 'Suspicions that this node has raised.',
+    read: ofCluster((cluster) => one(cluster.stats().counters.suspicionsRaised)),
+  },
+  {
+    name: 'rpcnet.cluster.refutations',
+    kind: 'counter',
+    unit: '{refutation}',
+    description: 'Suspicions against this node that it has refuted.',
+    read: ofCluster((cluster) => one(cluster.stats().counters.refutations)),
+  },
+  {
+    name: 'rpcnet.cluster.syncs',
+    kind: 'counter',
+    unit: '{sync}',
+    description: 'Exchanges of whole views with other nodes.',
+    read: ofCluster((cluster) => one(cluster.stats().counters.syncs)),
+  },
+  {
+    name: 'rpcnet.cluster.tag_fetches',
+    kind: 'counter',
+    unit: '{fetch}',
+    description: 'Requests for tags that are too large for gossip.',
+    read: ofCluster((cluster) => one(cluster.stats().counters.tagFetches)),
+  },
+  {
+    name: 'rpcnet.cluster.datagrams',
+    kind: 'counter',
+    unit: '{datagram}',
+    description: 'Datagrams of gossip.',
+    read: ofCluster((cluster) => {
+      const { datagramsSent, datagramsReceived } = cluster.stats().counters;
+      return by('direction', Object.entries({ transmit: datagramsSent, receive: datagramsReceived }));
+    }),
+  },
+  {
+    name: 'rpcnet.cluster.datagram_bytes',
+    kind: 'counter',
+    unit: 'By',
+    description: 'Bytes of gossip that were sent.',
+    read: ofCluster((cluster) => by('direction', [['transmit', cluster.stats().counters.bytesSent]])),
+  },
+  {
+    name: 'rpcnet.cluster.dropped',
+    kind: 'counter',
+    unit: '{datagram}',
+    description: 'Datagrams, or parts of them, that were dropped.',
+    read: ofCluster((cluster) =>
+      by('reason', Object.entries({ ...cluster.stats().counters.dropped, ...cluster.security.status().refusedDatagrams })),
+    ),
+  },
+  {
+    name: 'rpcnet.cluster.key_age',
+    kind: 'gauge',
+    unit: 's',
+    description: 'Age of the gossip key.',
+    read: ofCluster((cluster) => one(cluster.security.status().keyAgeMs / 1000)),
+  },
+];
+
+/** `isFault`: whether a code gets an `error.type`. */
+function durationsOf(entry: MeterEntry, isFault: (status: CallStatus) => boolean): readonly MetricValue[] {
+  return [...entry.meter.outcomes()].map(([status, value]) => {
+    const error = isFault(status) ? errorType(status) : {};
+    const attributes = { 'rpc.system.name': 'rpcnet', ...identityOf(entry), 'rpc.status_code': status, ...error };
+    return { attributes, value };
+  });
+}
+
+function activeOf(entry: MeterEntry): MetricValue {
+  return { attributes: identityOf(entry), value: entry.meter.active };
+}
+
+function identityOf({ destination, method }: MeterEntry): Record<string, string> {
+  return { 'rpc.method': method, ...(destination === '' ? {} : { 'server.address': destination }) };
+}
+
+function errorType(status: CallStatus): Record<string, string> {
+  return status === 'OK' ? {} : { 'error.type': status };
+}
+
+function one(value: number): readonly MetricValue[] {
+  return [{ attributes: {}, value }];
+}
+
+function by(attribute: string, counts: Iterable<readonly [string, number]> = []): readonly MetricValue[] {
+  return [...counts].map(([key, value]) => ({ attributes: { [attribute]: key }, value }));
+}
+
+/** Reads a metric from the server's connections and from the clients', and labels each value with its `side`. */
+function bySide(
+  { server, clients }: Sources,
+  read: (connections: ClientMeter['connections']) => readonly MetricValue[],
+): readonly MetricValue[] {
+  const sides = Object.entries({ server: server?.meter, client: clients });
+  return sides.flatMap(([side, meter]) =>
+    (meter ? read(meter.connections) : []).map(({ attributes, value }) => ({ attributes: { side, ...attributes }, value })),
+  );
+}
+
+/** One value for each service for which `read` returns one. */
+function byService(
+  read: (service: ServiceReading) => MetricValue['value'] | undefined,
+  attributes: MetricValue['attributes'] = {},
+): ReadableMetric['read'] {
+  return ({ services }) =>
+    services.flatMap((service) => {
+      const value = read(service);
+      return value === undefined ? [] : [{ attributes: { 'rpc.service': service.name, ...attributes }, value }];
+    });
+}
+
+/** The values of each model or path that this node has counted as a gateway. */
+function byModel(read: (usage: ModelUsage) => readonly MetricValue[]): ReadableMetric['read'] {
+  return ({ services }) =>
+    services.flatMap(({ name, meter }) =>
+      (meter?.usage ? read(meter.usage) : []).map(({ attributes, value }) => ({
+        attributes: { 'rpc.service': name, ...attributes },
+        value,
+      })),
+    );
+}
+
+/** A gateway reports all servers, because sidecars need no admin port. Any other node reports only its own server. */
+function modelServers({ server, cluster, services }: Sources): readonly MetricValue[] {
+  if (server === undefined || cluster === undefined) return [];
+  const { isModelGateway, directServers } = server.serviceMeters;
+  const avoided = new Set(services.find(({ name }) => name === MODEL_SERVICE)?.demand?.avoided);
+  const nodes = [
+    ...cluster.nodes().filter(({ state, isLocal }) => isActive(state) && (isModelGateway || isLocal)),
+    ...[...directServers].map(([nodeId, { tags }]) => ({ nodeId, address: nodeId, tags })),
+  ];
+  const all = nodes.flatMap((node) => {
+    const { condition, address = node.tags.label || node.nodeId } = modelServerOf(node) ?? {};
+    if (condition === undefined) return [];
+    const state = condition === 'ready' && avoided.has(node.nodeId) ? 'avoided' : condition.replace(' ', '_');
+    const rows = Object.keys(node.tags).filter(isModelRow);
+    return (rows.length > 0 ? rows : [MODEL_SERVICE]).map((name) => ({ 'rpc.service': name, 'server.address': address, state }));
+  });
+  // Two sidecars of one server must not repeat a series.
+  return [...new Map(all.map((attributes) => [JSON.stringify(attributes), { attributes, value: 1 }])).values()];
+}
+
+function unlessEmpty(durations: Durations | undefined): Durations | undefined {
+  return durations?.count === 0 ? undefined : durations;
+}
+
+function ofCluster(read: (cluster: ClusterMembership) => readonly MetricValue[]): ReadableMetric['read'] {
+  return ({ cluster }) => (cluster === undefined ? [] : read(cluster));
+}

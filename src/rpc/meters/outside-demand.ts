@@ -1,0 +1,78 @@
+import type { Clock } from '../../base/interfaces/environment.ts';
+
+/** The calls of one service that outside callers have. */
+export interface Demand {
+  readonly name: string;
+  readonly waiting: number;
+  readonly running: number;
+  readonly longestWaitMs: number;
+  /** The node ids of the workers that the callers avoid; absent if there are none. */
+  readonly avoided?: readonly string[];
+}
+
+/** What the outside callers that follow this node have reported. The node shows it as its own, because Prometheus scrapes no script. */
+export class OutsideDemand {
+  readonly #clock: Clock;
+  readonly #reports = new Map<object, { readonly demand: readonly Demand[]; readonly atMs: number }>();
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  get callerCount(): number {
+    return this.#reports.size;
+  }
+
+  add(caller: object): void {
+    this.#reports.set(caller, { demand: [], atMs: 0 });
+  }
+
+  /** Replaces a caller's report, unless the caller has left. */
+  report(caller: object, demand: readonly Demand[]): void {
+    if (this.#reports.has(caller)) this.#reports.set(caller, { demand, atMs: this.#clock.now() });
+  }
+
+  delete(caller: object): void {
+    this.#reports.delete(caller);
+  }
+
+  /** The sum for each service. The calls of a caller that has stopped reporting count as 0. Rows with calls are kept before the others. */
+  totals(): readonly Demand[] {
+    const now = this.#clock.now();
+    const rows = [...this.#reports.values()].flatMap(({ demand, atMs }) =>
+      now - atMs > LAPSE_MS ? demand.map(({ name }) => emptyRow(name)) : demand,
+    );
+    const totals = new Map<string, Demand>();
+    for (const row of [...rows.filter(hasCalls), ...rows.filter((each) => !hasCalls(each))])
+      if (totals.size < MAX_SERVICES || totals.has(row.name))
+        totals.set(row.name, addDemand(totals.get(row.name) ?? emptyRow(row.name), row));
+    return [...totals.values()];
+  }
+}
+
+/** Returns the sum of two rows of one service. */
+export function addDemand(a: Demand, b: Demand): Demand {
+  const longestWaitMs = Math.max(a.longestWaitMs, b.longestWaitMs);
+  const avoided = [...new Set([...(a.avoided ?? []), ...(b.avoided ?? [])])].slice(0, MAX_AVOIDED);
+  return {
+    name: a.name,
+    waiting: a.waiting + b.waiting,
+    running: a.running + b.running,
+    longestWaitMs,
+    ...(avoided.length > 0 && { avoided }),
+  };
+}
+
+function emptyRow(name: string): Demand {
+  return { name, waiting: 0, running: 0, longestWaitMs: 0 };
+}
+
+function hasCalls({ waiting, running }: Demand): boolean {
+  return waiting + running > 0;
+}
+
+/** In one row. */
+export const MAX_AVOIDED = 100;
+const LAPSE_MS = 5_000;
+/** Callers choose the names, and each name is a series of several metrics. */
+const MAX_SERVICES = 256;

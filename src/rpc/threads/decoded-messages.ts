@@ -1,0 +1,160 @@
+/**
+ * Interceptors run on the server's thread, where the messages of a threaded service are still bytes. This file decodes the messages for
+ * them, so that they see values as with any other service.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { changedError, isCallOutcome, RpcError } from '../../base/errors/rpc-error.ts';
+import { ByteReader } from '../../base/util/byte-reader.ts';
+import { ByteWriter } from '../../base/util/byte-writer.ts';
+import { responseError } from '../engine/server-call.ts';
+import type { InterceptedCall, Interceptor } from '../interceptors.ts';
+import type { HandlerContext } from '../server/handler-context.ts';
+import { DONE, responsesOf, streamsResponses } from '../streams/iteration.ts';
+import { ReceivedUpload } from '../streams/upload.ts';
+import type { AnyMethod, Codec } from '../wire/method.ts';
+
+/**
+ * Wraps `interceptors` so that they see the messages of `method` as values. An added outermost interceptor decodes requests and encodes
+ * responses. An added innermost one encodes requests for the thread and decodes its responses.
+ */
+export function withDecodedMessages(method: AnyMethod, interceptors: readonly Interceptor[]): readonly Interceptor[] {
+  const outermost: Interceptor = (next) => (call) => {
+    const messages = new CallMessages(method, call);
+    return messages.encodeOutcome(next(messages.decodedCall));
+  };
+  const innermost: Interceptor = (next) => async (call: DecodedCall) => {
+    const messages = call[MESSAGES];
+    if (messages === undefined) throw new Error(`An interceptor of ${method.name} passed on a new call. Copy it: next({ ...call })`);
+    return messages.decodeOutcome(next(await messages.encodeCall(call)));
+  };
+  return [outermost, ...interceptors, innermost];
+}
+
+/** A symbol, so that `{ ...call }` passes it on. */
+const MESSAGES = Symbol('messages');
+type DecodedCall = InterceptedCall & { readonly [MESSAGES]?: CallMessages };
+
+/** The messages of one call, as bytes and as decoded values. */
+class CallMessages {
+  readonly decodedCall: DecodedCall;
+  readonly #method: AnyMethod;
+  readonly #call: InterceptedCall;
+  readonly #requests: Transcoder;
+  readonly #responses: Transcoder;
+  readonly #details: Transcoder | undefined;
+  /** The decoded request, once an interceptor has read it. */
+  #request: { readonly value: unknown } | undefined;
+
+  constructor(method: AnyMethod, call: InterceptedCall) {
+    const context = call.context as HandlerContext;
+    const readRequest = (): unknown => this.#readRequest();
+    this.#method = method;
+    this.#call = call;
+    this.#requests = new Transcoder(method.request, (reader) => context.call.decode(method, reader));
+    this.#responses = new Transcoder(method.response);
+    this.#details = method.error && new Transcoder(method.error);
+    this.decodedCall = {
+      method,
+      context,
+      metadata: call.metadata,
+      signal: call.signal,
+      get request() {
+        return readRequest();
+      },
+      ...(method.upload && { readParameters: () => (readRequest() as ReceivedUpload).readParameters() }),
+      [MESSAGES]: this,
+    };
+  }
+
+  /** The call for the thread, with the request that the interceptors have passed on. */
+  async encodeCall(call: InterceptedCall): Promise<InterceptedCall> {
+    if (call === this.decodedCall && this.#request === undefined) return this.#call;
+    const encode = (value: unknown): Promise<Uint8Array> => this.#requests.toBytes(value);
+    const request = this.#streamsRequests ? mapItems(call.request as Items, encode) : await encode(await call.request);
+    return { ...this.#call, request };
+  }
+
+  decodeOutcome(outcome: Promise<unknown>): Promise<unknown> {
+    return this.#mapOutcome(
+      outcome,
+      (bytes) => this.#responses.toValue(bytes),
+      (bytes) => this.#details?.toValue(bytes),
+    );
+  }
+
+  encodeOutcome(outcome: Promise<unknown>): Promise<unknown> {
+    return this.#mapOutcome(
+      outcome,
+      (value) => this.#responses.toBytes(value).catch((error) => Promise.reject(responseError(this.#method, error))),
+      // Error details that do not fit this method's error type, such as those of another service, are dropped.
+      (value) => this.#details?.toBytes(value).catch(() => undefined),
+    );
+  }
+
+  get #streamsRequests(): boolean {
+    return this.#method.kind === 'clientStreaming' || this.#method.kind === 'bidirectional';
+  }
+
+  #readRequest(): unknown {
+    const decode = (bytes: unknown): unknown => this.#requests.toValue(bytes);
+    if (this.#request === undefined) {
+      const value = this.#streamsRequests ? mapItems(this.#call.request as Items, decode) : decode(this.#call.request);
+      this.#request = { value: this.#method.upload ? new ReceivedUpload(value as AsyncIterator<unknown>) : value };
+    }
+    return this.#request.value;
+  }
+
+  async #mapOutcome(outcome: Promise<unknown>, mapResponse: Mapping, mapDetails: Mapping): Promise<unknown> {
+    const fail = async (error: unknown): Promise<never> => {
+      const isTyped = error instanceof RpcError && error.details !== undefined && !isCallOutcome(error) && this.#details !== undefined;
+      throw isTyped ? changedError(error, { details: await mapDetails(error.details) }) : error;
+    };
+    const response = await outcome.catch(fail);
+    return streamsResponses(this.#method) ? mapItems(response as Items, mapResponse, fail) : mapResponse(response);
+  }
+}
+
+/** Decodes messages and encodes them again. One that is unchanged keeps its bytes, so that no schema transforms it twice. */
+class Transcoder {
+  readonly #codec: Codec<unknown>;
+  readonly #decode: (reader: ByteReader) => unknown;
+  #lastBytes: Buffer | undefined;
+
+  constructor(codec: Codec<unknown>, decode: (reader: ByteReader) => unknown = (reader) => codec.decode(reader)) {
+    this.#codec = codec;
+    this.#decode = decode;
+  }
+
+  /** Returns a promise if the schema is asynchronous. */
+  toValue(bytes: unknown): unknown {
+    this.#lastBytes = bytes as Buffer;
+    return this.#decode(new ByteReader(this.#lastBytes));
+  }
+
+  async toBytes(value: unknown): Promise<Uint8Array> {
+    const last = this.#lastBytes;
+    // Decoded anew, because an interceptor may have changed the value in place.
+    if (last !== undefined && isDeepStrictEqual(value, await this.#decode(new ByteReader(last)))) return last;
+    const writer = new ByteWriter(256);
+    this.#codec.encode(this.#codec.prepare === undefined ? value : await this.#codec.prepare(value), writer);
+    return writer.take();
+  }
+}
+
+/** Maps each item, and an error with `fail`. Unlike with a generator, `return()` reaches the source while a `next()` is pending. */
+export function mapItems(items: Items, map: Mapping, fail?: (error: unknown) => Promise<never>): AsyncIterableIterator<unknown> {
+  const source = responsesOf(items);
+  return {
+    async next() {
+      const item = await Promise.resolve(source.next()).catch(fail);
+      return item.done ? DONE : { value: await map(item.value), done: false };
+    },
+    return: async () => (await source.return?.()) ?? DONE,
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+  };
+}
+
+type Items = AsyncIterable<unknown> | Iterable<unknown>;
+type Mapping = (value: unknown) => unknown;

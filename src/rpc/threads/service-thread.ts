@@ -1,0 +1,458 @@
+import Module from 'node:module';
+import type { Worker } from 'node:worker_threads';
+import { isUnreadable, peerError, RpcError } from '../../base/errors/rpc-error.ts';
+import type { Logger } from '../../base/interfaces/environment.ts';
+import type { Peer } from '../../base/interfaces/transport.ts';
+import { systemClock } from '../../base/system/system-clock.ts';
+import { onAbort } from '../../base/util/abort.ts';
+import { assertNever } from '../../base/util/assert-never.ts';
+import { OWN_FILE } from '../../base/util/own-file.ts';
+import { Deferred, waitFor } from '../../base/util/wait.ts';
+import type { CallHandle, CallOptions } from '../channel.ts';
+import { type CallHolder, type OutgoingCall, UnaryCall } from '../client/outgoing-call.ts';
+import { StreamingCall } from '../client/streaming-call.ts';
+import type { CallLimit } from '../engine/call-limit.ts';
+import type { CallEnvironment } from '../engine/call-settings.ts';
+import { ClientCalls } from '../engine/client-calls.ts';
+import type { CallOwner } from '../engine/server-call.ts';
+import type { HandlerContext } from '../server/handler-context.ts';
+import { DONE, iteratorOf, streamsResponses } from '../streams/iteration.ts';
+import type { Metadata } from '../wire/metadata.ts';
+import type { AnyMethod } from '../wire/method.ts';
+import { CRASHED_KEY } from '../wire/payloads.ts';
+import { type StartMark, StartMarks } from './start-marks.ts';
+import { StuckWatch } from './stuck-watch.ts';
+import {
+  createLinkEnvironment,
+  isNote,
+  linkSettings,
+  type NoteToServer,
+  type NoteToThread,
+  type Parcel,
+  PortConnection,
+  processNow,
+  type ServiceSource,
+  type ThreadSetup,
+} from './thread-link.ts';
+import { createBacklog, writeOutput } from './thread-output.ts';
+
+interface ThreadOptions {
+  readonly main: URL;
+  readonly source: ServiceSource;
+  readonly maxMetadataBytes: number;
+  readonly logger: Logger;
+  /** Infinity: never. */
+  readonly replaceStuckAfterMs: number;
+}
+
+interface ThreadEvents {
+  onReady(): void;
+  /** The thread has got stuck, or has recovered. */
+  onChange(): void;
+  /** `reason` is what the thread threw, or a text. */
+  onEnded(reason: unknown): void;
+}
+
+/** A call for a thread. */
+export interface ThreadRequest {
+  readonly method: AnyMethod;
+  readonly request: unknown;
+  readonly context: HandlerContext;
+}
+
+/** A call from when it is relayed until its handler has ended, or can never begin. */
+interface Relay extends StartMark {
+  readonly call: OutgoingCall;
+  readonly context: HandlerContext;
+  /** The limit in which the call holds a slot. */
+  readonly limit: CallLimit | undefined;
+  /** Resolved when the handler has begun. Only a call with a stream of requests has this promise. */
+  readonly requestsWanted: Deferred<void> | undefined;
+  /** Resolved when the thread has read the parameters of an upload. Until then, the caller can take it to another worker. */
+  readonly itemsWanted: Deferred<void> | undefined;
+  /** Set when this side has cancelled the call, and resolved when its handler has ended. */
+  cancelled: Deferred<void> | undefined;
+  /** The call never began here, and goes to another thread. */
+  isHandedBack: boolean;
+  isLogged: boolean;
+}
+
+/**
+ * One thread of a service as the server's thread sees it: the client of the link.
+ *
+ * States: loading (until the thread's HELLO), ready, blocked (stuck, and its event loop does not run; until it answers), ending (it was
+ * told to), ended. It keeps the process alive only while it loads or has calls.
+ */
+export class ServiceThread {
+  readonly #options: ThreadOptions;
+  readonly #worker: Worker;
+  readonly #connection: PortConnection<NoteToThread>;
+  readonly #calls: ClientCalls;
+  readonly #holder: CallHolder;
+  readonly #events: ThreadEvents;
+  readonly #marks = new StartMarks();
+  readonly #outputBacklog = createBacklog();
+  readonly #watch: StuckWatch;
+  readonly #exited = new Deferred<void>();
+  /** By call id. */
+  readonly #relays = new Map<number, Relay>();
+  #cancelledCount = 0;
+  readonly #callerIds = new WeakMap<CallOwner, number>();
+  /** Calls keep their connection in memory, so the thread is told when neither is left. */
+  readonly #goneCallers = new FinalizationRegistry<number>((callerId) => this.#connection.post({ kind: 'callerRemoved', callerId }));
+  #lastCallerId = 0;
+  #crash: unknown;
+  #isEnding = false;
+  #isBlocked = false;
+  #stuckCalls: readonly Relay[] = [];
+  #hasAnswered = false;
+  #isReplaced = false;
+
+  constructor(options: ThreadOptions, events: ThreadEvents) {
+    const { main, source, maxMetadataBytes } = options;
+    // Loaded at its first use, because it takes 50 KB of heap.
+    const threads = Module.createRequire(OWN_FILE)('node:worker_threads') as typeof import('node:worker_threads');
+    const { port1: port, port2 } = new threads.MessageChannel();
+    const workerData: ThreadSetup = { port: port2, source, maxMetadataBytes, outputBacklog: this.#outputBacklog };
+    const environment = createLinkEnvironment();
+    this.#options = options;
+    this.#events = events;
+    this.#watch = this.#createWatch();
+    this.#holder = createHolder(environment);
+    this.#worker = new threads.Worker(toEntry(main), { workerData, transferList: [port2], name: source.name });
+    this.#connection = new PortConnection(port, (reason) => {
+      this.#crash ??= reason;
+      void this.#worker.terminate();
+    });
+    const onOpen = (): void => {
+      this.#unrefIfIdle();
+      events.onReady();
+    };
+    const callEvents = { onOpen, onDraining: () => undefined, onClosed: () => undefined };
+    this.#calls = new ClientCalls(this.#connection, callEvents, { settings: linkSettings(maxMetadataBytes), environment });
+    port.on('message', (message) => this.#receive(message)).unref();
+    this.#worker.on('error', (error) => {
+      this.#crash ??= error;
+    });
+    this.#worker.on('exit', (code) => {
+      // What the thread sent before its end still counts.
+      for (let left = threads.receiveMessageOnPort(port); left; left = threads.receiveMessageOnPort(port)) this.#receive(left.message);
+      this.#isEnding = true;
+      port.close();
+      this.#connection.end('the thread has ended');
+      for (const relay of this.#relays.values()) this.#forget(relay);
+      this.#exited.resolve();
+      events.onEnded(this.#crash ?? `it exited with code ${code}`);
+    });
+  }
+
+  get isReady(): boolean {
+    return this.#calls.isUsable && !this.#isBlocked && !this.#isEnding;
+  }
+
+  /** How many handlers run or wait in the thread. */
+  get load(): number {
+    return this.#relays.size;
+  }
+
+  /** The calls whose handlers keep the thread stuck. Empty unless it is. */
+  get stuckCalls(): readonly { readonly limit: CallLimit | undefined }[] {
+    return this.#stuckCalls;
+  }
+
+  /** Whether a call has succeeded in the thread. */
+  get hasAnswered(): boolean {
+    return this.#hasAnswered;
+  }
+
+  /** Whether the thread was ended because it was stuck. */
+  get isReplaced(): boolean {
+    return this.#isReplaced;
+  }
+
+  /**
+   * Relays a call. Returns a promise of the response or the stream of responses, as bytes. If the thread ends or is blocked before the call
+   * has begun, these come from `elsewhere`.
+   */
+  call({ method, request, context }: ThreadRequest, elsewhere: () => unknown): unknown {
+    const { ended, metadata, call: served } = context;
+    if (ended !== undefined) throw ended;
+    const handle: CallHandle = { call: undefined, cancelled: undefined, onEnded: (error) => this.#onCallEnded(relay, error) };
+    const options: CallOptions = method.kind === 'unary' ? { metadata, handle } : { metadata, handle, isRelaying: () => !served.isEnded };
+    const requestsWanted = method.kind === 'clientStreaming' || method.kind === 'bidirectional' ? new Deferred<void>() : undefined;
+    const itemsWanted = served.method.upload && new Deferred<void>();
+    const sent = requestsWanted === undefined ? request : untouchedUntil(requestsWanted.promise, request as Items, itemsWanted?.promise);
+    const call = new (streamsResponses(method) ? RelayedStreamingCall : RelayedUnaryCall)(method, sent, options);
+    const callId = this.#calls.lastId + 1;
+    const cell = this.#marks.offer(callId, (page) => this.#connection.postWithNext({ kind: 'marks', page }));
+    const { limit } = served;
+    const relay: Relay = {
+      callId,
+      cell,
+      call,
+      context,
+      limit,
+      requestsWanted,
+      itemsWanted,
+      cancelled: undefined,
+      isHandedBack: false,
+      isLogged: false,
+    };
+    call.context = context;
+    context.whenAborted((error) => call.cancel(error));
+    const callerId = this.#callerIdOf(served.owner, context.peer);
+    this.#connection.postWithNext({ kind: 'call', callId, cell, callerId, deadlineAt: processNow() + context.remainingMs() });
+    this.#relays.set(callId, relay);
+    this.#worker.ref();
+    const recover = (thrown: unknown): unknown => {
+      if (relay.isHandedBack) return elsewhere();
+      const error = RpcError.from(thrown);
+      throw isUnreadable(error) ? served.takeBack(error) : this.#toHandlerError(error);
+    };
+    try {
+      if (call instanceof UnaryCall) return call.run(this.#holder, this.#calls, 0).catch(recover);
+      return recovering(call.open(this.#holder, { connection: this.#calls, timeoutMs: 0 }), recover);
+    } finally {
+      // The engine has refused the call, and reports no end.
+      if (call.owner === undefined) this.#forget(relay);
+    }
+  }
+
+  /** Lets the thread exit, so that its `exit` listeners run, and terminates it after `graceMs`. Resolves when it has ended. */
+  async end(graceMs: number): Promise<void> {
+    const clock = systemClock;
+    this.#isEnding = true;
+    for (const relay of this.#relays.values()) this.#marks.withdraw(relay);
+    this.#connection.post({ kind: 'exit' });
+    if ((await waitFor(this.#exited.promise, { clock, ms: graceMs })) === 'done') return;
+    // Native code cannot be interrupted.
+    await waitFor(this.#worker.terminate(), { clock, ms: TERMINATE_MS });
+  }
+
+  #receive(parcel: Parcel<NoteToServer>): void {
+    this.#connection.receive(parcel, (note) => this.#onNote(note));
+    if (this.#cancelledCount > 0 && !parcel.every(isNote)) this.#watch.noteAnswer();
+  }
+
+  #onNote(note: NoteToServer): void {
+    switch (note.kind) {
+      case 'log':
+        return this.#options.logger[note.level](note.message, note.fields);
+      case 'output':
+        return writeOutput(note, this.#outputBacklog);
+      case 'pong':
+        return this.#watch.notePong();
+      case 'requestsWanted':
+        return this.#relays.get(note.callId)?.requestsWanted?.resolve();
+      case 'itemsWanted':
+        return this.#relays.get(note.callId)?.itemsWanted?.resolve();
+      case 'handlerEnded': {
+        const relay = this.#relays.get(note.callId);
+        if (relay !== undefined) this.#forget(relay);
+        return this.#watch.noteAnswer();
+      }
+      default:
+        return assertNever(note, 'note');
+    }
+  }
+
+  #forget(relay: Relay): void {
+    if (!this.#relays.delete(relay.callId)) return;
+    this.#marks.release(relay);
+    relay.cancelled?.resolve();
+    if (relay.cancelled !== undefined && --this.#cancelledCount === 0) this.#watch.stop();
+    this.#unrefIfIdle();
+  }
+
+  #unrefIfIdle(): void {
+    if (this.load === 0) this.#worker.unref();
+  }
+
+  #createWatch(): StuckWatch {
+    const isAbandoned = (): boolean => {
+      const running = this.#running();
+      return running.length > 0 && running.every(({ cancelled }) => cancelled !== undefined);
+    };
+    const onRecovered = (): void => {
+      const { logger, source } = this.#options;
+      this.#isBlocked = false;
+      this.#stuckCalls = [];
+      if (!this.#isEnding) logger.info('a thread that was stuck answers again', { service: source.name });
+      this.#events.onChange();
+    };
+    return new StuckWatch(
+      { isAbandoned, onRecovered, ping: () => this.#connection.post({ kind: 'ping' }), onStuck: (state) => this.#onStuck(state) },
+      { clock: systemClock, stuckMs: Math.min(STUCK_MS, this.#options.replaceStuckAfterMs) },
+    );
+  }
+
+  #running(): Relay[] {
+    return [...this.#relays.values()].filter((relay) => this.#marks.hasBegun(relay));
+  }
+
+  #onStuck({ silentMs, isBlocked }: { readonly silentMs: number; readonly isBlocked: boolean }): void {
+    if (this.#isEnding) return;
+    const { logger, source, replaceStuckAfterMs } = this.#options;
+    const isDue = silentMs >= replaceStuckAfterMs;
+    if (isBlocked || isDue) this.#handBackWaiting();
+    const running = this.#running();
+    // A call may have begun just before it could be withdrawn.
+    if (running.some(({ cancelled }) => cancelled === undefined)) return;
+    const method = [...new Set(running.map(({ call }) => call.method.name))].join(', ');
+    const fields = { service: source.name, method, silentMs: Math.round(silentMs) };
+    if (running.some(({ isLogged }) => !isLogged)) logger.error(STUCK, fields);
+    for (const relay of running) relay.isLogged = true;
+    if (isDue) {
+      logger.warn('a stuck thread is being replaced', fields);
+      this.#isReplaced = true;
+      void this.end(isBlocked ? 0 : EXIT_MS);
+    } else if (isBlocked === this.#isBlocked && running.length === this.#stuckCalls.length) return;
+    this.#isBlocked = isBlocked;
+    this.#stuckCalls = running;
+    this.#events.onChange();
+  }
+
+  /** Takes away the calls that have not begun. They look for another thread in a later microtask. */
+  #handBackWaiting(): void {
+    for (const relay of this.#relays.values()) {
+      if (!this.#marks.withdraw(relay)) continue;
+      relay.isHandedBack = relay.cancelled === undefined;
+      relay.call.cancel(peerError('CANCELLED', 'The call goes to another thread'));
+      this.#forget(relay);
+    }
+  }
+
+  #callerIdOf(owner: CallOwner, peer: Peer): number {
+    const known = this.#callerIds.get(owner);
+    if (known !== undefined) return known;
+    const callerId = ++this.#lastCallerId;
+    this.#callerIds.set(owner, callerId);
+    this.#goneCallers.register(owner, callerId);
+    this.#connection.post({ kind: 'callerAdded', callerId, peer: copyPeer(peer) });
+    const onClosing = (): void => this.#connection.post({ kind: 'callerClosing', callerId });
+    if (owner.closing.aborted) onClosing();
+    else onAbort(owner.closing, onClosing);
+    return callerId;
+  }
+
+  /** If this side has cancelled the call, it keeps its slot until its handler in the thread has ended. */
+  #onCallEnded(relay: Relay, error: RpcError | undefined): void {
+    const { callId, call, context } = relay;
+    if (error === undefined) this.#hasAnswered = true;
+    else if (call.isConnectionLost) relay.isHandedBack = this.#marks.withdraw(relay);
+    else if (context.ended !== undefined || error.code === 'CANCELLED' || call.sender?.hasFailed) {
+      this.#connection.post({ kind: 'cancel', callId, code: error.code, message: error.message });
+      if (!relay.isHandedBack) return this.#followHandler(relay);
+    }
+    this.#forget(relay);
+  }
+
+  #followHandler(relay: Relay): void {
+    const hasBegun = !this.#marks.withdraw(relay);
+    relay.cancelled = new Deferred();
+    relay.context.call.followHandler(relay.cancelled.promise);
+    this.#cancelledCount++;
+    this.#watch.noteCallerLeft(hasBegun);
+  }
+
+  /** The server hides the outcome of a handler's own calls from the caller. This one is the handler's error, so it is made anew. */
+  #toHandlerError(error: RpcError): RpcError {
+    // Each call has its own copy of the connection's error.
+    if (error.message === this.#calls.connection.closed?.message)
+      return peerError('UNAVAILABLE', `The thread of ${this.#options.source.name} has ended; the server's log says why`, {
+        metadata: { [CRASHED_KEY]: 'thread' },
+      });
+    const { code, message, details, metadata, retryable, retryAfterMs } = error;
+    return peerError(code, message, { details, metadata, retryable, retryAfterMs });
+  }
+}
+
+/** The option `onResponseMetadata` would bind an async context for each call, which costs more than the rest of the relay. */
+class RelayedUnaryCall extends UnaryCall {
+  context: HandlerContext | undefined;
+
+  override onMetadata(metadata: Metadata): void {
+    this.context?.setResponseMetadata(metadata);
+  }
+}
+
+class RelayedStreamingCall extends StreamingCall {
+  context: HandlerContext | undefined;
+
+  override onMetadata(metadata: Metadata): void {
+    this.context?.setResponseMetadata(metadata);
+  }
+}
+
+/**
+ * The same requests, but neither read nor closed before `wanted` resolves: until then, another thread may get all of them. Those after the
+ * first also wait for `restWanted`.
+ */
+function untouchedUntil(wanted: Promise<void>, requests: Items, restWanted?: Promise<void>): AsyncIterable<unknown> {
+  let source: AsyncIterator<unknown> | Iterator<unknown> | undefined;
+  let isLeft = false;
+  const iterator: AsyncIterator<unknown> = {
+    async next() {
+      if (source === undefined) await wanted;
+      else if (restWanted !== undefined) await restWanted;
+      if (isLeft) return DONE;
+      source ??= iteratorOf(requests);
+      return source.next();
+    },
+    async return() {
+      isLeft = true;
+      return (await source?.return?.()) ?? DONE;
+    },
+  };
+  return { [Symbol.asyncIterator]: () => iterator };
+}
+
+/** The same items. After an error, they come from the stream that `recover` returns or promises, unless that throws. */
+function recovering(items: AsyncIterator<unknown>, recover: (error: unknown) => unknown): AsyncIterableIterator<unknown> {
+  let next: Promise<AsyncIterator<unknown>> | undefined;
+  let isLeft = false;
+  const open = async (error: unknown): Promise<AsyncIterator<unknown>> => (await recover(error)) as AsyncIterator<unknown>;
+  const goOn = async (error: unknown): Promise<IteratorResult<unknown>> => {
+    if (isLeft) return DONE;
+    next ??= open(error);
+    return (await next).next();
+  };
+  return {
+    next: () => (next === undefined ? items.next().catch(goOn) : goOn(undefined)),
+    async return() {
+      isLeft = true;
+      const source = next === undefined ? items : await next.catch(() => undefined);
+      return (await source?.return?.()) ?? DONE;
+    },
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+  };
+}
+
+type Items = AsyncIterable<unknown> | Iterable<unknown>;
+
+/** A thread inherits the flags of the process, and with `--input-type` it could not start from a file. */
+function toEntry(main: URL): URL {
+  return new URL(`data:text/javascript,${encodeURIComponent(`import ${JSON.stringify(main.href)};`)}`);
+}
+
+/** A call is never made again, which its holder says by being closed. */
+function createHolder(runtime: CallEnvironment): CallHolder {
+  const place = (): Promise<never> => Promise.reject(new RpcError('INTERNAL', 'A call to a thread cannot be made again'));
+  return { state: 'closed', repeatsLostCalls: false, runtime, place };
+}
+
+/** A transport's peer may have getters, and bytes that are a view of other memory. */
+function copyPeer({ address, certificate }: Peer): Peer {
+  if (certificate === undefined) return { address };
+  const { commonName, subjectNames, fingerprint256, raw, isSelfSigned } = certificate;
+  const signed = isSelfSigned === undefined ? {} : { isSelfSigned };
+  return { address, certificate: { commonName, subjectNames, fingerprint256, raw: new Uint8Array(raw), ...signed } };
+}
+
+/** The least time that a thread gets to exit by itself, unless it is known to be blocked. */
+export const EXIT_MS = 1_000;
+const TERMINATE_MS = 1_000;
+const STUCK_MS = 10_000;
+const STUCK = 'a thread is stuck in a handler whose caller has left: make the handler end, or set replaceStuckAfterMs';

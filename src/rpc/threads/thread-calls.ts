@@ -1,0 +1,230 @@
+import { setImmediate as nextIteration } from 'node:timers/promises';
+import { peerError, type RpcError } from '../../base/errors/rpc-error.ts';
+import type { LogFields, Logger } from '../../base/interfaces/environment.ts';
+import type { Peer } from '../../base/interfaces/transport.ts';
+import { systemClock } from '../../base/system/system-clock.ts';
+import { assertNever } from '../../base/util/assert-never.ts';
+import { Queue } from '../../base/util/lists.ts';
+import { Admission } from '../engine/admission.ts';
+import { MethodTable } from '../engine/method-table.ts';
+import type { IncomingCall } from '../engine/server-call.ts';
+import { closingError, ServerCalls } from '../engine/server-calls.ts';
+import { HandlerCall } from '../server/handler-call.ts';
+import type { CallContext, MethodRegistration } from '../service.ts';
+import { DONE, responsesOf, streamsResponses } from '../streams/iteration.ts';
+import { ThrottledLog } from '../throttled-log.ts';
+import { type StartMark, StartMarks } from './start-marks.ts';
+import {
+  createLinkEnvironment,
+  linkSettings,
+  NO_LIMIT,
+  type NoteToServer,
+  type NoteToThread,
+  type Parcel,
+  PortConnection,
+  processNow,
+  type ThreadSetup,
+} from './thread-link.ts';
+
+/**
+ * The calls in the thread of a service: the server of the link.
+ *
+ * Any handler may block this thread. So an event-loop iteration starts one handler, and takes each stream one item further. In between,
+ * results leave and cancellations arrive.
+ */
+export class ThreadCalls {
+  readonly log: ThrottledLog;
+  readonly #connection: PortConnection<NoteToServer>;
+  readonly #calls: ServerCalls;
+  readonly #callers = new Map<number, Caller>();
+  /** The origins of the calls that have not started, by id. */
+  readonly #origins = new Map<number, Origin>();
+  readonly #marks = new StartMarks();
+  readonly #starts = new Queue<() => void>();
+
+  constructor({ port, maxMetadataBytes }: ThreadSetup, methods: readonly MethodRegistration[]) {
+    const clock = systemClock;
+    const table = new MethodTable();
+    for (const registration of methods.map(withPacedStreams))
+      table.set(registration.method, (incoming) => new ThreadCall(incoming, registration, this));
+    this.log = new ThrottledLog({ clock, logger: createLogger((note) => this.post(note)) });
+    this.#connection = new PortConnection(port, (reason) =>
+      process.nextTick(() => {
+        throw new Error(`The connection to the server's thread was closed: ${reason}`);
+      }),
+    );
+    const admission = new Admission({ maxServerCalls: NO_LIMIT, maxBufferedBytes: Number.POSITIVE_INFINITY, retryAfterMs: () => 0, clock });
+    const options = { table, admission, settings: linkSettings(maxMetadataBytes), environment: createLinkEnvironment() };
+    this.#calls = new ServerCalls(this.#connection, { onOpen: () => undefined, onClosed: () => undefined }, options);
+  }
+
+  /** Takes what came through the port. */
+  receive(parcel: Parcel<NoteToThread>): void {
+    this.#connection.receive(parcel, (note) => this.#onNote(note));
+  }
+
+  #onNote(note: NoteToThread): void {
+    switch (note.kind) {
+      case 'callerAdded':
+        return void this.#callers.set(note.callerId, { peer: note.peer, closing: new AbortController() });
+      case 'callerClosing':
+        return this.#callers.get(note.callerId)?.closing.abort(closingError());
+      case 'callerRemoved':
+        return void this.#callers.delete(note.callerId);
+      case 'call':
+        return void this.#origins.set(note.callId, {
+          callId: note.callId,
+          cell: note.cell,
+          caller: this.#callers.get(note.callerId) as Caller,
+          deadlineAt: note.deadlineAt,
+        });
+      case 'cancel':
+        return this.#cancel(note.callId, peerError(note.code, note.message));
+      case 'marks':
+        return this.#marks.addPage(note.page);
+      case 'ping':
+        return this.post({ kind: 'pong' });
+      case 'exit':
+        return process.exit();
+      default:
+        return assertNever(note, 'note');
+    }
+  }
+
+  post(note: NoteToServer): void {
+    this.#connection.post(note);
+  }
+
+  /** Calls `start` in an iteration of its own, unless the call is cancelled or withdrawn first. */
+  enqueue(callId: number, start: (origin: Origin) => void): void {
+    if (this.#starts.length === 0) setImmediate(this.#startNext);
+    this.#starts.push(() => {
+      const origin = this.#origins.get(callId);
+      this.#origins.delete(callId);
+      if (origin !== undefined && this.#marks.begin(origin)) start(origin);
+    });
+  }
+
+  readonly #startNext = (): void => {
+    // A large response leaves in parts, as credit arrives.
+    if (this.#calls.connection.sending.unaryQueuedBytes > 0) return void setTimeout(this.#startNext, 1);
+    const start = this.#starts.shift();
+    if (this.#starts.length > 0) setImmediate(this.#startNext);
+    start?.();
+  };
+
+  #cancel(callId: number, reason: RpcError): void {
+    const call = this.#calls.find(callId) as ThreadCall | undefined;
+    const onEnded = (): void => this.post({ kind: 'handlerEnded', callId });
+    this.#origins.delete(callId);
+    if (call?.isRunning) call.onHandlerEnded = onEnded;
+    else onEnded();
+    call?.cancel(reason);
+  }
+}
+
+/** A connection of the server. */
+interface Caller {
+  readonly peer: Peer;
+  readonly closing: AbortController;
+}
+
+interface Origin extends StartMark {
+  readonly caller: Caller;
+  readonly deadlineAt: number;
+}
+
+/** A call whose context shows the server's caller, not the link. */
+class ThreadCall extends HandlerCall {
+  onHandlerEnded: (() => void) | undefined;
+  readonly #calls: ThreadCalls;
+  /** Set before the handler starts. */
+  #caller!: Caller;
+
+  constructor(incoming: IncomingCall, registration: MethodRegistration, calls: ThreadCalls) {
+    super(incoming, registration, calls.log);
+    this.#calls = calls;
+  }
+
+  override get peer(): Peer {
+    return this.#caller?.peer ?? super.peer;
+  }
+
+  override get closing(): AbortSignal {
+    return this.#caller.closing.signal;
+  }
+
+  /** The server's thread decides what its caller is told. */
+  protected override get hasOtherWorkers(): boolean {
+    return true;
+  }
+
+  override onRequest(bytes: Buffer, start: number, end: number): void {
+    this.#startLater(() => super.onRequest(bytes, start, end));
+  }
+
+  override onStarted(): void {
+    this.#startLater(() => {
+      this.#calls.post({ kind: 'requestsWanted', callId: this.id });
+      super.onStarted();
+    });
+  }
+
+  override beginHandler(): void {
+    super.beginHandler();
+    if (this.method.upload) this.#calls.post({ kind: 'itemsWanted', callId: this.id });
+  }
+
+  override handlerEnded(): void {
+    super.handlerEnded();
+    this.onHandlerEnded?.();
+  }
+
+  #startLater(start: () => void): void {
+    this.#calls.enqueue(this.id, ({ caller, deadlineAt }) => {
+      if (this.isEnded) return;
+      const remainingMs = deadlineAt - processNow();
+      this.#caller = caller;
+      this.deadlineAt = systemClock.now() + remainingMs;
+      if (remainingMs > 0) start();
+      else this.onDeadline();
+    });
+  }
+}
+
+function withPacedStreams(registration: MethodRegistration): MethodRegistration {
+  const { kind, method } = registration;
+  if (kind === 'unary') return registration;
+  const run = (input: unknown, context: CallContext): unknown =>
+    registration.handle((kind === 'serverStreaming' ? input : paced(input as Items)) as never, context);
+  const stream = async (input: unknown, context: CallContext): Promise<Items> => paced((await run(input, context)) as Items);
+  return { ...registration, handle: streamsResponses(method) ? stream : run } as MethodRegistration;
+}
+
+/** The same items, with an event-loop iteration between each two. */
+function paced(items: Items): AsyncIterableIterator<unknown> {
+  const source = responsesOf(items);
+  let state: 'unread' | 'read' | 'left' = 'unread';
+  return {
+    async next() {
+      if (state === 'unread') state = 'read';
+      else await nextIteration();
+      return state === 'left' ? DONE : source.next();
+    },
+    async return() {
+      state = 'left';
+      return (await source.return?.()) ?? DONE;
+    },
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+  };
+}
+
+type Items = AsyncIterable<unknown> | Iterable<unknown>;
+
+/** The failures of handlers go to the server's logger. */
+function createLogger(post: (note: NoteToServer) => void): Logger {
+  const at = (level: 'warn' | 'error') => (message: string, fields?: LogFields) => post({ kind: 'log', level, message, fields });
+  return { debug: () => undefined, info: () => undefined, warn: at('warn'), error: at('error') };
+}

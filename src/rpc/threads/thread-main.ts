@@ -1,0 +1,60 @@
+/** The entry point of a thread: loads the module of the service, and serves the calls that the server's thread relays. */
+import { createRequire } from 'node:module';
+import { isAbsolute, join } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { workerData } from 'node:worker_threads';
+import { describe } from '../../base/errors/expect.ts';
+import type { MethodRegistration, ServiceRegistration } from '../service.ts';
+import { ThreadCalls } from './thread-calls.ts';
+import { isNote, type NoteToThread, type Parcel, type ServiceSource, type ThreadSetup } from './thread-link.ts';
+import { redirectOutput } from './thread-output.ts';
+
+const setup = workerData as ThreadSetup;
+const { port } = setup;
+redirectOutput(setup.outputBacklog, (note) => port.postMessage([note]));
+
+const early: Parcel<NoteToThread>[] = [];
+// Unreferenced, so that a module whose loading waits for nothing ends the thread.
+port.on('message', receiveWhileLoading).unref();
+await registerTsx();
+const calls = new ThreadCalls(setup, await loadMethods(setup.source));
+port.off('message', receiveWhileLoading);
+port.on('message', (parcel) => calls.receive(parcel)).ref();
+for (const parcel of early.splice(0)) calls.receive(parcel);
+
+function receiveWhileLoading(parcel: Parcel<NoteToThread>): void {
+  if (parcel.some((part) => isNote(part) && part.kind === 'exit')) process.exit();
+  early.push(parcel);
+}
+
+/** @throws Error when the module does, or does not export the service that the server has announced */
+async function loadMethods({ name, url, data, methods }: ServiceSource): Promise<MethodRegistration[]> {
+  const { default: outer } = await import(url);
+  // A module that was compiled to CommonJS has its default export one level down.
+  const exported: unknown = outer?.default ?? outer;
+  const service = (await (typeof exported === 'function' ? exported(data) : exported)) as Partial<ServiceRegistration> | undefined;
+  if (!Array.isArray(service?.methods)) {
+    const expected = `${name} with its handler, as xService(handler) or implement(handler) returns it, or a function that returns that`;
+    throw new Error(`Expected the default export of ${url} to be ${expected}, got ${describe(service)}`);
+  }
+  const served: readonly MethodRegistration[] = service.methods;
+  return methods.map(({ name, kind, fingerprint }) => {
+    const found = served.find(({ method }) => method.name === name);
+    if (found?.method.kind === kind && found.method.fingerprint === fingerprint) return found;
+    const fault = found === undefined ? `has no method ${name}` : `has another definition of ${name}`;
+    throw new Error(`The service ${service.name} of ${url} ${fault}: give threaded() the definition that the module implements`);
+  });
+}
+
+/** Threads inherit the loaders of the process, but before Node.js 22.14 tsx registers itself only in the main thread. */
+async function registerTsx(): Promise<void> {
+  const flags = [...process.execArgv, ...(process.env.NODE_OPTIONS ?? '').split(' ')];
+  const loader = flags.map((flag) => flag.replace(/^--[\w-]+=/u, '')).find((flag) => /^tsx(?:\/|$)|[\\/]tsx[\\/]dist[\\/]/u.test(flag));
+  if (loader === undefined) return;
+  const require = createRequire(isAbsolute(loader) || loader.startsWith('file:') ? loader : join(process.cwd(), 'index.js'));
+  require('tsx/cjs/api').register();
+  // `require` would get a CommonJS build of this API, which cannot find its hooks.
+  const manifest = require.resolve('tsx/package.json');
+  const api = await import(new URL(require(manifest).exports['./esm/api'].import.default, pathToFileURL(manifest)).href);
+  api.register();
+}

@@ -1,0 +1,186 @@
+import { explain } from '../../base/errors/explain.ts';
+import { RpcError, relayRefusal } from '../../base/errors/rpc-error.ts';
+import type { ScheduledTask } from '../../base/interfaces/environment.ts';
+import { systemClock, systemRandom } from '../../base/system/system-clock.ts';
+import { onAbort } from '../../base/util/abort.ts';
+import { type BackoffSettings, backoffMs, waitFor } from '../../base/util/wait.ts';
+import type { CallLimit } from '../engine/call-limit.ts';
+import type { MethodOwner } from '../service.ts';
+import { EXIT_MS, ServiceThread, type ThreadRequest } from './service-thread.ts';
+import type { ServiceSource } from './thread-link.ts';
+
+export interface PoolOptions {
+  readonly threads: number;
+  /** Infinity: never. */
+  readonly replaceStuckAfterMs: number;
+  /** The file with which a thread starts. */
+  readonly main: URL;
+  readonly source: ServiceSource;
+}
+
+/**
+ * The threads of one service. Restarts those that end, and gives each call to the ready thread with the fewest calls. While none is ready,
+ * calls wait; if the module has failed to load since a thread was last ready, they are refused. A call that a thread has not begun
+ * when it ends or is found blocked starts over here.
+ *
+ * Threads run on real time, also under a server with a fake clock.
+ */
+export class ThreadPool {
+  readonly #options: PoolOptions;
+  readonly #server: Pick<MethodOwner, 'runtime' | 'settings'>;
+  readonly #onChange: () => void;
+  readonly #threads = new Set<ServiceThread>();
+  readonly #restarts = new Set<ScheduledTask>();
+  /** Each lets a waiting call try again. */
+  readonly #waiting = new Set<() => void>();
+  /** Why calls do not wait for a thread. */
+  #failure: RpcError | undefined;
+  #isClosed = false;
+
+  /** `onChange` is called when {@link obstacle} may have changed. */
+  constructor(options: PoolOptions, server: Pick<MethodOwner, 'runtime' | 'settings'>, onChange: () => void) {
+    this.#options = options;
+    this.#server = server;
+    this.#onChange = onChange;
+    for (let left = options.threads; left > 0; left--) this.#start(0);
+  }
+
+  /** Why the service is not ready; undefined when it is. */
+  get obstacle(): 'loading' | 'stuck' | undefined {
+    const threads = [...this.#threads];
+    if (this.#choose() === undefined) return threads.some(({ stuckCalls }) => stuckCalls.length > 0) ? 'stuck' : 'loading';
+    // Handlers that await for ever leave their threads free, but not their slots.
+    const held = new Map<CallLimit, number>();
+    for (const { limit } of threads.flatMap(({ stuckCalls }) => stuckCalls)) if (limit) held.set(limit, (held.get(limit) ?? 0) + 1);
+    return [...held].some(([limit, slots]) => slots >= limit.capacity) ? 'stuck' : undefined;
+  }
+
+  /** Returns what a handler of the method's kind does, or a promise of it. @throws RpcError */
+  call(request: ThreadRequest): unknown {
+    const again = (): unknown => this.call(request);
+    const thread = this.#choose();
+    if (thread !== undefined) return thread.call(request, again);
+    if (this.#failure !== undefined) throw this.#failure;
+    return this.#waitForChange(request.context.signal).then(again);
+  }
+
+  /**
+   * Gives calls and their handlers `graceMs`, then ends the threads. The `exit` listeners of an idle thread get the rest of `exitMs`, from
+   * 1 to 30 s. A thread that loads or still runs a handler may be blocked, and gets 1 s.
+   */
+  async close(graceMs: number, exitMs: number = graceMs): Promise<void> {
+    const clock = systemClock;
+    const exitsAt = clock.now() + exitMs;
+    const endsAt = clock.now() + graceMs;
+    const isBusy = (): boolean => this.#waiting.size > 0 || [...this.#threads].some(({ load }) => load > 0);
+    while (isBusy() && clock.now() < endsAt) await waitFor(undefined, { clock, ms: IDLE_CHECK_MS });
+    this.#isClosed = true;
+    this.#failure = relayRefusal('The server is closing', { retryAfterMs: RESTART_BACKOFF.firstMs });
+    for (const restart of this.#restarts) restart.cancel();
+    const restMs = Math.max(EXIT_MS, Math.min(exitsAt - clock.now(), MAX_EXIT_MS));
+    const ended = Promise.all([...this.#threads].map((thread) => thread.end(thread.isReady && thread.load === 0 ? restMs : EXIT_MS)));
+    this.#changed();
+    await ended;
+  }
+
+  #choose(): ServiceThread | undefined {
+    let best: ServiceThread | undefined;
+    for (const thread of this.#threads) if (thread.isReady && (best === undefined || thread.load < best.load)) best = thread;
+    return best;
+  }
+
+  #waitForChange(signal: AbortSignal): Promise<void> {
+    signal.throwIfAborted();
+    return new Promise((resolve, reject) => {
+      const wake = (): void => {
+        leaveSignal();
+        resolve();
+      };
+      const leaveSignal = onAbort(signal, () => {
+        this.#waiting.delete(wake);
+        reject(signal.reason);
+      });
+      this.#waiting.add(wake);
+    });
+  }
+
+  /** `failures` is how many threads in a row have failed before this one. */
+  #start(failures: number): void {
+    const { main, source, replaceStuckAfterMs } = this.#options;
+    const { runtime, settings } = this.#server;
+    let readyAt: number | undefined;
+    const thread: ServiceThread = new ServiceThread(
+      { main, source, replaceStuckAfterMs, maxMetadataBytes: settings.maxMetadataBytes, logger: runtime.logger },
+      {
+        onReady: () => {
+          readyAt = systemClock.now();
+          this.#failure = undefined;
+          this.#changed();
+        },
+        onChange: () => this.#changed(),
+        onEnded: (reason) => {
+          this.#threads.delete(thread);
+          const hasLoaded = readyAt !== undefined;
+          const hasServed = thread.hasAnswered || (readyAt !== undefined && systemClock.now() - readyAt >= STABLE_MS);
+          if (this.#isClosed) this.#logFailedExit(reason);
+          else if (thread.isReplaced) this.#startAfter(0, { failures: 0, hasLoaded });
+          else this.#restart(reason, { failures: hasServed ? 1 : failures + 1, hasLoaded });
+          this.#changed();
+        },
+      },
+    );
+    this.#threads.add(thread);
+  }
+
+  /** An `exit` listener may have thrown. */
+  #logFailedExit(reason: unknown): void {
+    if (typeof reason === 'string') return;
+    const fields = { service: this.#options.source.name, error: explain(reason) };
+    this.#server.runtime.logger.error('the thread of a service failed while it was closing', fields);
+  }
+
+  #restart(reason: unknown, { failures, hasLoaded }: Restart): void {
+    const { name, url } = this.#options.source;
+    const restartMs = Math.round(backoffMs(failures, RESTART_BACKOFF, systemRandom));
+    const message = hasLoaded ? 'the thread of a service crashed' : 'the module of a threaded service failed to load';
+    this.#server.runtime.logger.error(message, { service: name, module: url, restartMs, error: explain(reason) });
+    if (!hasLoaded && this.#choose() === undefined)
+      this.#failure = relayRefusal(`The module of ${name} failed to load; the server's log says why`, { retryAfterMs: restartMs });
+    this.#startAfter(restartMs, { failures, hasLoaded });
+  }
+
+  #startAfter(restartMs: number, { failures, hasLoaded }: Restart): void {
+    const start = (): void => {
+      this.#restarts.delete(restart);
+      try {
+        this.#start(failures);
+      } catch (error) {
+        // The system has no resources for another thread.
+        this.#restart(RpcError.from(error), { failures: failures + 1, hasLoaded: false });
+        this.#changed();
+      }
+    };
+    const restart = systemClock.schedule(restartMs, start, { unref: !hasLoaded });
+    this.#restarts.add(restart);
+  }
+
+  #changed(): void {
+    this.#onChange();
+    for (const wake of this.#waiting) wake();
+    this.#waiting.clear();
+  }
+}
+
+interface Restart {
+  /** How many threads in a row have failed. */
+  readonly failures: number;
+  /** Whether the last one had loaded the module. */
+  readonly hasLoaded: boolean;
+}
+
+/** A thread that was ready for this long, or has answered a call, did not fail because of its start. */
+const STABLE_MS = 1_000;
+const RESTART_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 30_000, jitter: 0.2 };
+const IDLE_CHECK_MS = 20;
+/** A service that is replaced has no limit on its grace time. */
+const MAX_EXIT_MS = 30_000;

@@ -1,0 +1,173 @@
+/**
+ * This folder runs services in worker threads. The server's thread admits each call as usual, and relays its bytes to a thread over a
+ * second connection of the call engine, on a `MessagePort`. `thread-main.ts` is what runs there.
+ */
+
+import { isAbsolute } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
+import { RpcError, textOf } from '../../base/errors/rpc-error.ts';
+import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
+import type { HandlerContext } from '../server/handler-context.ts';
+import type { MethodOwner, MethodRegistration, RegisterOptions, ServiceRegistration } from '../service.ts';
+import { type AnyMethod, bytesCodec, rawMethod } from '../wire/method.ts';
+import { withDecodedMessages } from './decoded-messages.ts';
+import { findModule, findThreadMain } from './find-module.ts';
+import { type PoolOptions, ThreadPool } from './thread-pool.ts';
+
+/** How a service runs in threads. */
+export interface ThreadedOptions extends RegisterOptions {
+  /** How many threads run the service. Each loads the module. Default 1. */
+  readonly threads?: number;
+  /** Passed to the module's default export, if that is a function. Each thread gets a copy, as from `structuredClone`. */
+  readonly data?: unknown;
+  /**
+   * Replaces a thread whose callers have all left and which has not answered for this many milliseconds since. Default: never, because
+   * honest work can be long, and a native addon can abort the process when its thread is terminated.
+   */
+  readonly replaceStuckAfterMs?: number;
+}
+
+/** What names a service and its methods: a generated `xService` function, the result of `defineService`, or a service with any handler. */
+export type ServiceDefinition =
+  | ((handler: never) => ServiceRegistration)
+  | { implement(handler: never): ServiceRegistration }
+  | ServiceRegistration;
+
+/**
+ * Runs a service in worker threads, so that handlers which compute do not block the server's event loop. The threads start when the service
+ * is registered, and end when the server closes.
+ *
+ * While no thread has loaded the module, or all are stuck, the health of the service is `NOT_SERVING` and calls wait. A thread that crashes
+ * is restarted: the calls that it had begun fail with `UNAVAILABLE`, and the others go to the next thread.
+ *
+ * While the module fails to load, calls fail with `UNAVAILABLE`. A call goes to the thread with the fewest calls. A context that an
+ * interceptor replaces does not reach the handler. After the last call of a closed server, each thread runs its `exit` listeners and ends.
+ *
+ * The definition is a generated function such as `chatService`, the result of `defineService`, or a service with any handler. TypeScript
+ * modules run through tsx or type stripping, and `./model.js` also finds `./model.ts`.
+ *
+ * @param definition lets the server announce the service while the module loads
+ * @param module its default export is the service with its handler, or a function that takes `data` and returns that, or a promise of it
+ * @throws RpcError `INVALID_ARGUMENT` for a wrong argument, `NOT_FOUND` when there is no such file
+ *
+ * @example
+ * // model.js: export default chatService({ complete });
+ * server.register(threaded(chatService, new URL('./model.js', import.meta.url), { threads: 1 }));
+ */
+export function threaded(
+  definition: ServiceDefinition,
+  module: URL | string,
+  options: AllowUndefined<ThreadedOptions> = {},
+): ServiceRegistration & RegisterOptions {
+  const { name, methods } = describeService(definition);
+  expectNames('', options, { threads: true, capacity: true, data: true, replaceStuckAfterMs: true });
+  const { threads = 1, capacity, data, replaceStuckAfterMs = Number.POSITIVE_INFINITY } = options;
+  expectInteger('threads', threads, 1);
+  if (replaceStuckAfterMs !== Number.POSITIVE_INFINITY) expectInteger('replaceStuckAfterMs', replaceStuckAfterMs, 1);
+  const url = findModule(toUrl(module));
+  const service = new ThreadedService({
+    threads,
+    replaceStuckAfterMs,
+    main: findThreadMain(url),
+    source: {
+      name,
+      url: url.href,
+      data: copyData(data),
+      methods: methods.map(({ method: { name, kind, fingerprint } }) => ({ name, kind, fingerprint })),
+    },
+  });
+  return { name, methods: methods.map((method) => relayMethod(method, service)), ...(capacity === undefined ? {} : { capacity }) };
+}
+
+/** Keeps a pool of threads while a server has a method of the service, and tells the health of those servers whether it is ready. */
+class ThreadedService {
+  readonly #options: PoolOptions;
+  readonly #users = new Set<User>();
+  #pool: ThreadPool | undefined;
+
+  constructor(options: PoolOptions) {
+    this.#options = options;
+  }
+
+  get pool(): ThreadPool {
+    if (this.#pool !== undefined) return this.#pool;
+    throw new RpcError('UNAVAILABLE', `${this.#options.source.name} has no threads: they run while it is registered on an open server`);
+  }
+
+  attach(server: MethodOwner): (graceMs: number, exitMs?: number) => Promise<void> {
+    const user: User = { server, obstacle: undefined, releaseHealth: undefined };
+    this.#pool ??= new ThreadPool(this.#options, server, () => this.#updateHealth());
+    this.#users.add(user);
+    this.#updateHealth();
+    return async (graceMs, exitMs) => {
+      const pool = this.#pool;
+      this.#users.delete(user);
+      user.releaseHealth?.();
+      if (this.#users.size > 0) return;
+      this.#pool = undefined;
+      await pool?.close(graceMs, exitMs);
+    };
+  }
+
+  #updateHealth(): void {
+    const obstacle = this.#pool?.obstacle;
+    for (const user of this.#users) {
+      if (user.obstacle === obstacle) continue;
+      const releaseFormer = user.releaseHealth;
+      user.obstacle = obstacle;
+      user.releaseHealth = obstacle && user.server.health.hold(this.#options.source.name, obstacle);
+      releaseFormer?.();
+    }
+  }
+}
+
+/** A server that has a method of the service. */
+interface User {
+  readonly server: MethodOwner;
+  /** What its health was last told. */
+  obstacle: ThreadPool['obstacle'];
+  releaseHealth: (() => void) | undefined;
+}
+
+/** The method as clients know it, with messages that stay bytes: codecs and schemas run in the thread. */
+function relayMethod(registration: MethodRegistration, service: ThreadedService): MethodRegistration {
+  const { kind, method } = registration;
+  const { error: _, ...described } = method;
+  const inThread: AnyMethod = rawMethod(method.name, kind);
+  return {
+    ...registration,
+    method: { ...described, request: bytesCodec, response: bytesCodec },
+    handle: (request: unknown, context: HandlerContext) => service.pool.call({ method: inThread, request, context }),
+    host: { attach: (server) => service.attach(server), adapt: (interceptors) => withDecodedMessages(method, interceptors) },
+  } as MethodRegistration;
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` */
+function describeService(definition: ServiceDefinition): ServiceRegistration {
+  // This stand-in handler has every method, and none is called.
+  const handler = new Proxy({}, { get: () => () => undefined }) as never;
+  const isDefined = typeof definition === 'object' && definition !== null && 'implement' in definition;
+  const service = typeof definition === 'function' ? definition(handler) : isDefined ? definition.implement(handler) : definition;
+  if (typeof service?.name === 'string' && Array.isArray(service.methods)) return service;
+  const expected =
+    "a generated function such as chatService or the result of defineService, as in threaded(chatService, new URL('./model.js', import.meta.url))";
+  throw invalidArgument('the first argument of threaded', expected, definition instanceof URL ? definition.href : definition);
+}
+
+/** @throws RpcError `INVALID_ARGUMENT` */
+function toUrl(module: URL | string): URL {
+  if (module instanceof URL) return module;
+  if (typeof module === 'string' && isAbsolute(module)) return pathToFileURL(module);
+  if (typeof module === 'string' && URL.canParse(module)) return new URL(module);
+  throw invalidArgument('the module', "a URL or an absolute path, such as new URL('./model.js', import.meta.url)", module);
+}
+
+/** A thread that is restarted gets what the first one got. @throws RpcError `INVALID_ARGUMENT` */
+function copyData(data: unknown): unknown {
+  try {
+    return structuredClone(data);
+  } catch (cause) {
+    throw new RpcError('INVALID_ARGUMENT', `The option data cannot be copied to a thread: ${textOf(cause)} Pass plain values`, { cause });
+  }
+}

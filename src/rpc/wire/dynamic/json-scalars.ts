@@ -1,0 +1,284 @@
+import { type ByteReader, MalformedBytesError } from '../../../base/util/byte-reader.ts';
+import type { ByteWriter } from '../../../base/util/byte-writer.ts';
+import type { LayoutLiteral } from '../type-layout/layout.ts';
+import { isTypedArrayName, TYPED_ARRAY_NAMES, type TypedArrayName } from '../type-layout/typed-array-names.ts';
+import { isBytes, isMapObject, isSetObject } from '../values/built-ins.ts';
+import { isRecord, setEntry } from '../values/containers.ts';
+import { readJson, writeJson } from '../values/json.ts';
+import { mismatch } from '../values/mismatch.ts';
+import {
+  MAX_BIGINT_BYTES,
+  readBigint,
+  readFloat32,
+  readInt64,
+  readNumber,
+  readSigned,
+  readUint64,
+  readUnsigned,
+  writeBigint,
+  writeFloat32,
+  writeInt64,
+  writeNumber,
+  writeSigned,
+  writeUint64,
+  writeUnsigned,
+} from '../values/numbers.ts';
+import { readBoolean, readBytes, readDate, readNull, writeBoolean, writeBytes, writeDate } from '../values/scalars.ts';
+import { readText, writeText } from '../values/text.ts';
+import { readTypedArray, writeTypedArray } from '../values/typed-arrays.ts';
+import { dateJson, toDate } from './json-dates.ts';
+
+/** Writes what JSON has in place of a scalar. @throws ValueMismatch */
+export function writeScalar(writer: ByteWriter, name: string, value: unknown): void {
+  const { expected, write } = scalarOf(name);
+  if (!write(writer, value)) throw mismatch(value, expected);
+}
+
+/** As {@link writeScalar}, but returns false for a value of another type. */
+export function tryWriteScalar(writer: ByteWriter, name: string, value: unknown): boolean {
+  return scalarOf(name).write(writer, value);
+}
+
+/** How JSON has a scalar; `undefined` for a name that this version does not know. */
+export function findScalar(name: string): JsonScalar | undefined {
+  return SCALARS_BY_NAME.get(name);
+}
+
+/** Reads a scalar as JSON has it. */
+export function readScalar(reader: ByteReader, name: string): unknown {
+  return scalarOf(name).read(reader);
+}
+
+/** Whether a scalar in the description of a schema is a value that JSON does not have. */
+export function isSentAsText(name: string): boolean {
+  return name === 'bytes' || name === 'date' || name === 'bigint';
+}
+
+/** The value that JSON has in place of such a scalar. @throws ValueMismatch */
+export function parseScalar(name: string, json: unknown): unknown {
+  const value = tryParseScalar(name, json);
+  if (value === undefined) throw mismatch(json, scalarOf(name).expected);
+  return value;
+}
+
+/** As {@link parseScalar}, but returns undefined for other JSON. */
+export function tryParseScalar(name: string, json: unknown): unknown {
+  const value = name === 'bytes' ? toBytes(json) : name === 'date' ? toDate(json) : toBigint(json, MAX_DIGITS);
+  return Object.is(value, json) ? undefined : value;
+}
+
+/** A literal as JSON has it. */
+export function literalJson(literal: LayoutLiteral): unknown {
+  return typeof literal === 'bigint' ? String(literal) : literal;
+}
+
+/** Whether a value of JSON stands for the literal. */
+export function isLiteralJson(literal: LayoutLiteral, value: unknown): boolean {
+  return literal === value || (typeof literal === 'bigint' && (String(literal) === value || literal === toBigint(value, MAX_LONG_DIGITS)));
+}
+
+/** The value that JSON has in place of a scalar, or the JSON itself if it stands for nothing else. */
+export function reviveScalar(name: string, json: unknown): unknown {
+  if (isTypedArrayName(name)) return toTypedArray(json, name);
+  if (name === 'bigint' || name === 'int64' || name === 'uint64') return toBigint(json, MAX_DIGITS);
+  if (name === 'number' || name === 'float32') return toNumber(json);
+  return name === 'bytes' ? toBytes(json) : name === 'date' ? toDate(json) : json;
+}
+
+export interface JsonScalar {
+  /** For errors. */
+  readonly expected: string;
+  /** Returns `false` when the value does not fit. */
+  readonly write: (writer: ByteWriter, value: unknown) => boolean;
+  readonly read: (reader: ByteReader) => unknown;
+}
+
+function scalarOf(name: string): JsonScalar {
+  const scalar = SCALARS_BY_NAME.get(name);
+  if (scalar !== undefined) return scalar;
+  throw new MalformedBytesError(`the server's layout has a type that this version does not know: ${name}`);
+}
+
+function signed(bits: number): JsonScalar {
+  const max = 2 ** (bits - 1) - 1;
+  return {
+    expected: `an integer from ${-max - 1} to ${max}`,
+    write: (writer, value) => writeSigned(writer, value, max),
+    read: (reader) => readSigned(reader, max),
+  };
+}
+
+function unsigned(bits: number): JsonScalar {
+  const max = 2 ** bits - 1;
+  return {
+    expected: `an integer from 0 to ${max}`,
+    write: (writer, value) => writeUnsigned(writer, value, max),
+    read: (reader) => readUnsigned(reader, max),
+  };
+}
+
+function typedArrayScalar(name: TypedArrayName): JsonScalar {
+  return {
+    expected: `a list of ${name.startsWith('Float') ? 'numbers' : 'integers'} in the range of ${name}`,
+    write: (writer, value) => writeTypedArray(writer, toTypedArray(value, name), name),
+    read: (reader) => toJson(readTypedArray(reader, name)),
+  };
+}
+
+/** A typed array would wrap an integer that is too large around, and make a number of any text. */
+function toTypedArray(value: unknown, name: TypedArrayName): unknown {
+  if (!Array.isArray(value)) return value;
+  const isBig = name.startsWith('Big');
+  const items = value.map((item) => (isBig ? toBigint(item, MAX_LONG_DIGITS) : toNumber(item)));
+  if (items.some((item) => typeof item !== (isBig ? 'bigint' : 'number'))) return value;
+  const array = (globalThis[name] as Float32ArrayConstructor).from(items as number[]);
+  const isKept = (item: number, index: number): boolean =>
+    name.startsWith('Float') ? Number.isFinite(item) === Number.isFinite(items[index]) : item === items[index];
+  return array.every(isKept) ? array : value;
+}
+
+function toNumber(value: unknown): unknown {
+  return value === 'NaN' || value === 'Infinity' || value === '-Infinity' ? Number(value) : value;
+}
+
+function numberJson(value: number): unknown {
+  return Number.isFinite(value) ? value : String(value);
+}
+
+function toBytes(value: unknown): unknown {
+  return typeof value === 'string' && isBase64(value) ? Buffer.from(value, 'base64') : value;
+}
+
+/** `Buffer.from` drops a last character that makes no byte. */
+function isBase64(text: string): boolean {
+  return (text.endsWith('=') ? text.length % 4 === 0 : text.length % 4 !== 1) && BASE64.test(text);
+}
+
+function toBigint(value: unknown, maxDigits: number): unknown {
+  if (typeof value === 'number' && Number.isSafeInteger(value)) return BigInt(value);
+  return typeof value === 'string' && value.length <= maxDigits && /^-?\d+$/u.test(value) ? BigInt(value) : value;
+}
+
+/** A Map with text for keys is an object in JSON. */
+export function toObject(entries: readonly (readonly [string, unknown])[]): Record<string, unknown> {
+  const object: Record<string, unknown> = {};
+  for (const [key, value] of entries) setEntry(object, key, value);
+  return object;
+}
+
+/** Plain data as JSON has it. */
+export function toJson(value: unknown): unknown {
+  switch (typeof value) {
+    case 'number':
+      return numberJson(value);
+    case 'bigint':
+      return String(value);
+    case 'object':
+      return value === null ? null : objectJson(value);
+    default:
+      return value;
+  }
+}
+
+function objectJson(value: object): unknown {
+  if (Array.isArray(value)) return value.map(toJson);
+  if (isRecord(value)) return recordJson(value as Record<string, unknown>);
+  if (isBytes(value)) return Buffer.from(value).toString('base64');
+  if (isSetObject(value) || ArrayBuffer.isView(value)) return Array.from(value as Iterable<unknown>, toJson);
+  if (!isMapObject(value)) return dateJson(value as Date);
+  const entries = [...value].map(([key, item]) => [key, toJson(item)] as const);
+  const isObject = entries.every((entry): entry is readonly [string, unknown] => typeof entry[0] === 'string');
+  return isObject ? toObject(entries) : entries.map(([key, item]) => [toJson(key), item]);
+}
+
+/** Copies the object only if a field differs in JSON. */
+function recordJson(record: Record<string, unknown>): unknown {
+  const keys = Object.keys(record);
+  // Keys that are indexes come first. A spread could allocate a long array for them, which `toObject` avoids.
+  if (/^\d/u.test(keys[0] ?? '')) return toObject(keys.map((key) => [key, toJson(record[key])]));
+  let json = record;
+  for (const key of keys) {
+    const item = record[key];
+    const itemJson = toJson(item);
+    if (itemJson === item) continue;
+    if (json === record) json = { ...record };
+    setEntry(json, key, itemJson);
+  }
+  return json;
+}
+
+const BASE64 = /^[A-Za-z0-9+/_-]*={0,2}$/u;
+
+const SCALARS: Readonly<Record<string, JsonScalar>> = {
+  string: { expected: 'a string', write: writeText, read: readText },
+  number: {
+    expected: 'a number',
+    write: (writer, value) => writeNumber(writer, toNumber(value)),
+    read: (reader) => numberJson(readNumber(reader)),
+  },
+  boolean: { expected: 'true or false', write: writeBoolean, read: readBoolean },
+  bytes: {
+    expected: 'base64 text',
+    write: (writer, value) => writeBytes(writer, toBytes(value)),
+    read: (reader) => Buffer.from(readBytes(reader)).toString('base64'),
+  },
+  date: {
+    expected: 'a date such as 2026-12-17 or 2026-12-17T15:00:00Z',
+    write: (writer, value) => writeDate(writer, toDate(value)),
+    read: (reader) => dateJson(readDate(reader)),
+  },
+  bigint: {
+    expected: 'an integer, as text if it is long',
+    write: (writer, value) => writeBigint(writer, toBigint(value, MAX_DIGITS)),
+    read: (reader) => String(readBigint(reader)),
+  },
+  null: {
+    expected: 'null',
+    write(writer, value) {
+      if (value !== null && value !== undefined) return false;
+      writer.writeUint8(0);
+      return true;
+    },
+    read: readNull,
+  },
+  int8: signed(8),
+  int16: signed(16),
+  int32: signed(32),
+  uint8: unsigned(8),
+  uint16: unsigned(16),
+  uint32: unsigned(32),
+  float32: {
+    expected: 'a number in the range of float32',
+    write: (writer, value) => writeFloat32(writer, toNumber(value)),
+    read: (reader) => numberJson(readFloat32(reader)),
+  },
+  int64: {
+    expected: 'an integer from -2^63 to 2^63 - 1, as text if it is long',
+    write: (writer, value) => writeInt64(writer, toBigint(value, MAX_LONG_DIGITS)),
+    read: (reader) => String(readInt64(reader)),
+  },
+  uint64: {
+    expected: 'an integer from 0 to 2^64 - 1, as text if it is long',
+    write: (writer, value) => writeUint64(writer, toBigint(value, MAX_LONG_DIGITS)),
+    read: (reader) => String(readUint64(reader)),
+  },
+  json: {
+    expected: 'a JSON value',
+    write(writer, value) {
+      writeJson(writer, value);
+      return true;
+    },
+    read: readJson,
+  },
+  ...Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, typedArrayScalar(name)])),
+  // Only in removed fields.
+  object: { expected: 'nothing', write: () => false, read: (reader) => void reader.skip(reader.readVarint()) },
+};
+
+/** No bigint that can be sent has more, and parsing millions blocks the event loop. */
+const MAX_DIGITS = Math.ceil(MAX_BIGINT_BYTES * Math.log10(256)) + 1;
+
+/** For 64 bits, with room for leading zeros. */
+const MAX_LONG_DIGITS = 40;
+
+const SCALARS_BY_NAME = new Map(Object.entries(SCALARS));

@@ -1,0 +1,150 @@
+import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
+import type { ByteWriter } from '../../base/util/byte-writer.ts';
+import {
+  FRAME_HEADER_BYTES,
+  type FrameBuffer,
+  FrameFlag,
+  FrameType,
+  MAX_FRAME_PAYLOAD_BYTES,
+  MAX_METHOD_NAME_BYTES,
+  MIN_CREDIT_BYTES,
+} from './frame.ts';
+import type { MethodKind } from './method.ts';
+
+/** The protocol name offered in TLS. */
+export const ALPN = 'rpcnet/1';
+
+/** The protocol versions this library speaks, within `rpcnet/1`. */
+export const VERSIONS = { min: 1, max: 1 } as const;
+
+/** The first thing that each side sends: its versions and limits, and a server's methods. */
+export interface Hello {
+  readonly minVersion: number;
+  readonly maxVersion: number;
+  /** Bits for optional features. Unknown ones are ignored. */
+  readonly features: number;
+  /** The largest message that this side accepts. */
+  readonly maxMessageBytes: number;
+  /** How many calls this side serves at once on this connection; 0 from a client. */
+  readonly maxCalls: number;
+  /** How many lanes this side accepts. */
+  readonly maxLanes: number;
+  /** How many bytes the peer may send in one call before it gets more credit. */
+  readonly callCreditBytes: number;
+  /** The same for all calls of the connection together. */
+  readonly connectionCreditBytes: number;
+  /** Ordered by index; empty from a client. */
+  readonly methods: readonly HelloMethod[];
+  /** From a client: the cluster whose worker it wants to reach. */
+  readonly clusterName?: string | undefined;
+}
+
+/** A method as a server announces it. */
+export interface HelloMethod {
+  readonly name: string;
+  readonly kind: MethodKind;
+  /** 16 hex digits, or empty for raw methods. */
+  readonly fingerprint: string;
+}
+
+export function writeHello(hello: Hello, writer: ByteWriter): void {
+  writer.writeUint32(MAGIC);
+  writer.writeUint8(hello.minVersion);
+  writer.writeUint8(hello.maxVersion);
+  writer.writeVarint(hello.clusterName === undefined ? hello.features : hello.features | NAMES_CLUSTER);
+  writer.writeVarint(hello.maxMessageBytes);
+  writer.writeVarint(hello.maxCalls);
+  writer.writeVarint(hello.maxLanes);
+  writer.writeVarint(hello.callCreditBytes);
+  writer.writeVarint(hello.connectionCreditBytes);
+  writer.writeVarint(hello.methods.length);
+  for (const method of hello.methods) writeMethod(method, writer);
+  if (hello.clusterName !== undefined) writer.writeString(hello.clusterName);
+}
+
+/** Writes a HELLO as frames: one with many methods takes several. */
+export function writeHelloFrames(hello: Hello, out: FrameBuffer): void {
+  const { writer } = out;
+  const start = out.begin(FrameType.HELLO, 0, 0);
+  writeHello(hello, writer);
+  const payload = Buffer.from(writer.buffer.subarray(start + FRAME_HEADER_BYTES, writer.position));
+  writer.position = start;
+  for (let offset = 0; offset < payload.length; offset += MAX_FRAME_PAYLOAD_BYTES) {
+    const end = Math.min(offset + MAX_FRAME_PAYLOAD_BYTES, payload.length);
+    const frame = out.begin(FrameType.HELLO, end < payload.length ? FrameFlag.MORE : 0, 0);
+    writer.writeRaw(payload.subarray(offset, end));
+    out.finish(frame);
+  }
+}
+
+/** Appends name, kind and fingerprint. */
+export function writeMethod(method: HelloMethod, writer: ByteWriter): void {
+  writer.writeString(method.name);
+  writer.writeUint8(KINDS.indexOf(method.kind));
+  writer.writeUint64(method.fingerprint === '' ? 0n : BigInt(`0x${method.fingerprint}`));
+}
+
+/** Reads a HELLO; fields appended by later versions are ignored, and so are methods of a client, which has none. @throws MalformedBytesError */
+export function readHello(reader: ByteReader, isFromServer = true): Hello {
+  if (reader.readUint32() !== MAGIC) throw new MalformedBytesError('the peer does not speak the protocol of RpcNet');
+  const hello = {
+    minVersion: reader.readUint8(),
+    maxVersion: reader.readUint8(),
+    features: reader.readVarint(),
+    maxMessageBytes: reader.readVarint(),
+    maxCalls: reader.readVarint(),
+    maxLanes: reader.readVarint(),
+    callCreditBytes: readCredit(reader, 'call'),
+    connectionCreditBytes: readCredit(reader, 'connection'),
+    methods: isFromServer ? readMethods(reader) : [],
+  };
+  const hasName = !isFromServer && (hello.features & NAMES_CLUSTER) !== 0 && reader.readVarint() === 0;
+  return hasName ? { ...hello, clusterName: reader.readString() } : hello;
+}
+
+/** The version that both sides speak; undefined when there is none. */
+export function commonVersion(peer: Hello): number | undefined {
+  const version = Math.min(VERSIONS.max, peer.maxVersion);
+  return version >= VERSIONS.min && version >= peer.minVersion ? version : undefined;
+}
+
+function readCredit(reader: ByteReader, of: string): number {
+  const bytes = reader.readVarint();
+  if (bytes < MIN_CREDIT_BYTES) throw new MalformedBytesError(`the ${of} credit of ${bytes} bytes is below ${MIN_CREDIT_BYTES}`);
+  return bytes;
+}
+
+function readMethods(reader: ByteReader): HelloMethod[] {
+  const count = reader.readCount(10);
+  const methods: HelloMethod[] = [];
+  for (let i = 0; i < count; i++) methods.push(readMethod(reader));
+  return methods;
+}
+
+/** Reads what {@link writeMethod} wrote. @throws MalformedBytesError */
+export function readMethod(reader: ByteReader): HelloMethod {
+  const name = reader.readString(MAX_METHOD_NAME_BYTES);
+  const kind = KINDS[reader.readUint8()];
+  if (!kind) throw new MalformedBytesError(`method ${name} has an unknown kind`);
+  const low = reader.readUint32();
+  const high = reader.readUint32();
+  return { name, kind, fingerprint: low === 0 && high === 0 ? '' : hexOf(high) + hexOf(low) };
+}
+
+function hexOf(word: number): string {
+  return word.toString(16).padStart(8, '0');
+}
+
+const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
+
+/** The bit in `features` with which a server says that it confirms each accepted stream of requests, with a CONFIRM frame. */
+export const CONFIRMS_STREAMS = 4;
+
+/** A feature of servers: the client may open a bulk lane. */
+export const TAKES_BULK_LANE = 8;
+
+/** The bit in `features` which says that the name of a cluster follows the methods. */
+const NAMES_CLUSTER = 2;
+
+/** "RPCN", little endian. */
+const MAGIC = 0x4e_43_50_52;

@@ -1,0 +1,139 @@
+import { invalidArgument } from '../../base/errors/expect.ts';
+import { RpcError } from '../../base/errors/rpc-error.ts';
+import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
+import { type ByteWriter, varintBytes } from '../../base/util/byte-writer.ts';
+import { DEFAULT_MAX_METADATA_BYTES, MAX_METADATA_PAIRS } from './frame.ts';
+import { isBytes } from './values/built-ins.ts';
+import { setEntry } from './values/containers.ts';
+import { readText } from './values/text.ts';
+
+/** Text, or bytes as they are. */
+export type MetadataValue = string | Uint8Array;
+
+/** Sent along with a call or its response. Keys are lower-case ASCII, values text or bytes. At most 8 KiB encoded, unless `maxMetadataBytes` is set. */
+export type Metadata = Readonly<Record<string, MetadataValue>>;
+
+/** The metadata of a call that has none. */
+export const NO_METADATA: Metadata = Object.freeze({});
+
+/** Returns the text of a key; undefined when there is none, or when it is bytes. */
+export function metadataText(metadata: Metadata, key: string): string | undefined {
+  const value = metadata[key];
+  return typeof value === 'string' ? value : undefined;
+}
+
+/**
+ * Appends a metadata block: a count, then key, kind and value of each pair.
+ * @throws RpcError `INVALID_ARGUMENT` for an invalid key or value, `RESOURCE_EXHAUSTED` above `maxBytes`. Nothing was written then.
+ */
+export function writeMetadata(metadata: Metadata, writer: ByteWriter, maxBytes: number = DEFAULT_MAX_METADATA_BYTES): void {
+  checkMetadata(metadata, maxBytes);
+  const keys = Object.keys(metadata);
+  writer.writeVarint(keys.length);
+  for (const key of keys) {
+    const value = metadata[key] as MetadataValue;
+    writer.writeString(key);
+    if (typeof value === 'string') {
+      writer.writeUint8(TEXT);
+      writer.writeString(value);
+    } else {
+      writer.writeUint8(BYTES);
+      writer.writeVarint(value.length);
+      // Bytes that were transferred to another thread are empty, and copying them throws.
+      if (value.length > 0) writer.writeRaw(value);
+    }
+  }
+}
+
+/**
+ * Reads a metadata block. Checks keys and values as {@link writeMetadata} does.
+ * @throws MalformedBytesError when it is malformed; RpcError `RESOURCE_EXHAUSTED` above `maxBytes`, with the reader after the block.
+ */
+export function readMetadata(reader: ByteReader, maxBytes: number = DEFAULT_MAX_METADATA_BYTES): Metadata {
+  const start = reader.position;
+  const count = reader.readCount(MIN_PAIR_BYTES);
+  if (count > MAX_METADATA_PAIRS) throw new MalformedBytesError(`metadata has ${count} pairs, the limit is ${MAX_METADATA_PAIRS}`);
+  const metadata: Record<string, MetadataValue> = Object.create(null) as Record<string, MetadataValue>;
+  for (let i = 0; i < count; i++) {
+    const key = reader.readString();
+    if (!KEY.test(key)) throw new MalformedBytesError(`${JSON.stringify(key.slice(0, 128))} is not a valid metadata key`);
+    if (metadata[key] !== undefined) throw new MalformedBytesError(`the metadata key ${key} occurs twice`);
+    setEntry(metadata, key, readValue(reader));
+  }
+  const bytes = reader.position - start;
+  if (bytes > maxBytes) throw tooLarge(bytes, maxBytes);
+  return metadata;
+}
+
+/**
+ * Checks that metadata can be sent.
+ * @throws RpcError `INVALID_ARGUMENT` naming the key, `RESOURCE_EXHAUSTED` naming size and limit.
+ */
+export function checkMetadata(metadata: Metadata, maxBytes: number): void {
+  const keys = Object.keys(metadata);
+  if (keys.length > MAX_METADATA_PAIRS) throw invalidArgument('metadata', `at most ${MAX_METADATA_PAIRS} keys`, keys.length);
+  let bytes = varintBytes(keys.length);
+  for (const key of keys) {
+    if (!KEY.test(key)) {
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `Expected a metadata key of 1 to 128 lower-case letters, digits, "-", "_" or ".", got ${JSON.stringify(key)}`,
+      );
+    }
+    const valueBytes = sizeOf(key, metadata[key]);
+    bytes += varintBytes(key.length) + key.length + 1 + varintBytes(valueBytes) + valueBytes;
+  }
+  if (bytes > maxBytes) throw tooLarge(bytes, maxBytes);
+}
+
+function readValue(reader: ByteReader): MetadataValue {
+  const kind = reader.readUint8();
+  if (kind === TEXT) {
+    const text = readText(reader);
+    if (!text.isWellFormed()) throw new MalformedBytesError('a string is not UTF-8');
+    return text;
+  }
+  // A copy: the handler may keep it, and a view would keep the whole chunk of input in memory.
+  if (kind === BYTES) return new Uint8Array(reader.readBytesView());
+  throw new MalformedBytesError(`a metadata value has the unknown kind ${kind}`);
+}
+
+function sizeOf(key: string, value: unknown): number {
+  if (isBytes(value)) return value.length;
+  if (typeof value === 'string' && value.isWellFormed()) return Buffer.byteLength(value);
+  const got = typeof value === 'string' ? 'text with a lone surrogate' : value === null ? 'null' : typeof value;
+  throw new RpcError('INVALID_ARGUMENT', `Expected the metadata value of ${key} to be well-formed text or a Uint8Array, got ${got}`);
+}
+
+function tooLarge(bytes: number, maxBytes: number): RpcError {
+  return new RpcError(
+    'RESOURCE_EXHAUSTED',
+    `The metadata has ${bytes} bytes, the limit is ${maxBytes} (maxMetadataBytes). Send large values in the message`,
+    { retryable: false },
+  );
+}
+
+/** What metadata of so many bytes takes in memory at most, about. */
+export function metadataMemory(metadata: Metadata, bytes: number): number {
+  let memory = bytes * 2;
+  for (const key of Object.keys(metadata)) memory += typeof metadata[key] === 'string' ? PAIR_MEMORY : BINARY_PAIR_MEMORY;
+  return memory;
+}
+
+/** The id of the trace that a call belongs to, from the `traceparent` of W3C Trace Context; undefined without one. */
+export function traceIdOf({ traceparent }: Metadata): string | undefined {
+  return typeof traceparent === 'string' ? /^[0-9a-f]{2}-([0-9a-f]{32})-/.exec(traceparent)?.[1] : undefined;
+}
+
+const KEY = /^[a-z0-9._-]{1,128}$/;
+
+/** Kinds of values on the wire. */
+const TEXT = 0;
+const BYTES = 1;
+
+const PAIR_MEMORY = 64;
+/** A Uint8Array takes 200 bytes besides its content. */
+const BINARY_PAIR_MEMORY = PAIR_MEMORY + 200;
+
+/** Length of an empty key, kind, length of an empty value. */
+const MIN_PAIR_BYTES = 3;

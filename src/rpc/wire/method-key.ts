@@ -1,0 +1,73 @@
+/** The key of a method with `ownerOf`: where it is in a request, and which schemas can have one. */
+import { invalidArgument } from '../../base/errors/expect.ts';
+import { peerError, RpcError } from '../../base/errors/rpc-error.ts';
+import type { AnyMethod } from './method.ts';
+import { definitionIn, MARK, toJsonSchema } from './schema-layout.ts';
+import type { StandardSchema } from './standard-schema.ts';
+
+/** Returns the key of a request, an integer in decimal. A request that is no object is its own key. @throws RpcError `INVALID_ARGUMENT` */
+export function keyOf({ name, ownerOf = '' }: AnyMethod, request: unknown): string {
+  let key = request;
+  if (ownerOf.includes('.')) for (const part of ownerOf.split('.')) key = Object(key)[part];
+  else if (typeof request === 'object') key = Object(request)[ownerOf];
+  if (typeof key === 'string') return key;
+  if (typeof key === 'bigint' || Number.isSafeInteger(key)) return String(key);
+  throw peerError('INVALID_ARGUMENT', invalidArgument(`${ownerOf}, the key of ${name},`, 'a string or an integer', key).message);
+}
+
+/**
+ * Throws unless `ownerOf` names a required string or integer of the input. What a schema does not tell is left to {@link keyOf}.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
+export function expectKeyIn(method: string, ownerOf: unknown, input: StandardSchema | undefined): void {
+  if (typeof ownerOf !== 'string' || !/^[^.]+(?:\.[^.]+)?$/u.test(ownerOf))
+    throw invalidArgument(`${method}.ownerOf`, "the name of a field of the input, such as 'room' or 'message.room'", ownerOf);
+  const root = input && ((toJsonSchema(input, 'input') as JsonSchema | undefined) ?? fromValibot(input as ValibotSchema));
+  const path = ownerOf.split('.');
+  if (root && (mayHaveKey(root, path, root) || (path.length === 1 && mayHaveKey(root, [], root)))) return;
+  throw new RpcError(
+    'INVALID_ARGUMENT',
+    `${method} has ownerOf: '${ownerOf}', but its input has no required string or integer of that name: name such a field`,
+  );
+}
+
+interface JsonSchema {
+  readonly $ref?: string;
+  readonly type?: unknown;
+  readonly const?: unknown;
+  readonly enum?: readonly unknown[];
+  readonly anyOf?: readonly JsonSchema[];
+  readonly oneOf?: readonly JsonSchema[];
+  readonly properties?: Readonly<Record<string, JsonSchema>>;
+  readonly required?: readonly string[];
+  readonly [MARK]?: string;
+}
+
+function mayHaveKey(given: JsonSchema, path: readonly string[], root: JsonSchema): boolean {
+  const schema = given.$ref === undefined ? given : ((definitionIn(root, given.$ref) ?? {}) as JsonSchema);
+  const members = schema.anyOf ?? schema.oneOf;
+  if (members) return members.every((member) => mayHaveKey(member, path, root));
+  const values = 'const' in schema ? [schema.const] : schema.enum;
+  const type = schema.type ?? schema[MARK];
+  if (values === undefined && (type === undefined || type === 'preprocessed')) return true;
+  const [name, ...rest] = path;
+  if (name !== undefined) return schema.required?.includes(name) === true && mayHaveKey(schema.properties?.[name] ?? {}, rest, root);
+  return (
+    values?.every((value) => typeof value === 'string' || Number.isSafeInteger(value)) ??
+    [type].flat().every((one) => KEY_TYPES.includes(one))
+  );
+}
+
+const KEY_TYPES: readonly unknown[] = ['string', 'integer', 'bigint'];
+
+/** valibot has no JSON Schema, but documents these properties. */
+interface ValibotSchema extends StandardSchema {
+  readonly type?: string;
+  readonly entries?: Readonly<Record<string, ValibotSchema>>;
+}
+
+function fromValibot({ type = '', entries }: ValibotSchema): JsonSchema {
+  if (typeof entries !== 'object') return /^(?:(?:exact_)?optional|null\w*|boolean|array|date)$/u.test(type) ? { type } : {};
+  const properties = Object.fromEntries(Object.entries(entries).map(([name, entry]) => [name, fromValibot(entry)]));
+  return { type: 'object', properties, required: Object.keys(entries) };
+}

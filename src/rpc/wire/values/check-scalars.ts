@@ -1,0 +1,80 @@
+import { MalformedBytesError } from '../../../base/util/byte-reader.ts';
+import type { LayoutComposite, LayoutType } from '../type-layout/layout.ts';
+import { TYPED_ARRAY_NAMES } from '../type-layout/typed-array-names.ts';
+import { isBytes, isDate, isMapObject, isSetObject } from './built-ins.ts';
+import { Failure } from './check-failure.ts';
+import { isRecord } from './containers.ts';
+import { outOfLimits } from './mismatch.ts';
+import { countCodePoints } from './text.ts';
+import { isTypedArray } from './typed-arrays.ts';
+
+/** Returns the value if it is a scalar of this name, and otherwise a {@link Failure}. */
+export function checkScalar(value: unknown, name: string): unknown {
+  const check = SCALAR_CHECKS.get(name);
+  if (check === undefined) throw new MalformedBytesError(`the layout has a type that this version does not know: ${name}`);
+  return check[1](value) ? value : new Failure(value, check[0]);
+}
+
+/** Whether TypeScript takes the value for a scalar that allows less than its declared type, as `int8` does of `number`. */
+export function hasDeclaredType(value: unknown, name: string): boolean {
+  if (name === 'json') return value !== undefined;
+  if (name === 'date') return isDate(value);
+  return /^(?:u?int|float)/u.test(name) && typeof value === (name.endsWith('64') ? 'bigint' : 'number');
+}
+
+type ScalarCheck = readonly [expected: string, accepts: (value: unknown) => boolean];
+
+function integerCheck(min: number, max: number): ScalarCheck {
+  return [`an integer from ${min} to ${max}`, (value) => Number.isInteger(value) && (value as number) >= min && (value as number) <= max];
+}
+
+const SCALAR_CHECKS: ReadonlyMap<string, ScalarCheck> = new Map<string, ScalarCheck>([
+  ...['string', 'number', 'boolean', 'bigint'].map((name): [string, ScalarCheck] => [
+    name,
+    [`a ${name}`, (value) => typeof value === name],
+  ]),
+  ...TYPED_ARRAY_NAMES.map((name): [string, ScalarCheck] => [name, [`an instance of ${name}`, (value) => isTypedArray(value, name)]]),
+  ...[8, 16, 32].map((bits): [string, ScalarCheck] => [`int${bits}`, integerCheck(-(2 ** (bits - 1)), 2 ** (bits - 1) - 1)]),
+  ...[8, 16, 32].map((bits): [string, ScalarCheck] => [`uint${bits}`, integerCheck(0, 2 ** bits - 1)]),
+  ['null', ['null', (value) => value === null]],
+  ['bytes', ['a Uint8Array', isBytes]],
+  ['date', ['a valid Date', (value) => isDate(value) && !Number.isNaN(value.getTime())]],
+  ['float32', ['a number in the range of float32', (value) => typeof value === 'number' && fitsFloat32(value)]],
+  ['int64', ['a bigint from -2^63 to 2^63 - 1', (value) => typeof value === 'bigint' && BigInt.asIntN(64, value) === value]],
+  ['uint64', ['a bigint from 0 to 2^64 - 1', (value) => typeof value === 'bigint' && BigInt.asUintN(64, value) === value]],
+]);
+
+function fitsFloat32(value: number): boolean {
+  return Number.isFinite(Math.fround(value)) || !Number.isFinite(value);
+}
+
+/** `limit(T, 'maxLength', 20)`, for a value that has the type `T`. */
+export function checkLimit(value: unknown, type: LayoutComposite): unknown {
+  if (value instanceof Failure) return value;
+  const [name, bound] = type.parts.slice(1).map((part) => (part.kind === 'literals' ? part.values[0] : undefined));
+  const fail = (expected: string): Failure => new Failure(value, expected, { createError: outOfLimits });
+  const limit = bound as number;
+  switch (name) {
+    case 'min':
+      return (value as number) >= limit ? value : fail(`a number of at least ${limit}`);
+    case 'max':
+      return (value as number) <= limit ? value : fail(`a number of at most ${limit}`);
+    case 'minLength':
+      return lengthOf(value) >= limit ? value : fail(`a length of at least ${limit}`);
+    case 'maxLength':
+      return lengthOf(value) <= limit ? value : fail(`a length of at most ${limit}`);
+    default: {
+      const pattern = PATTERNS.get(type) ?? new RegExp(String(bound), 'u');
+      PATTERNS.set(type, pattern);
+      return pattern.test(value as string) ? value : fail(`text that matches ${pattern}`);
+    }
+  }
+}
+
+const PATTERNS = new WeakMap<LayoutType, RegExp>();
+
+function lengthOf(value: unknown): number {
+  if (isSetObject(value) || isMapObject(value)) return value.size;
+  if (typeof value === 'string') return countCodePoints(value);
+  return isRecord(value) ? Object.keys(value as object).length : (value as ArrayLike<unknown>).length;
+}

@@ -1,0 +1,94 @@
+import { describe } from '../../../base/errors/expect.ts';
+import { isError } from '../../../base/errors/rpc-error.ts';
+import { type ByteReader, MalformedBytesError } from '../../../base/util/byte-reader.ts';
+import type { ByteWriter } from '../../../base/util/byte-writer.ts';
+import { measureJson } from '../../../base/util/json-size.ts';
+import type { Codec } from '../method.ts';
+import { readAny, writeAny } from './any.ts';
+import { keyTooLong, MAX_KEY_LENGTH } from './collisions.ts';
+
+/** A self-describing value: the type of `Json` and `unknown` in a definition. Unlike in JSON text, numbers can be NaN, infinite or -0. */
+export type Json = null | boolean | number | string | readonly Json[] | { readonly [key: string]: Json };
+
+/**
+ * Writes a JSON value. Omits properties that are `undefined`.
+ *
+ * @throws ValueMismatch for functions, class instances, dates, bytes, bigints, and values that are nested too deep or contain themselves
+ */
+export function writeJson(writer: ByteWriter, value: unknown): void {
+  writeAny(writer, value, 'json');
+}
+
+/** Reads what {@link writeJson} wrote. */
+export function readJson(reader: ByteReader): Json {
+  return readAny(reader, 'json') as Json;
+}
+
+/**
+ * Encodes values as JSON text, for the few methods that tools without generated code also call. An empty message means an empty object.
+ *
+ * `write` returns what is written. `read` checks the parsed JSON and throws when it is invalid. JSON text takes much memory and time to
+ * parse, and no budget limits that, so only responses may have more than the 4,096 bytes that are the default of `limits`.
+ */
+export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown) => T, limits: JsonLimits = {}): Codec<T> {
+  const { maxBytes = 4_096 } = limits;
+  return {
+    encode(value: T, writer: ByteWriter): void {
+      writer.writeRaw(Buffer.from(JSON.stringify(write(value))));
+    },
+    decode(reader: ByteReader): T {
+      if (reader.remaining > maxBytes) throw new MalformedBytesError(`${reader.remaining} bytes of JSON, the limit is ${maxBytes}`);
+      const bytes = reader.readRest();
+      expectModest(bytes, limits);
+      const text = bytes.toString();
+      try {
+        return read(text === '' ? {} : JSON.parse(text));
+      } catch (error) {
+        throw new MalformedBytesError(isError(error) ? error.message : String(error));
+      }
+    },
+  };
+}
+
+/** How large JSON text may be. V8 needs seconds for some thousand objects with a hundred new keys each. */
+export interface JsonLimits {
+  readonly maxBytes?: number;
+  /** Properties of all objects. */
+  readonly maxKeys?: number;
+  /** Properties of one object. */
+  readonly maxWidth?: number;
+}
+
+/** Refuses JSON that would take seconds to read, or overflow the stack when it is written again. @throws MalformedBytesError */
+function expectModest(bytes: Buffer, { maxKeys = bytes.length, maxWidth = maxKeys }: JsonLimits): void {
+  const { depth, containers, keys, width, keyBytes } = measureJson(bytes);
+  if (keys > maxKeys) throw new MalformedBytesError(`the JSON has more than ${maxKeys} keys`);
+  if (width > maxWidth) throw new MalformedBytesError(`the JSON has an object with more than ${maxWidth} keys`);
+  if (keyBytes > MAX_KEY_LENGTH) throw keyTooLong(keyBytes);
+  if (depth > MAX_DEPTH) throw new MalformedBytesError(`the JSON is nested more than ${MAX_DEPTH} levels deep`);
+  if (containers > MAX_CONTAINERS) throw new MalformedBytesError(`the JSON has more than ${MAX_CONTAINERS} objects and lists`);
+}
+
+const MAX_DEPTH = 16;
+/** A view of a cluster has two for each node, a report some dozens for each method. */
+const MAX_CONTAINERS = 100_000;
+
+/** Returns a property of a JSON object; undefined when it is missing. @throws TypeError when the value is not an object. */
+export function jsonProperty(json: unknown, name: string): unknown {
+  if (typeof json !== 'object' || json === null || Array.isArray(json)) throw new TypeError(`expected an object, got ${describe(json)}`);
+  return Object.hasOwn(json, name) ? (json as Record<string, unknown>)[name] : undefined;
+}
+
+/** Returns a string property. @throws TypeError when it is another type, or missing without a `fallback`. */
+export function jsonText(json: unknown, name: string, fallback?: string): string {
+  const value = jsonProperty(json, name) ?? fallback;
+  if (typeof value === 'string') return value;
+  throw new TypeError(`expected ${name} to be a string, got ${describe(value)}`);
+}
+
+/** Returns a list property after reading each of its items. @throws TypeError */
+export function jsonList<T>(json: unknown, name: string, read: (item: unknown) => T): T[] {
+  const value = jsonProperty(json, name);
+  if (!Array.isArray(value)) throw new TypeError(`expected ${name} to be an array, got ${describe(value)}`);
+  return value.map((item) => read(item));
+}

@@ -1,0 +1,180 @@
+import type { ErrorCode } from '../../../base/errors/codes.ts';
+import { RpcError, type RpcErrorOptions } from '../../../base/errors/rpc-error.ts';
+import type { AllowUndefined } from '../../../base/util/allow-undefined.ts';
+import { MalformedBytesError, UnknownValueError } from '../../../base/util/byte-reader.ts';
+import { ByteWriter } from '../../../base/util/byte-writer.ts';
+import type { Codec } from '../method.ts';
+import { isBytes, isMapObject, isSetObject } from './built-ins.ts';
+import type { LiteralValue } from './scalars.ts';
+import { countCodePoints } from './text.ts';
+
+/** A value does not match its type. Collects the path to the value as it is rethrown; {@link toEncodeError} turns it into an RpcError. */
+export class ValueMismatch extends Error {
+  override readonly name = 'ValueMismatch';
+  /** From the outside in: field names and indexes. */
+  readonly path: (string | number)[];
+
+  constructor(message: string, path: (string | number)[]) {
+    super(message);
+    this.path = path;
+  }
+}
+
+/** What was expected: a description, or the allowed literals. */
+export type Expected = string | readonly LiteralValue[];
+
+/** The error for a value that does not match its type. */
+export function mismatch(value: unknown, expected: Expected, ...path: (string | number)[]): ValueMismatch {
+  return new ValueMismatch(describeMismatch(value, expected), path);
+}
+
+/** The error for a value nested deeper than `limit`, perhaps because it contains itself. */
+export function tooDeep(limit: number): ValueMismatch {
+  return new ValueMismatch(`expected at most ${limit} levels of nesting, got more`, []);
+}
+
+/** Adds the way to a nested value to the front of its error's path. */
+export function within(error: unknown, ...path: (string | number)[]): unknown {
+  if (error instanceof ValueMismatch) error.path.unshift(...path);
+  return error;
+}
+
+/** The error of a codec's `encode`: names the method, the path to the value, what was expected and what was passed. */
+export function toEncodeError(method: string, root: string, error: unknown): RpcError {
+  if (error instanceof ValueMismatch) {
+    return new RpcError('INVALID_ARGUMENT', `${method}: ${formatPath(root, error.path)}: ${error.message}`);
+  }
+  const { message } = RpcError.from(error);
+  return new RpcError('INVALID_ARGUMENT', `${method}: ${root || 'request'}: cannot be encoded: ${message}`, { cause: error });
+}
+
+/** The error of a codec's `decode`: names the method, the part, and what is wrong with the bytes. */
+export function toDecodeError(method: string, root: string, error: unknown): MalformedBytesError {
+  const { message } = RpcError.from(error);
+  const text = `${method}: ${root || 'request'}: ${message}`;
+  return error instanceof UnknownValueError ? new UnknownValueError(text) : new MalformedBytesError(text);
+}
+
+function describeMismatch(value: unknown, expected: Expected): string {
+  if (typeof expected !== 'string') {
+    const got = typeof value === 'string' ? quote(value) : describe(value);
+    return `expected ${expected.length === 1 ? '' : 'one of '}${expected.map(literalText).join(', ')}, got ${got}`;
+  }
+  if (typeof value === 'bigint' && expected === 'a bigint') return 'expected a bigint of at most 65536 bytes, got a longer one';
+  if (Array.isArray(value) && expected.startsWith('an array of ')) return `expected ${expected}, got one of ${value.length}`;
+  return `expected ${expected}, got ${describe(value)}`;
+}
+
+function describe(value: unknown): string {
+  switch (typeof value) {
+    case 'undefined':
+      return 'undefined';
+    case 'object':
+      return describeObject(value);
+    case 'number':
+    case 'boolean':
+      return `the ${typeof value} ${String(value)}`;
+    case 'bigint':
+      return BigInt.asIntN(SHOWN_BITS, value) === value ? `the bigint ${value}` : 'a long bigint';
+    default:
+      return `a ${typeof value}`;
+  }
+}
+
+function describeObject(value: object | null): string {
+  if (value === null) return 'null';
+  if (Array.isArray(value)) return 'an array';
+  if (isBytes(value)) return 'a Uint8Array';
+  if (isSetObject(value)) return 'a Set';
+  if (isMapObject(value)) return 'a Map';
+  if (Object.prototype.toString.call(value) === '[object Date]') return Number.isNaN(Number(value)) ? 'an invalid Date' : 'a Date';
+  const maker: unknown = value.constructor;
+  return typeof maker === 'function' && maker !== Object && maker.name !== '' ? `an instance of ${maker.name}` : 'an object';
+}
+
+function literalText(literal: LiteralValue): string {
+  if (typeof literal === 'string') return quote(literal);
+  return typeof literal === 'bigint' ? `${literal}n` : String(literal);
+}
+
+function quote(text: string): string {
+  return `'${text.length > 40 ? `${text.slice(0, 40)}…` : text}'`;
+}
+
+/** The way to a nested value as text: `request.items[2].name`. */
+export function formatPath(root: string, path: readonly (string | number)[]): string {
+  const isLong = path.length > 16;
+  const text = appendPath(root, isLong ? path.slice(0, 8) : path);
+  return isLong ? `${text}…${appendPath('', path.slice(-4))}` : text;
+}
+
+function appendPath(root: string, path: readonly (string | number)[]): string {
+  let text = root;
+  for (const part of path) {
+    if (typeof part === 'number') text += `[${part}]`;
+    else if (!/^[A-Za-z_$][\w$]*$/u.test(part)) text += `[${JSON.stringify(part)}]`;
+    else text += text === '' ? part : `.${part}`;
+  }
+  return text;
+}
+
+/** Longer bigints are not shown. */
+const SHOWN_BITS = 128;
+
+/** An RpcError whose details have a service's own error type. */
+export type TypedError<T> = RpcError & { readonly details: T };
+
+/** The parts of a typed error besides its details. */
+export interface TypedErrorOptions extends Omit<RpcErrorOptions, 'details' | 'notTaken'> {
+  /** Default: `ABORTED`. */
+  readonly code?: ErrorCode;
+  /** For people: programs branch on the details. Default: the service and the kind of error. */
+  readonly message?: string;
+}
+
+/** Creates a typed error for a handler to throw. */
+export function createTypedError<T>(defaultMessage: string, details: T, options: AllowUndefined<TypedErrorOptions> = {}): TypedError<T> {
+  const { code = 'ABORTED', message = defaultMessage, ...rest } = options;
+  return new RpcError(code, message, { ...rest, details }) as TypedError<T>;
+}
+
+/** Whether an error is an RpcError from a handler with details of this type, that is, details that can be encoded. */
+export function hasDetails(error: unknown, codec: Codec<unknown>): boolean {
+  // If the call reached no handler, the details are the server's own, for example why it refused.
+  if (!(error instanceof RpcError) || error.details === undefined || error.notTaken) return false;
+  try {
+    codec.encode(error.details, new ByteWriter(256));
+    return true;
+  } catch {
+    // The details belong to another service.
+    return false;
+  }
+}
+
+/** The error for a value that exceeds its limits. */
+export function outOfLimits(value: unknown, expected: string, ...path: (string | number)[]): ValueMismatch {
+  return new ValueMismatch(`expected ${expected}, got ${describeSize(value)}`, path);
+}
+
+/** The error for a received value that exceeds its limits. */
+export function receivedOutOfLimits(value: unknown, expected: string, name: string): MalformedBytesError {
+  return new MalformedBytesError(`${name}: expected ${expected}, got ${describeSize(value)}`);
+}
+
+function describeSize(value: unknown): string {
+  if (typeof value === 'string')
+    return `'${value.slice(0, MAX_SHOWN)}${value.length > MAX_SHOWN ? '…' : ''}' of length ${countCodePoints(value)}`;
+  if (typeof value === 'number') return String(value);
+  if (typeof value === 'bigint') return describeBigint(value);
+  if (isBytes(value)) return `${value.length} bytes`;
+  if (isSetObject(value) || isMapObject(value)) return `${value.size} entries`;
+  if (Array.isArray(value) || ArrayBuffer.isView(value)) return `${(value as unknown[]).length} items`;
+  return `${Object.keys(value as object).length} entries`;
+}
+
+function describeBigint(value: bigint): string {
+  return BigInt.asIntN(SHOWN_BITS, value) === value ? String(value) : `a bigint of more than ${SHOWN_BITS} bits`;
+}
+
+/** Enough characters to recognize a text. */
+const MAX_SHOWN = 40;

@@ -1,0 +1,241 @@
+import { type ByteReader, LOW, MalformedBytesError, UnknownValueError, wordAt } from '../../../base/util/byte-reader.ts';
+import type { ByteWriter } from '../../../base/util/byte-writer.ts';
+
+/**
+ * Writes a bigint as its byte length and the fewest bytes of two's complement, least significant first; 0 has none.
+ * Returns `false` when the value is not a bigint or has more than {@link MAX_BIGINT_BYTES}.
+ */
+export function writeBigint(writer: ByteWriter, value: unknown): boolean {
+  if (typeof value !== 'bigint') return false;
+  if (BigInt.asIntN(64, value) === value) {
+    writeShort(writer, value);
+    return true;
+  }
+  return writeDigits(writer, value);
+}
+
+/** Reads what {@link writeBigint} wrote. */
+export function readBigint(reader: ByteReader): bigint {
+  const length = reader.readVarint();
+  if (length > MAX_BIGINT_BYTES) throw new MalformedBytesError(`a bigint claims ${length} bytes, the limit is ${MAX_BIGINT_BYTES}`);
+  const start = reader.skip(length);
+  reader.take(BIGINT_MEMORY);
+  if (length <= 8) return readShort(reader.bytes, start, length);
+  if (length <= BY_WORDS_BYTES) return readWords(reader.bytes, start, length);
+  const digits = Buffer.from(reader.bytes.subarray(start, start + length)).reverse();
+  return BigInt.asIntN(length * 8, BigInt(`0x${digits.toString('hex')}`));
+}
+
+/** The longest bigint that can be sent. Arithmetic on longer ones is so slow that a peer could block a process with them. */
+export const MAX_BIGINT_BYTES = 65_536;
+
+function writeShort(writer: ByteWriter, value: bigint): void {
+  writer.ensure(9);
+  const { buffer, position } = writer;
+  writer.position = position + 1;
+  writeLong(writer, value);
+  const fill = (buffer[position + 8] as number) >= 0x80 ? 0xff : 0;
+  let length = 8;
+  while (length > 0 && buffer[position + length] === fill && signOf(buffer, position, length - 1) === fill) length--;
+  buffer[position] = length;
+  writer.position = position + 1 + length;
+}
+
+/** The byte that extends the sign of the first `length` bytes. */
+function signOf(buffer: Buffer, position: number, length: number): number {
+  return length > 0 && (buffer[position + length] as number) >= 0x80 ? 0xff : 0;
+}
+
+/** Extends the sign to 64 bits. */
+function readShort(bytes: Buffer, start: number, length: number): bigint {
+  if (length === 0) return 0n;
+  const fill = (bytes[start + length - 1] as number) >= 0x80 ? 0xff : 0;
+  for (let i = 0; i < 8; i++) LONG[i] = i < length ? (bytes[start + i] as number) : fill;
+  return readSignedLong(LONG, 0);
+}
+
+/** From the highest word down, which has the sign and may be short. */
+function readWords(bytes: Buffer, start: number, length: number): bigint {
+  let at = (length - 1) & ~7;
+  let value = readShort(bytes, start + at, length - at);
+  for (at -= 8; at >= 0; at -= 8) value = (value << 64n) | readUnsignedLong(bytes, start + at);
+  return value;
+}
+
+/** Shifting takes quadratic time, but up to here less than the way through hexadecimal text. */
+const BY_WORDS_BYTES = 64;
+
+function writeDigits(writer: ByteWriter, value: bigint): boolean {
+  const negative = value < 0n;
+  // ~value inverts the bits and is not negative: its digits, inverted again, are the two's complement.
+  const magnitude = negative ? ~value : value;
+  const hex = magnitude.toString(16);
+  if (hex.length / 2 > MAX_BIGINT_BYTES) return false;
+  const digits = Buffer.from(hex.length % 2 === 0 ? hex : `0${hex}`, 'hex').reverse();
+  const needsSign = (digits[digits.length - 1] as number) >= 0x80;
+  if (digits.length + (needsSign ? 1 : 0) > MAX_BIGINT_BYTES) return false;
+  if (negative) for (let i = 0; i < digits.length; i++) digits[i] = ~(digits[i] as number);
+  writer.writeVarint(digits.length + (needsSign ? 1 : 0));
+  writer.writeRaw(digits);
+  if (needsSign) writer.writeUint8(negative ? 0xff : 0);
+  return true;
+}
+
+/** A bigint of fewer bytes while its sign is extended. */
+const LONG = Buffer.alloc(8);
+
+/**
+ * Writes an integer from `-max - 1` to `max`, which is at most 2^31 - 1, as a zigzag varint: 0, -1, 1, -2 are 0, 1, 2, 3. Returns `false`
+ * for anything else.
+ * -0 arrives as 0.
+ */
+export function writeSigned(writer: ByteWriter, value: unknown, max: number): boolean {
+  // The type comes first: `| 0` would turn nested arrays into text, which can take seconds.
+  if (typeof value !== 'number' || (value | 0) !== value || value > max || value < -max - 1) return false;
+  writeVarint32(writer, ((value << 1) ^ (value >> 31)) >>> 0);
+  return true;
+}
+
+/** Reads what {@link writeSigned} wrote. */
+export function readSigned(reader: ByteReader, max: number): number {
+  const word = reader.readVarint();
+  const value = (word >>> 1) ^ -(word & 1);
+  if (word > 0xffff_ffff || value > max || value < -max - 1) throw outOfRange(-max - 1, max);
+  return value;
+}
+
+/** Writes an integer from 0 to `max`, which is at most 2^32 - 1, as a varint. Returns `false` for anything else. */
+export function writeUnsigned(writer: ByteWriter, value: unknown, max: number): boolean {
+  if (typeof value !== 'number' || value >>> 0 !== value || value > max) return false;
+  writeVarint32(writer, value);
+  return true;
+}
+
+/** Reads what {@link writeUnsigned} wrote. */
+export function readUnsigned(reader: ByteReader, max: number): number {
+  const value = reader.readVarint();
+  if (value > max) throw outOfRange(0, max);
+  return value;
+}
+
+function writeVarint32(writer: ByteWriter, value: number): void {
+  writer.ensure(5);
+  const { buffer } = writer;
+  let { position } = writer;
+  let rest = value;
+  while (rest >= 0x80) {
+    buffer[position++] = rest | 0x80;
+    rest >>>= 7;
+  }
+  buffer[position++] = rest;
+  writer.position = position;
+}
+
+function outOfRange(min: number, max: number): MalformedBytesError {
+  return new UnknownValueError(`expected an integer from ${min} to ${max}, found one out of range`);
+}
+
+/** Appends the low 64 bits of a bigint, least significant byte first. Much faster than Buffer's methods, which calculate with bigints. */
+function writeLong(writer: ByteWriter, value: bigint): void {
+  writer.ensure(8);
+  SIGNED[0] = value;
+  putWord(writer.buffer, writer.position, WORDS[LOW] as number);
+  putWord(writer.buffer, writer.position + 4, WORDS[1 - LOW] as number);
+  writer.position += 8;
+}
+
+/** The 8 bytes at a position as a signed bigint. */
+function readSignedLong(bytes: Buffer, at: number): bigint {
+  WORDS[LOW] = wordAt(bytes, at);
+  WORDS[1 - LOW] = wordAt(bytes, at + 4);
+  return SIGNED[0] as bigint;
+}
+
+/** The 8 bytes at a position as an unsigned bigint. */
+function readUnsignedLong(bytes: Buffer, at: number): bigint {
+  WORDS[LOW] = wordAt(bytes, at);
+  WORDS[1 - LOW] = wordAt(bytes, at + 4);
+  return UNSIGNED[0] as bigint;
+}
+
+function putWord(buffer: Buffer, at: number, word: number): void {
+  buffer[at] = word;
+  buffer[at + 1] = word >>> 8;
+  buffer[at + 2] = word >>> 16;
+  buffer[at + 3] = word >>> 24;
+}
+
+/** The same 8 bytes as a signed and an unsigned integer, and as two words. */
+const SIGNED = new BigInt64Array(1);
+const UNSIGNED = new BigUint64Array(SIGNED.buffer);
+const WORDS = new Int32Array(SIGNED.buffer);
+
+/** Writes a bigint from -2^63 to 2^63 - 1 as 8 bytes. Returns `false` for anything else. */
+export function writeInt64(writer: ByteWriter, value: unknown): boolean {
+  if (typeof value !== 'bigint' || BigInt.asIntN(64, value) !== value) return false;
+  writeLong(writer, value);
+  return true;
+}
+
+/** Reads what {@link writeInt64} wrote. */
+export function readInt64(reader: ByteReader): bigint {
+  reader.take(BIGINT_MEMORY);
+  return readSignedLong(reader.bytes, reader.skip(8));
+}
+
+/** Writes a bigint from 0 to 2^64 - 1 as 8 bytes. Returns `false` for anything else. */
+export function writeUint64(writer: ByteWriter, value: unknown): boolean {
+  if (typeof value !== 'bigint' || BigInt.asUintN(64, value) !== value) return false;
+  writeLong(writer, value);
+  return true;
+}
+
+/** Reads what {@link writeUint64} wrote. */
+export function readUint64(reader: ByteReader): bigint {
+  reader.take(BIGINT_MEMORY);
+  return readUnsignedLong(reader.bytes, reader.skip(8));
+}
+
+/** Writes a number as 8 bytes, also NaN, infinities and -0. Returns `false` when the value is not a number. */
+export function writeNumber(writer: ByteWriter, value: unknown): boolean {
+  if (typeof value !== 'number') return false;
+  writer.writeFloat64(value);
+  return true;
+}
+
+/** Reads what {@link writeNumber} wrote. */
+export function readNumber(reader: ByteReader): number {
+  return reader.readFloat64();
+}
+
+/** Reads a list of numbers: a count and 8 bytes for each. */
+export function readNumbers(reader: ByteReader): number[] {
+  const count = reader.readCount(8);
+  const start = reader.skip(count * 8);
+  const { bytes } = reader;
+  const numbers = new Array<number>(count);
+  const view = new DataView(bytes.buffer, bytes.byteOffset + start, count * 8);
+  for (let i = 0; i < count; i++) numbers[i] = view.getFloat64(i * 8, true);
+  return numbers;
+}
+
+/**
+ * Writes a number in 4 bytes, rounded to the nearest value that fits, also NaN, infinities and -0.
+ * Returns `false` when the value is not a number, or a finite one beyond ±3.4e38, which would become infinite.
+ */
+export function writeFloat32(writer: ByteWriter, value: unknown): boolean {
+  if (typeof value !== 'number') return false;
+  if (!Number.isFinite(Math.fround(value)) && Number.isFinite(value)) return false;
+  writer.ensure(4);
+  writer.buffer.writeFloatLE(value, writer.position);
+  writer.position += 4;
+  return true;
+}
+
+/** Reads what {@link writeFloat32} wrote. */
+export function readFloat32(reader: ByteReader): number {
+  return reader.bytes.readFloatLE(reader.skip(4));
+}
+
+/** What a bigint takes of the decode budget. */
+const BIGINT_MEMORY = 24;

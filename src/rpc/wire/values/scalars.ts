@@ -1,0 +1,174 @@
+import { type ByteReader, MalformedBytesError, UnknownValueError } from '../../../base/util/byte-reader.ts';
+import type { ByteWriter } from '../../../base/util/byte-writer.ts';
+import type { Codec } from '../method.ts';
+import { isBytes, isDate } from './built-ins.ts';
+
+/** Writes a length and the bytes. Returns `false` when the value is not a Uint8Array. */
+export function writeBytes(writer: ByteWriter, value: unknown): boolean {
+  if (!isBytes(value)) return false;
+  writer.writeBytes(value);
+  return true;
+}
+
+/**
+ * Reads what {@link writeBytes} wrote. Short values are copied. From {@link COPY_BELOW_BYTES} on the result is a view of the received
+ * memory, which is never overwritten: that saves a copy and keeps the memory alive as long as the view.
+ */
+export function readBytes(reader: ByteReader): Uint8Array {
+  const length = reader.readVarint();
+  const start = reader.skip(length);
+  reader.take(VIEW_MEMORY);
+  const { bytes } = reader;
+  if (length >= COPY_BELOW_BYTES) {
+    reader.lend(length);
+    return new Uint8Array(bytes.buffer, bytes.byteOffset + start, length);
+  }
+  if (length > LOOP_UP_TO_BYTES)
+    return reader.isSharing ? copyToSlab(reader, start, length) : new Uint8Array(bytes.subarray(start, start + length));
+  const view = reader.viewIfOften();
+  return view === undefined ? copyByLoop(bytes, start, length) : copyByWords(view, start, length);
+}
+
+function copyByWords(view: DataView, start: number, length: number): Uint8Array {
+  const copy = new Uint8Array(length);
+  let to = 0;
+  for (; to + 8 <= length; to += 8) {
+    const low = view.getInt32(start + to, true);
+    const high = view.getInt32(start + to + 4, true);
+    copy[to] = low;
+    copy[to | 1] = low >> 8;
+    copy[to | 2] = low >> 16;
+    copy[to | 3] = low >> 24;
+    copy[to | 4] = high;
+    copy[to | 5] = high >> 8;
+    copy[to | 6] = high >> 16;
+    copy[to | 7] = high >> 24;
+  }
+  for (; to < length; to++) copy[to] = view.getUint8(start + to);
+  return copy;
+}
+
+function copyByLoop(bytes: Buffer, start: number, length: number): Uint8Array {
+  const copy = new Uint8Array(length);
+  let to = 0;
+  // Eight at a time takes half the time of a plain loop.
+  for (let from = start; to + 8 <= length; to += 8, from += 8) {
+    copy[to] = bytes[from] as number;
+    copy[to + 1] = bytes[from + 1] as number;
+    copy[to + 2] = bytes[from + 2] as number;
+    copy[to + 3] = bytes[from + 3] as number;
+    copy[to + 4] = bytes[from + 4] as number;
+    copy[to + 5] = bytes[from + 5] as number;
+    copy[to + 6] = bytes[from + 6] as number;
+    copy[to + 7] = bytes[from + 7] as number;
+  }
+  for (; to < length; to++) copy[to] = bytes[start + to] as number;
+  return copy;
+}
+
+/** Separate memory for each value would cost several times as much as the copy. */
+function copyToSlab(reader: ByteReader, start: number, length: number): Uint8Array {
+  // A slab that the application has detached has the length 0.
+  if (slabUsed + length > slab.length) {
+    slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
+    slabUsed = 0;
+    isSlabProtected = false;
+  }
+  if (!isSlabProtected) isSlabProtected = reader.protect?.(slab, length) ?? false;
+  reader.bytes.copy(slab, slabUsed, start, start + length);
+  const copy = new Uint8Array(slab.buffer, slabUsed, length);
+  slabUsed += length;
+  return copy;
+}
+
+/** A Uint8Array takes 200 bytes besides its content (measured on Node 20 and 26). */
+const VIEW_MEMORY = 200;
+
+/** A view keeps a whole chunk of input in memory: below this size a copy is cheaper. */
+export const COPY_BELOW_BYTES = 1024;
+
+/** Up to here V8 keeps the bytes in its own heap, and a loop beats the native copy (measured on Node 20 and 26). */
+const LOOP_UP_TO_BYTES = 64;
+
+const SLAB_BYTES = 8_192;
+let slab: Buffer = Buffer.alloc(0);
+let slabUsed = 0;
+let isSlabProtected = false;
+
+/** Writes one of `values` as its index. Returns `false` when the value is none of them. */
+export function writeLiteral(writer: ByteWriter, values: readonly LiteralValue[], value: unknown): boolean {
+  const index = values.indexOf(value as LiteralValue);
+  if (index === -1) return false;
+  writer.writeVarint(index);
+  return true;
+}
+
+/** Reads what {@link writeLiteral} wrote. */
+export function readLiteral<T extends LiteralValue>(reader: ByteReader, values: readonly T[]): T {
+  const value = values[reader.readVarint()];
+  if (value === undefined) throw new UnknownValueError(`expected one of ${values.length} literals, found a higher index`);
+  return value;
+}
+
+/** Whether a value is one of `values`. */
+export function isLiteral(values: readonly LiteralValue[], value: unknown): boolean {
+  return values.includes(value as LiteralValue);
+}
+
+/** The value of a literal type in TypeScript. */
+export type LiteralValue = string | number | boolean | bigint;
+
+/** Writes a Date as milliseconds since 1970. Returns `false` when the value is not a valid Date. */
+export function writeDate(writer: ByteWriter, value: unknown): boolean {
+  if (!isDate(value)) return false;
+  const milliseconds = value.getTime();
+  if (Number.isNaN(milliseconds)) return false;
+  writer.writeFloat64(milliseconds);
+  return true;
+}
+
+/** Reads what {@link writeDate} wrote. Numbers outside the range of Date are malformed. */
+export function readDate(reader: ByteReader): Date {
+  reader.take(DATE_MEMORY);
+  const date = new Date(reader.readFloat64());
+  if (Number.isNaN(date.getTime())) throw new MalformedBytesError('a date is out of range');
+  return date;
+}
+
+const DATE_MEMORY = 112;
+
+/** Writes a boolean as one byte. Returns `false` when the value is not a boolean. */
+export function writeBoolean(writer: ByteWriter, value: unknown): boolean {
+  if (typeof value !== 'boolean') return false;
+  writer.writeUint8(value ? 1 : 0);
+  return true;
+}
+
+/** Reads what {@link writeBoolean} wrote, or whether a nullable value follows. Bytes other than 0 and 1 are malformed. */
+export function readBoolean(reader: ByteReader): boolean {
+  const byte = reader.readUint8();
+  if (byte > 1) throw new MalformedBytesError(`expected 0 or 1, found ${byte}`);
+  return byte === 1;
+}
+
+/** Writes `null` as a zero byte: if it took no bytes, a count could claim any number of them. Returns `false` for anything else. */
+export function writeNull(writer: ByteWriter, value: unknown): boolean {
+  if (value !== null) return false;
+  writer.writeUint8(0);
+  return true;
+}
+
+/** Reads what {@link writeNull} wrote. */
+export function readNull(reader: ByteReader): null {
+  const byte = reader.readUint8();
+  if (byte !== 0) throw new MalformedBytesError(`expected 0 for null, found ${byte}`);
+  return null;
+}
+
+/** For requests without parameters and responses without a value: no bytes. Skips bytes from newer peers. */
+export const emptyCodec: Codec<void> = {
+  encode() {},
+  decode(reader) {
+    reader.skip(reader.remaining);
+  },
+};

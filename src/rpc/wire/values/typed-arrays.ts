@@ -1,0 +1,48 @@
+import { type ByteReader, MalformedBytesError } from '../../../base/util/byte-reader.ts';
+import type { ByteWriter } from '../../../base/util/byte-writer.ts';
+import { isTypedArrayName, type TypedArrayName } from '../type-layout/typed-array-names.ts';
+
+/** An instance of the class with this name. */
+export type TypedArrayOf<TName extends TypedArrayName = TypedArrayName> = InstanceType<(typeof globalThis)[TName]>;
+
+/** The name of a value's class, if it is a typed array other than `Uint8Array`. It may belong to another realm. */
+export function typedArrayNameOf(value: unknown): TypedArrayName | undefined {
+  const name = ArrayBuffer.isView(value) ? (value as Float32Array)[Symbol.toStringTag] : undefined;
+  return isTypedArrayName(name) ? name : undefined;
+}
+
+/** Whether a value is a typed array of this class. */
+export function isTypedArray(value: unknown, name: TypedArrayName): boolean {
+  return typedArrayNameOf(value) === name;
+}
+
+/** Writes a byte length and the items, little-endian. Returns `false` when the value is of another class. */
+export function writeTypedArray(writer: ByteWriter, value: unknown, name: TypedArrayName): boolean {
+  if (!isTypedArray(value, name)) return false;
+  const { buffer, byteOffset, byteLength, BYTES_PER_ELEMENT } = value as Float32Array;
+  const bytes = new Uint8Array(buffer, byteOffset, byteLength);
+  writer.writeBytes(IS_LITTLE_ENDIAN ? bytes : swapItems(bytes.slice(), BYTES_PER_ELEMENT));
+  return true;
+}
+
+/** Reads what {@link writeTypedArray} wrote. The result has memory of its own, because items must be aligned. */
+export function readTypedArray<TName extends TypedArrayName>(reader: ByteReader, name: TName): TypedArrayOf<TName> {
+  const Class = globalThis[name] as Float32ArrayConstructor;
+  const length = reader.readVarint();
+  const start = reader.skip(length);
+  if (length % Class.BYTES_PER_ELEMENT !== 0) throw new MalformedBytesError(`a ${name} cannot have ${length} bytes`);
+  reader.take(ARRAY_MEMORY);
+  const bytes = new Uint8Array(reader.bytes.subarray(start, start + length));
+  if (!IS_LITTLE_ENDIAN) swapItems(bytes, Class.BYTES_PER_ELEMENT);
+  return new Class(bytes.buffer) as TypedArrayOf<TName>;
+}
+
+function swapItems(bytes: Uint8Array, itemBytes: number): Uint8Array {
+  for (let start = 0; start < bytes.length; start += itemBytes) bytes.subarray(start, start + itemBytes).reverse();
+  return bytes;
+}
+
+const IS_LITTLE_ENDIAN = new Uint8Array(Uint16Array.of(1).buffer)[0] === 1;
+
+/** What a typed array takes of the decode budget besides its content, in bytes. */
+const ARRAY_MEMORY = 200;

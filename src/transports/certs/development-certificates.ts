@@ -1,0 +1,221 @@
+import { createPrivateKey, KeyObject, randomBytes, type webcrypto } from 'node:crypto';
+import { isIP } from 'node:net';
+import type { Extension, JsonGeneralName } from '@peculiar/x509';
+import { expectInteger, expectNames, expectText, invalidArgument } from '../../base/errors/expect.ts';
+import { type AllowUndefined, withoutUndefined } from '../../base/util/allow-undefined.ts';
+import { ANY_NODE, nodeName } from '../../base/util/node-names.ts';
+import { checkKeyPair } from './pem.ts';
+
+export interface DevelopmentCertificateOptions {
+  /** DNS names and IP addresses, in addition to `localhost`, `127.0.0.1` and `::1`. */
+  readonly hosts?: readonly string[];
+  /** How many days the certificates are valid. Default 365, minimum 1. */
+  readonly days?: number;
+  /** The common name, which handlers see as the peer's name. Default: the `nodeId` if there is one, else `localhost`. */
+  readonly commonName?: string;
+  /**
+   * The node that may use the certificate; `*` is any node. Default for {@link createDevelopmentCertificates}: `*`. Default for `issue`: none, so its holder cannot
+   * join a cluster.
+   */
+  readonly nodeId?: string;
+  /** Makes a certificate that only clients can use: it names no host. Default false. */
+  readonly isClient?: boolean;
+  /** The current time in milliseconds since 1970. Default: the system clock. */
+  readonly nowMs?: number;
+}
+
+/** A certificate and its private key, as PEM texts. */
+export interface MadeCertificate {
+  readonly cert: string;
+  readonly key: string;
+}
+
+/** A certificate authority, and a certificate that it signed. Servers and clients can use the same one. */
+export interface DevelopmentCertificates {
+  readonly ca: MadeCertificate;
+  readonly node: MadeCertificate;
+}
+
+export interface DevelopmentAuthority extends MadeCertificate {
+  /** Signs a new certificate with a new key. */
+  issue(options?: AllowUndefined<DevelopmentCertificateOptions>): Promise<MadeCertificate>;
+}
+
+/**
+ * Creates an authority and a node certificate (EC P-256) for development and tests. Not for production: nothing protects the authority's key.
+ *
+ * @throws RpcError `INVALID_ARGUMENT` for an option that cannot be used.
+ * @example
+ * const { ca, node } = await createDevelopmentCertificates({ hosts: ['worker.local'] });
+ * const server = new Server({ cert: node.cert, key: node.key });
+ */
+export async function createDevelopmentCertificates(
+  options: AllowUndefined<DevelopmentCertificateOptions> = {},
+): Promise<DevelopmentCertificates> {
+  const authority = await createDevelopmentAuthority(options);
+  return {
+    ca: { cert: authority.cert, key: authority.key },
+    node: await authority.issue({ nodeId: ANY_NODE, ...withoutUndefined(options) }),
+  };
+}
+
+/** Creates only an authority, which can sign several certificates. Of the options it uses `days` and `nowMs`. */
+export async function createDevelopmentAuthority(
+  options: AllowUndefined<DevelopmentCertificateOptions> = {},
+): Promise<DevelopmentAuthority> {
+  checkOptions(options as DevelopmentCertificateOptions);
+  const x509 = await loadX509Library();
+  const keys = await generateKeys();
+  // With two authorities of the same name, TLS reports a bad signature instead of an unknown authority.
+  const name = [{ CN: [`RpcNet development CA ${randomBytes(4).toString('hex')}`] }];
+  const certificate = await x509.X509CertificateGenerator.createSelfSigned({
+    ...validity(options as DevelopmentCertificateOptions),
+    serialNumber: randomSerial(),
+    name,
+    keys,
+    signingAlgorithm: ALGORITHM,
+    extensions: [
+      new x509.BasicConstraintsExtension(true, 0, true),
+      new x509.KeyUsagesExtension(x509.KeyUsageFlags.keyCertSign | x509.KeyUsageFlags.cRLSign, true),
+      await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
+    ],
+  });
+  return authorityOf({ cert: certificate.toString('pem').concat('\n'), key: keyPem(keys) });
+}
+
+/** The authority whose certificate and key were written to files earlier. @throws RpcError `INVALID_ARGUMENT` when they do not belong together. */
+export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthority {
+  const { publicKey } = checkKeyPair({ cert, key, certName: 'the certificate of the authority', keyName: 'its key' });
+  const issue = async (options: DevelopmentCertificateOptions = {}): Promise<MadeCertificate> => {
+    checkOptions(options);
+    const x509 = await loadX509Library();
+    const own = await generateKeys();
+    const issuer = {
+      publicKey: await importKey('spki', publicKey.export({ type: 'spki', format: 'der' }), 'verify'),
+      privateKey: await importKey('pkcs8', createPrivateKey(key).export({ type: 'pkcs8', format: 'der' }), 'sign'),
+    };
+    const leaf = await x509.X509CertificateGenerator.create({
+      ...validity(options),
+      serialNumber: randomSerial(),
+      // In a plain string, the library would interpret quotes, backslashes and a leading #.
+      subject: new x509.Name([{ CN: [{ utf8String: commonNameOf(options) }] }]),
+      issuer: new x509.X509Certificate(cert).subject,
+      publicKey: own.publicKey,
+      signingKey: issuer.privateKey,
+      signingAlgorithm: ALGORITHM,
+      extensions: await leafExtensions(x509, { ...options, own: own.publicKey, issuer: issuer.publicKey }),
+    });
+    return { cert: leaf.toString('pem').concat('\n'), key: keyPem(own) };
+  };
+  return { cert, key, issue };
+}
+
+function importKey(format: 'spki' | 'pkcs8', der: Buffer, usage: 'sign' | 'verify'): Promise<webcrypto.CryptoKey> {
+  return crypto.subtle.importKey(format, der, ALGORITHM, true, [usage]);
+}
+
+function commonNameOf({ commonName, nodeId }: DevelopmentCertificateOptions): string {
+  return commonName ?? (nodeId === undefined || nodeId === ANY_NODE ? DEFAULT_COMMON_NAME : nodeId);
+}
+
+function checkOptions(options: DevelopmentCertificateOptions): void {
+  expectNames('', options, { hosts: true, days: true, commonName: true, nodeId: true, isClient: true, nowMs: true });
+  if (options.days !== undefined) expectInteger('days', options.days, 1);
+  if (options.commonName !== undefined) expectText('commonName', options.commonName);
+  if (options.nodeId !== undefined) expectText('nodeId', options.nodeId);
+  if (options.isClient && options.nodeId !== undefined)
+    throw invalidArgument('nodeId', 'none, because a node is not only a client', options.nodeId);
+  options.hosts?.forEach((host, index) => {
+    if (isIP(host) === 0 && !DNS_NAME.test(host)) throw invalidArgument(`hosts[${index}]`, 'a DNS name or an IP address', host);
+  });
+}
+
+interface LeafOptions extends DevelopmentCertificateOptions {
+  readonly own: webcrypto.CryptoKey;
+  readonly issuer: webcrypto.CryptoKey;
+}
+
+async function leafExtensions(x509: X509Library, options: LeafOptions): Promise<Extension[]> {
+  const { serverAuth, clientAuth } = x509.ExtendedKeyUsage;
+  const names = subjectNames(options);
+  return [
+    new x509.BasicConstraintsExtension(false, undefined, true),
+    new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
+    new x509.ExtendedKeyUsageExtension(options.isClient ? [clientAuth] : [serverAuth, clientAuth]),
+    ...(names.length === 0 ? [] : [new x509.SubjectAlternativeNameExtension(names)]),
+    await x509.SubjectKeyIdentifierExtension.create(options.own),
+    await x509.AuthorityKeyIdentifierExtension.create(options.issuer),
+  ];
+}
+
+function subjectNames({ hosts = [], isClient = false, nodeId }: DevelopmentCertificateOptions): JsonGeneralName[] {
+  const names = [...new Set([...(isClient ? [] : ALWAYS_NAMED), ...hosts])].map(toGeneralName);
+  return nodeId === undefined ? names : [...names, { type: 'url', value: nodeName(nodeId) }];
+}
+
+function toGeneralName(host: string): JsonGeneralName {
+  return { type: isIP(host) === 0 ? 'dns' : 'ip', value: host };
+}
+
+function validity(options: DevelopmentCertificateOptions): { notBefore: Date; notAfter: Date } {
+  const nowMs = options.nowMs ?? Date.now();
+  const days = options.days ?? DEFAULT_DAYS;
+  return { notBefore: new Date(nowMs - CLOCK_TOLERANCE_MS), notAfter: new Date(nowMs + days * DAY_MS) };
+}
+
+/** 16 random bytes, positive and without a leading zero byte (RFC 5280, 4.1.2.2). */
+function randomSerial(): string {
+  const serial = randomBytes(16);
+  serial[0] = ((serial[0] ?? 0) & 0x7f) | 0x40;
+  return serial.toString('hex');
+}
+
+async function generateKeys(): Promise<webcrypto.CryptoKeyPair> {
+  return crypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
+}
+
+function keyPem(keys: webcrypto.CryptoKeyPair): string {
+  return KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString();
+}
+
+const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
+const ALWAYS_NAMED: readonly string[] = ['localhost', '127.0.0.1', '::1'];
+const DEFAULT_COMMON_NAME = 'localhost';
+const DEFAULT_DAYS = 365;
+const DNS_NAME = /^(?:\*\.)?(?:[\w-]{1,63}\.)*[\w-]{1,63}$/;
+const DAY_MS = 86_400_000;
+
+/** Lets machines whose clock is a little behind accept a new certificate. */
+const CLOCK_TOLERANCE_MS = 5 * 60_000;
+
+/** @internal */
+export type X509Library = typeof import('@peculiar/x509');
+
+/**
+ * Loads the certificate library when it is first needed: running servers and clients do not use it.
+ *
+ * One of its dependencies (tsyringe) only loads if two functions of the old metadata proposal exist. They are defined during the import and then removed, so that no
+ * other library sees them.
+ * @internal
+ */
+export async function loadX509Library(): Promise<X509Library> {
+  const reflect: Partial<MetadataReflect> & typeof Reflect = Reflect;
+  if (reflect.getMetadata !== undefined) return import('@peculiar/x509');
+  reflect.getMetadata = noMetadata;
+  reflect.getOwnMetadata = noMetadata;
+  try {
+    return await import('@peculiar/x509');
+  } finally {
+    delete reflect.getMetadata;
+    delete reflect.getOwnMetadata;
+  }
+}
+
+interface MetadataReflect {
+  getMetadata: (key: unknown, target: unknown) => unknown;
+  getOwnMetadata: (key: unknown, target: unknown) => unknown;
+}
+
+function noMetadata(): undefined {
+  return undefined;
+}

@@ -1,0 +1,218 @@
+import { existsSync, statSync } from 'node:fs';
+import { readdir, readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { expectNames, invalidArgument, invalidSecret } from '../../base/errors/expect.ts';
+import { isError, RpcError } from '../../base/errors/rpc-error.ts';
+import { mayBeSecret } from '../../base/errors/secrets.ts';
+import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
+import { namesAnyNode, soleNodeIdIn } from '../../base/util/node-names.ts';
+import { toPeerCertificate } from './peer-certificate.ts';
+import { checkKeyPair, parseCertificates, subjectOf } from './pem.ts';
+import { pemText } from './pem-text.ts';
+import { findSelfSigned } from './self-signed.ts';
+
+export interface IdentityPaths {
+  /** The certificate chain, leaf first. */
+  readonly certPath: string;
+  readonly keyPath: string;
+  /** The authorities whose certificates this side trusts. */
+  readonly caPath?: string;
+}
+
+/** PEM texts for the options of a server or a client. */
+export interface Identity {
+  readonly cert: string;
+  readonly key: string;
+  readonly ca?: string;
+}
+
+/**
+ * Reads and checks PEM files, so that mistakes are found at startup and not at the first connection. Expired authorities are left out, as long as one is valid.
+ *
+ * `paths` names the files, or is a folder as `rpcnet certs` writes it or a secret of Kubernetes fills it. A folder yields the certificate that
+ * `joinCluster` would use, or else that of its only client, with the authority as `ca`.
+ *
+ * `nowMs` is the current time in milliseconds since 1970. Default: the system clock.
+ * @throws RpcError `NOT_FOUND` for a missing file, `PERMISSION_DENIED` for an unreadable one, `INVALID_ARGUMENT` when a path is a key's text, a file is not PEM or
+ *   the key does not belong to the certificate, `FAILED_PRECONDITION` for a certificate that has expired or is not valid yet.
+ */
+export async function loadIdentity(paths: AllowUndefined<IdentityPaths> | string, nowMs: number = Date.now()): Promise<Identity> {
+  if (typeof paths === 'string') return loadFolder(paths, nowMs);
+  expectNames('', paths, { certPath: true, keyPath: true, caPath: true });
+  const { certPath, keyPath, caPath } = paths;
+  if (certPath === undefined || keyPath === undefined) throw invalidArgument(...WRONG_PATHS, paths);
+  const cert = await readPemFile(certPath, 'certPath');
+  const key = await readPemFile(keyPath, 'keyPath');
+  const ca = caPath === undefined ? undefined : await readPemFile(caPath, 'caPath');
+  const leaf = checkKeyPair({ cert, key, certName: certPath, keyName: keyPath });
+  checkValidity(certPath, leaf, nowMs);
+  const pair = { cert: pemText(cert), key: pemText(key) };
+  if (ca === undefined || caPath === undefined) return pair;
+  const all = parseCertificates(ca, caPath);
+  // After an authority was replaced, the file often has both. QUIC would go on trusting the expired one.
+  const unexpired = all.filter(({ validTo }) => nowMs <= Date.parse(validTo));
+  if (!unexpired.some(({ validFrom }) => nowMs >= Date.parse(validFrom)))
+    for (const authority of all) checkValidity(caPath, authority, nowMs);
+  return { ...pair, ca: unexpired.length === all.length ? pemText(ca) : unexpired.map(String).join('') };
+}
+
+async function loadFolder(folder: string, nowMs: number): Promise<Identity> {
+  expectFolder(folder);
+  if (folder === '' || (existsSync(folder) && !statSync(folder).isDirectory())) throw invalidArgument(...WRONG_PATHS, folder);
+  const nodeId = await findNodeId(folder, 'choose one with { certPath, keyPath, caPath }');
+  const hasNode = existsSync(nodePaths(folder, nodeId).keyPath);
+  return loadNodeIdentity(folder, hasNode ? nodeId : ((await findClient(folder)) ?? nodeId), nowMs);
+}
+
+/**
+ * Reads the certificates of a node from a folder: its own as `rpcnet certs --node` writes it; else `tls.crt`, `tls.key` and `ca.crt`, as in the secrets of
+ * Kubernetes; else the one that `rpcnet certs` writes for all nodes. A self-signed certificate needs no file for its authority.
+ * @throws RpcError as {@link loadIdentity}
+ */
+export async function loadNodeIdentity(folder: string, nodeId: string | undefined, nowMs?: number): Promise<Identity> {
+  expectFolder(folder);
+  const { caPath, ...paths } = nodePaths(folder, nodeId);
+  if (!existsSync(caPath)) {
+    const pair = await loadIdentity(paths, nowMs);
+    if (findSelfSigned(pair.cert)) return { ...pair, ca: pair.cert };
+  }
+  return loadIdentity({ ...paths, caPath }, nowMs);
+}
+
+/**
+ * The node whose own certificate is in a folder, as `rpcnet certs --node` writes it. Undefined if there is none, or if the folder has a certificate that
+ * {@link loadNodeIdentity} finds without a name. Certificates of clients and operators do not count, nor do those without a key beside one with a key.
+ * @throws RpcError `INVALID_ARGUMENT` if there are several, and as {@link loadIdentity}
+ */
+export async function findNodeId(folder: string, advice = 'set nodeId to the name of this one'): Promise<string | undefined> {
+  if (existsSync(nodePaths(folder, undefined).certPath)) return undefined;
+  const files = await listFolder(folder);
+  const nodeIds: string[] = [];
+  for (const file of files.filter((name) => name.endsWith('_cert.pem') && name !== `${AUTHORITY}_cert.pem`).sort()) {
+    const path = join(folder, file);
+    const nodeId = nodeIdOf(await readPemFile(path, 'identity'), path);
+    if (nodeId !== undefined && file === `${certificateFileName(nodeId)}_cert.pem`) nodeIds.push(nodeId);
+  }
+  const withKeys = nodeIds.filter((nodeId) => files.includes(`${certificateFileName(nodeId)}_key.pem`));
+  const found = withKeys.length > 0 ? withKeys : nodeIds;
+  if (found.length <= 1) return found[0];
+  throw new RpcError('INVALID_ARGUMENT', `${folder} has the certificates of several nodes (${found.join(', ')}): ${advice}`);
+}
+
+/**
+ * Reads the certificate of the only client in a folder, or else what {@link loadNodeIdentity} finds.
+ * @throws RpcError `INVALID_ARGUMENT` if there are several, and as {@link loadIdentity}
+ */
+export async function loadCallerIdentity(folder: string): Promise<Identity> {
+  expectFolder(folder);
+  const name = (await findClient(folder)) ?? (await findNodeId(folder));
+  if (existsSync(nodePaths(folder, name).certPath)) return loadNodeIdentity(folder, name);
+  throw new RpcError(
+    'FAILED_PRECONDITION',
+    `The folder ${folder} has no certificate. Create one with the cluster's authority: npx rpcnet certs --client NAME`,
+  );
+}
+
+/** The name of the only client with a certificate and key in a folder. @throws RpcError `INVALID_ARGUMENT` if there are several */
+async function findClient(folder: string): Promise<string | undefined> {
+  const files = await listFolder(folder);
+  const clients: string[] = [];
+  for (const name of files.flatMap((file) => /^(.+)_key\.pem$/u.exec(file)?.[1] ?? [])) {
+    if (name === AUTHORITY || !files.includes(`${name}_cert.pem`)) continue;
+    const path = join(folder, `${name}_cert.pem`);
+    if (!namesAnyNode(toPeerCertificate(parseCertificates(await readPemFile(path, 'identity'), path)[0]))) clients.push(name);
+  }
+  if (clients.length > 1)
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `${folder} has the certificates of several clients (${clients.join(', ')}): choose one with loadIdentity({ certPath, keyPath, caPath })`,
+    );
+  return clients[0];
+}
+
+/** The node that a certificate names, if it fits no other. Errors call it `name`. @throws RpcError `INVALID_ARGUMENT` */
+export function nodeIdOf(cert: string, name: string): string | undefined {
+  return soleNodeIdIn(toPeerCertificate(parseCertificates(cert, name)[0]));
+}
+
+function expectFolder(folder: string): void {
+  if (!existsSync(folder) && mayBeSecret(folder))
+    throw invalidSecret('identity', 'the path of a folder that exists, not the text of a key or certificate');
+}
+
+function nodePaths(folder: string, nodeId: string | undefined): Required<IdentityPaths> {
+  const own = certificateFileName(nodeId ?? SHARED);
+  const hasOwn = nodeId !== undefined && own !== AUTHORITY && existsSync(join(folder, `${own}_cert.pem`));
+  if (!hasOwn && existsSync(join(folder, 'tls.crt')))
+    return { certPath: join(folder, 'tls.crt'), keyPath: join(folder, 'tls.key'), caPath: join(folder, 'ca.crt') };
+  const name = hasOwn ? own : SHARED;
+  return {
+    certPath: join(folder, `${name}_cert.pem`),
+    keyPath: join(folder, `${name}_key.pem`),
+    caPath: join(folder, `${AUTHORITY}_cert.pem`),
+  };
+}
+
+/** How the files of a node or client begin in that folder. A node may be called after its address. */
+export function certificateFileName(name: string): string {
+  return name.replace(/[^\w.-]/g, '_');
+}
+
+const WRONG_PATHS = ['the argument of loadIdentity', 'the path of a folder, or { certPath, keyPath, caPath }'] as const;
+const AUTHORITY = 'ca';
+const SHARED = 'test';
+
+/** A missing folder counts as empty, so that the error names the certificate to create. */
+async function listFolder(folder: string): Promise<readonly string[]> {
+  try {
+    return await readdir(folder);
+  } catch (cause) {
+    const code = systemCodeOf(cause);
+    // A folder with mode 711 cannot be listed, but a file with a known name can be read.
+    if (code === 'ENOENT' || (code === 'EACCES' && existsSync(nodePaths(folder, undefined).certPath))) return [];
+    // The cause quotes the value, and the text of a key is too long for a path.
+    expectFolder(folder);
+    throw readError(folder, cause);
+  }
+}
+
+async function readPemFile(path: string, option: string): Promise<string> {
+  try {
+    return await readFile(path, 'latin1');
+  } catch (cause) {
+    // The cause quotes the value too. A program without types may have passed the bytes of a file.
+    if (mayBeSecret(String(path)) && !existsSync(path))
+      throw invalidSecret(option, 'the path of a file that exists, not the text of a key or certificate');
+    throw readError(path, cause);
+  }
+}
+
+function readError(path: string, cause: unknown): RpcError {
+  const code = systemCodeOf(cause);
+  if (code === 'ENOENT')
+    return new RpcError('NOT_FOUND', `File not found: ${path}; create certificates with: npx rpcnet certs --out certs`, { cause });
+  if (code === 'EACCES' || code === 'EPERM')
+    return new RpcError('PERMISSION_DENIED', `Permission denied to read ${path} (${code})`, { cause });
+  return new RpcError('INVALID_ARGUMENT', `Cannot read ${path}: ${isError(cause) ? cause.message : String(cause)}`, {
+    cause,
+  });
+}
+
+function systemCodeOf(cause: unknown): unknown {
+  return isError(cause) && 'code' in cause ? cause.code : undefined;
+}
+
+type DatedCertificate = Parameters<typeof subjectOf>[0];
+
+function checkValidity(path: string, certificate: DatedCertificate, nowMs: number): void {
+  const what = `The certificate in ${path} (${subjectOf(certificate)})`;
+  if (nowMs > Date.parse(certificate.validTo)) {
+    throw new RpcError(
+      'FAILED_PRECONDITION',
+      `${what} expired on ${certificate.validTo}; renew it; for development: npx rpcnet certs --out certs --force`,
+    );
+  }
+  if (nowMs < Date.parse(certificate.validFrom)) {
+    throw new RpcError('FAILED_PRECONDITION', `${what} is not valid before ${certificate.validFrom}; check the clock of this machine`);
+  }
+}

@@ -1,0 +1,42 @@
+import type { X509Certificate } from 'node:crypto';
+import type { Pem } from '../../base/interfaces/transport.ts';
+import { parseCertificates } from './pem.ts';
+import { pemBlock, pemText } from './pem-text.ts';
+import { findSelfSigned, isSelfSigned } from './self-signed.ts';
+
+/**
+ * Returns `ca` for `node:tls`. If it has this side's own self-signed certificate, that is trusted for servers and for clients, whatever
+ * purposes it lists.
+ */
+export function toOpenSslTrust(ca: Pem, cert: Pem | undefined): string {
+  const own = findSelfSigned(cert);
+  return own?.keyUsage === undefined ? pemText(ca) : markTrusted(pemText(ca), own);
+}
+
+/** The same for a server, where intermediate authorities without their issuer must be marked as trust anchors. */
+export function toOpenSslServerTrust(ca: Pem, cert: Pem): string {
+  const all = parseCertificates(ca, 'ca');
+  const anchors = all.filter(
+    (certificate) =>
+      certificate.ca &&
+      !all.some((issuer) => certificate.checkIssued(issuer)) &&
+      // The mark overrides the purposes of a certificate.
+      (certificate.keyUsage?.includes(CLIENT_AUTH) ?? true),
+  );
+  return anchors.reduce(markTrusted, toOpenSslTrust(ca, cert));
+}
+
+/** Whether `ca` has a certificate that is not a root: an intermediate authority, or the pinned certificate of a peer. */
+export function hasIssuedCertificate(ca: Pem): boolean {
+  return !parseCertificates(ca, 'ca').every(isSelfSigned);
+}
+
+function markTrusted(pem: string, certificate: X509Certificate): string {
+  const trusted = pemBlock('TRUSTED CERTIFICATE', Buffer.concat([certificate.raw, TRUST_SETTINGS]).toString('base64'));
+  return pem.replace(pemText(String(certificate)), trusted);
+}
+
+/** What `openssl x509 -addtrust serverAuth -addtrust clientAuth` appends. */
+const TRUST_SETTINGS = Buffer.from('3016301406082b0601050507030106082b06010505070302', 'hex');
+/** The extended key usage of client certificates: RFC 5280, 4.2.1.12. */
+const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2';

@@ -1,0 +1,58 @@
+import type { Pem } from '../../base/interfaces/transport.ts';
+
+/**
+ * Returns the PEM blocks of a text in their standard form (RFC 7468), and nothing else. It undoes what editors, YAML files and environment variables do to them:
+ * a byte order mark, UTF-16, indentation, and line breaks that became spaces or a literal `\n`.
+ */
+export function pemText(pem: Pem): string {
+  const text = rawText(pem)
+    .replaceAll('\0', '')
+    .replace(/\\+[rn]/g, '\n');
+  return Array.from(text.matchAll(BLOCK), ([block, label = '', body = '']) =>
+    // An encrypted key of the traditional kind has header lines.
+    body.includes(':') ? `${block}\n` : pemBlock(label, body.replace(/[^\w+/=]|_/g, '')),
+  ).join('');
+}
+
+/** Wraps base64 in a block. */
+export function pemBlock(label: string, base64: string): string {
+  return `-----BEGIN ${label}-----\n${base64.replace(/.{1,64}/g, '$&\n')}-----END ${label}-----\n`;
+}
+
+/** Says what a text without the wanted block is instead, and how to convert it. Undefined if it is nothing known. `name` is an option or a path. */
+export function describeOtherFormat(pem: Pem, wanted: 'certificate' | 'private key', name: string): string | undefined {
+  const text = rawText(pem);
+  const file = fileOf(name);
+  const isKey = wanted === 'private key';
+  if (text.startsWith('0') && text.slice(0, 9).includes(PKCS12_VERSION)) {
+    const part = isKey ? '-nocerts -nodes -out key.pem' : '-nokeys -out cert.pem';
+    return `it is a PKCS#12 file (.p12, .pfx); convert it with: openssl pkcs12 -in ${file} ${part}`;
+  }
+  if (text.startsWith('0') && !/^[ -~\s]*$/.test(text)) {
+    const command = isKey ? `pkey -inform der -in ${file} -out key.pem` : `x509 -inform der -in ${file} -out cert.pem`;
+    return `it is binary DER; convert it with: openssl ${command}`;
+  }
+  if (text.trimStart().startsWith(BEGIN_IN_BASE64)) return `it is PEM that was encoded in base64 again; decode it with: base64 -d ${file}`;
+  const label = /-----BEGIN ([^-]+)-----/.exec(pemText(pem))?.[1];
+  if (label === 'PKCS7') return `it is a PKCS#7 bundle; convert it with: openssl pkcs7 -print_certs -in ${file} -out cert.pem`;
+  if (label !== undefined) return `it has a block "${label}"; check that it is the right file, and that cert and key are not swapped`;
+  if (text.includes('-----BEGIN ')) return 'its block has no matching END line; copy all of it, and put it in quotes in a .env file';
+  return /^.{1,255}\.(?:pem|crt|cer|key)$/i.test(text) ? 'it is a path; pass the content of the file, or use loadIdentity' : undefined;
+}
+
+/** What a command in an error message calls the file: its path, or a placeholder if `name` is that of an option. */
+export function fileOf(name: string): string {
+  return /[./\\]/.test(name) ? name : 'FILE';
+}
+
+/** The text as it was given. Like `node:tls`, it takes a list too. */
+export function rawText(pem: Pem | readonly Pem[]): string {
+  if (typeof pem === 'string') return pem;
+  if (Array.isArray(pem)) return pem.map(rawText).join('\n');
+  return ArrayBuffer.isView(pem) ? Buffer.from(pem.buffer, pem.byteOffset, pem.byteLength).toString('latin1') : '';
+}
+
+const BLOCK = /-----BEGIN ([A-Z\d ]+)-----((?:(?!-----).)*)-----END \1-----/gs;
+/** How the content of such a file begins: RFC 7292, 4. */
+const PKCS12_VERSION = '\x02\x01\x030';
+const BEGIN_IN_BASE64 = 'LS0tLS1CRUdJTi';

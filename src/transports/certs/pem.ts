@@ -1,0 +1,87 @@
+import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto';
+import { isError, RpcError } from '../../base/errors/rpc-error.ts';
+import type { Pem } from '../../base/interfaces/transport.ts';
+import { describeOtherFormat, fileOf, pemText } from './pem-text.ts';
+
+/**
+ * Parses the certificates of a PEM text, leaf first in a chain. Errors call it `name`, for example `cert` or the path of a file.
+ *
+ * @throws RpcError `INVALID_ARGUMENT` when there is none, or one cannot be read.
+ */
+export function parseCertificates(pem: Pem, name: string): readonly [X509Certificate, ...X509Certificate[]] {
+  const blocks = pemText(pem).match(CERTIFICATE_BLOCK) ?? [];
+  const [first, ...rest] = blocks.map((block, index) => parseCertificate(block, `certificate ${index + 1} of ${name}`));
+  if (first === undefined) throw notPem(pem, 'certificate', name);
+  return [first, ...rest];
+}
+
+/**
+ * Parses the private key of a PEM text.
+ *
+ * @throws RpcError `INVALID_ARGUMENT` when there is none, it is protected by a passphrase, or it cannot be read.
+ */
+export function parsePrivateKey(pem: Pem, name: string): KeyObject {
+  const text = pemText(pem);
+  if (!PRIVATE_KEY_BLOCK.test(text)) throw notPem(pem, 'private key', name);
+  if (ENCRYPTED.test(text)) {
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `${name} is protected by a passphrase; decrypt it with: openssl pkey -in ${fileOf(name)} -out plain_key.pem`,
+    );
+  }
+  try {
+    return createPrivateKey(text);
+  } catch (cause) {
+    throw new RpcError('INVALID_ARGUMENT', `${name} is not a valid private key: ${messageOf(cause)}`, { cause });
+  }
+}
+
+/** A certificate and its key, with their names for error messages. */
+export interface KeyPair {
+  readonly cert: Pem;
+  readonly key: Pem;
+  readonly certName: string;
+  readonly keyName: string;
+}
+
+/**
+ * Checks that certificate and key are valid and belong together, and returns the leaf certificate.
+ *
+ * @throws RpcError `INVALID_ARGUMENT` naming the part that is wrong.
+ */
+export function checkKeyPair(pair: KeyPair): X509Certificate {
+  const [leaf] = parseCertificates(pair.cert, pair.certName);
+  const key = parsePrivateKey(pair.key, pair.keyName);
+  if (leaf.checkPrivateKey(key)) return leaf;
+  throw new RpcError(
+    'INVALID_ARGUMENT',
+    `The private key ${pair.keyName} does not belong to the certificate ${pair.certName} (${subjectOf(leaf)}): pass two that were created together`,
+  );
+}
+
+/** The subject of a certificate on one line, for messages. */
+export function subjectOf(certificate: X509Certificate): string {
+  // Node.js returns undefined for an empty one, which certificates with only alternative names have.
+  return (certificate.subject as string | undefined)?.replaceAll('\n', ', ') || 'no subject';
+}
+
+function notPem(pem: Pem, wanted: 'certificate' | 'private key', name: string): RpcError {
+  const reason = describeOtherFormat(pem, wanted, name) ?? `expected a block "-----BEGIN ${wanted.toUpperCase()}-----"`;
+  return new RpcError('INVALID_ARGUMENT', `${name} contains no PEM ${wanted}: ${reason}`);
+}
+
+function parseCertificate(block: string, name: string): X509Certificate {
+  try {
+    return new X509Certificate(block);
+  } catch (cause) {
+    throw new RpcError('INVALID_ARGUMENT', `${name} is not valid: ${messageOf(cause)}`, { cause });
+  }
+}
+
+function messageOf(thrown: unknown): string {
+  return isError(thrown) ? thrown.message : String(thrown);
+}
+
+const CERTIFICATE_BLOCK = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+const PRIVATE_KEY_BLOCK = /-----BEGIN [A-Z ]*PRIVATE KEY-----/;
+const ENCRYPTED = /-----BEGIN ENCRYPTED PRIVATE KEY-----|Proc-Type: 4,ENCRYPTED/;

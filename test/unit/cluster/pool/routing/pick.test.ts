@@ -1,0 +1,126 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import {
+  type Address,
+  addressedWorkers,
+  freeWorkers,
+  type Marks,
+  type Workers,
+  workerAt,
+} from '../../../../../src/cluster/pool/routing/pick.ts';
+import { createWorker } from '../../../../../src/cluster/pool/routing/worker.ts';
+import { WorkerRegistry } from '../../../../../src/cluster/pool/worker-registry.ts';
+import type { NodeInfo } from '../../../../../src/cluster/swim/node-info.ts';
+import { FakeMembership, node } from './fake-membership.ts';
+
+const workers = (ids: string) => [...ids].map((id) => createWorker(node(id), () => undefined));
+/** Workers `a` and `b` are healthy, and `s` is suspect. */
+const POOL = { healthy: workers('ab'), suspect: workers('s') };
+
+type Marked = Partial<Record<keyof Marks, string>>;
+
+const NO_MARKS: Marks = { barred: [], avoided: [], failed: [], full: [], spare: [], last: [], preferred: [], failing: [] };
+
+const RULES: readonly (readonly [fact: string, marked: Marked, expected: string])[] = [
+  ['offers all healthy workers', {}, 'ab'],
+  ['never offers a barred worker', { barred: 'abs' }, ''],
+  ['offers a suspect worker when no healthy one is left', { barred: 'ab' }, 's'],
+  ['prefers an avoided worker to a suspect one', { avoided: 'ab' }, 'ab'],
+  ['prefers a worker that has not failed the call', { failed: 'a' }, 'b'],
+  ['prefers a worker that has failed the call to an avoided one', { failed: 'a', avoided: 'b' }, 'a'],
+  ['prefers a worker that has failed the call to a suspect one', { failed: 'ab' }, 'ab'],
+  ['prefers an avoided worker that has not failed the call to one that has', { avoided: 'ab', failed: 'a' }, 'b'],
+  ['passes over a full worker', { full: 'a' }, 'b'],
+  ['waits for full workers beside a suspect one', { full: 'ab' }, ''],
+  ['waits for a full worker beside an avoided one', { full: 'a', avoided: 'b' }, ''],
+  ['waits for a full worker beside one that has failed the call', { full: 'a', failed: 'b' }, ''],
+  ['takes a spare worker instead of waiting', { full: 'a', avoided: 'b', spare: 'b' }, 'b'],
+  ['takes no spare worker while a better one is free', { avoided: 'b', spare: 'b' }, 'a'],
+  ['takes no spare worker that is barred', { full: 'a', barred: 'b', spare: 'b' }, ''],
+  ['takes no spare worker that is full', { full: 'ab', avoided: 'b', spare: 'b' }, ''],
+  ['takes no spare worker that is suspect', { full: 'ab', spare: 's' }, ''],
+  ['takes no spare worker that has failed the call', { full: 'a', avoided: 'b', spare: 'b', failed: 'b' }, ''],
+  ['passes over a last worker while another one is free', { last: 'a' }, 'b'],
+  ['does not wait because of a last worker', { last: 'a', full: 'b' }, 'a'],
+  ['offers only the preferred workers', { preferred: 'a' }, 'a'],
+  ['offers the others while the preferred workers are full', { preferred: 'a', full: 'a' }, 'b'],
+  ['offers the others while the preferred workers are barred', { preferred: 'a', barred: 'a' }, 'b'],
+  ['offers the others while the preferred workers are avoided', { preferred: 'a', avoided: 'a' }, 'b'],
+  ['offers the others while the preferred workers are suspect', { preferred: 's' }, 'ab'],
+  ['offers the others once the preferred workers have failed the call', { preferred: 'a', failed: 'a' }, 'b'],
+  ['drops the preference while all preferred workers are failing', { preferred: 'a', failing: 'a' }, 'ab'],
+  ['keeps a failing worker among the preferred ones, so that it can recover', { preferred: 'ab', failing: 'a' }, 'ab'],
+];
+
+const CACHE = { services: ['Cache'] };
+const KEY: Address = { kind: 'owner', key: 'key-1' };
+const B: Address = { kind: 'node', nodeId: 'b' };
+
+interface Scene {
+  /** What differs from three alive workers `a`, `b` and `c` with the service `Cache`. The order of {@link KEY} is b, c, a. */
+  readonly nodes?: Readonly<Record<string, Partial<NodeInfo>>>;
+  readonly address?: Address;
+  readonly marked?: Marked;
+  readonly filter?: string;
+}
+
+const NOT_READY = { tags: { role: 'worker', notServing: 'Cache' } };
+const RELEASED = { services: undefined as never };
+const IN_EU = { tags: { role: 'worker', region: 'eu' } };
+
+const ADDRESS_RULES: readonly (readonly [fact: string, scene: Scene, expected: string])[] = [
+  ['leaves out a worker that lacks the service', { nodes: { b: { services: ['Mail'] }, c: { services: ['Mail'] } } }, 'a'],
+  ['tries a worker that has yet to register its first service', { nodes: { b: { services: [] } } }, 'abc'],
+  ['gives no key to a worker without services', { address: KEY, nodes: { a: { services: [] }, b: { services: [] }, c: RELEASED } }, 'c'],
+  ['tries a worker that does not announce its services', { nodes: { b: RELEASED } }, 'abc'],
+  ['leaves out the local node', { nodes: { b: { isLocal: true } } }, 'ac'],
+
+  ['offers only the owner of a key', { address: KEY }, 'b'],
+  ['counts the local node as an owner', { address: KEY, nodes: { b: { isLocal: true } } }, 'b'],
+  ['gives no key to a worker that lacks the service', { address: KEY, nodes: { b: { services: ['Mail'] } } }, 'c'],
+  ['gives no key to a worker that is not ready', { address: KEY, nodes: { b: NOT_READY } }, 'c'],
+  ['gives no key to a worker that has failed', { address: KEY, nodes: { b: { state: 'failed' } } }, 'c'],
+  ['gives no key to a worker outside the filter', { address: KEY, nodes: { a: IN_EU }, filter: 'region=eu' }, 'a'],
+  ['gives no key to a worker that does not announce its services', { address: KEY, nodes: { b: RELEASED } }, 'c'],
+  ['shares keys among such workers while there are no others', { address: KEY, nodes: { a: RELEASED, b: RELEASED, c: RELEASED } }, 'b'],
+  [
+    'keeps the owner whatever its load and capacity',
+    { address: KEY, nodes: { b: { load: 99, tags: { role: 'worker', capacity: '1' } } } },
+    'b',
+  ],
+  ['keeps an owner that is avoided or has failed the call', { address: KEY, marked: { avoided: 'b', failed: 'b' } }, 'b'],
+  ['keeps an owner that is not preferred', { address: KEY, marked: { preferred: 'a' } }, 'b'],
+  ['waits for a full owner, also beside a spare worker', { address: KEY, marked: { full: 'b', spare: 'a' } }, ''],
+  ['waits for an owner that cannot be reached', { address: KEY, marked: { barred: 'b' } }, ''],
+  ['waits for a suspect owner', { address: KEY, nodes: { b: { state: 'suspect' } } }, ''],
+
+  ['offers only the worker that the call names', { address: B, marked: { preferred: 'a' } }, 'b'],
+  ['offers the local node if the call names it', { address: B, nodes: { b: { isLocal: true } } }, 'b'],
+  ['offers a named worker that is suspect and avoided', { address: B, nodes: { b: { state: 'suspect' } }, marked: { avoided: 'b' } }, 'b'],
+  ['waits for a named worker that is full', { address: B, marked: { full: 'b' } }, ''],
+  ['offers no other worker if the named one has left', { address: B, nodes: { b: { state: 'left' } } }, ''],
+  ['offers no named worker that lacks the service', { address: B, nodes: { b: { services: ['Mail'] } } }, ''],
+  ['offers no named worker outside the filter', { address: B, nodes: { c: IN_EU }, filter: 'region=eu' }, ''],
+];
+
+function pick(workers: Workers, marked: Marked = {}): string {
+  const marks = Object.fromEntries(Object.entries(marked).map(([mark, ids]) => [mark, [new Set(ids)]]));
+  return freeWorkers(workers, { ...NO_MARKS, ...marks })
+    .map(({ nodeId }) => nodeId)
+    .join('');
+}
+
+describe('a pick', () => {
+  for (const [fact, marked, expected] of RULES) it(fact, () => assert.equal(pick(POOL, marked), expected));
+
+  for (const [fact, { nodes = {}, address, marked, filter }, expected] of ADDRESS_RULES)
+    it(fact, () => {
+      const registry = new WorkerRegistry(new FakeMembership(...[...'abc'].map((id) => node(id, { ...CACHE, ...nodes[id] }))));
+      const pool = registry.poolOf(filter).withService('Cache');
+      assert.equal(pick(address ? addressedWorkers(workerAt(pool, address), address) : pool, marked), expected);
+    });
+
+  it('returns the same list while no worker is marked', () => {
+    assert.equal(freeWorkers(POOL, NO_MARKS), POOL.healthy);
+  });
+});

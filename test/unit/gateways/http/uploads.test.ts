@@ -1,0 +1,83 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import { z } from 'zod';
+import { HttpGateway } from '../../../../src/http.ts';
+import { defineService, stream } from '../../../../src/index.ts';
+import { TestNetwork } from '../../../../src/testing.ts';
+
+const Bytes = stream(z.instanceof(Uint8Array));
+const files = defineService('Files', {
+  progress: { input: Bytes, output: stream(z.string()) },
+  echo: { input: Bytes, output: Bytes },
+  count: { input: Bytes, output: z.number() },
+});
+const service = files.implement({
+  async *echo(file) {
+    yield* file;
+  },
+  async *progress(file) {
+    yield 'begun…';
+    for await (const chunk of file) if (chunk[0] === 1) return;
+  },
+  async count(file) {
+    let bytes = 0;
+    for await (const chunk of file) bytes += chunk.length;
+    return bytes;
+  },
+});
+
+describe('an upload that makes no progress', () => {
+  it('gets 408 when its client stops sending', async () => {
+    const { network, post } = start();
+    const response = await network.run(post('/count', new ReadableStream({ start: (body) => body.enqueue(new Uint8Array(1)) })));
+    assert.equal(response.status, 408);
+  });
+
+  it('fails, and is read to its end, when its client reads no response before that end', async () => {
+    const { network, post } = start();
+    let chunks = 0;
+    const body = new ReadableStream({ pull: (file) => (++chunks < 1_000 ? file.enqueue(new Uint8Array(65_536)) : file.close()) });
+    const response = await network.run(post('/echo', body));
+    await network.advance(50_000);
+    assert.ok(chunks < 1_000);
+    await network.advance(20_000);
+    assert.equal(chunks, 1_000);
+    await assert.rejects(network.run(response.arrayBuffer()), { code: 'INTERNAL' });
+  });
+});
+
+describe('the response to an upload', () => {
+  async function responseAfter(last: (file: WritableStreamDefaultWriter) => unknown): Promise<{ response: Response; text: string }> {
+    const { network, post } = start();
+    const { readable, writable } = new TransformStream();
+    const pending = post('/progress', readable);
+    await network.advance(40_000);
+    assert.equal(await Promise.race([pending, 'held']), 'held');
+    last(writable.getWriter());
+    const response = await network.run(pending);
+    return { response, text: await network.run(response.text()) };
+  }
+
+  it('begins when the file has ended', async () => {
+    assert.match((await responseAfter((file) => file.close())).text, /^data: "begun…".*event: end/su);
+  });
+
+  it('has the status of an upload that fails after the first event', async () => {
+    assert.equal((await responseAfter((file) => file.write(new Uint8Array(11)))).response.status, 413);
+  });
+
+  it('is sent with its length if it ends before the file', async () => {
+    const { response, text } = await responseAfter((file) => file.write(Uint8Array.of(1)));
+    assert.match(text, /event: end/);
+    assert.equal(response.headers.get('content-length'), String(Buffer.byteLength(text)));
+  });
+});
+
+function start(): { network: TestNetwork; post: (path: string, body: ReadableStream) => Promise<Response> } {
+  const network = new TestNetwork();
+  const gateway = new HttpGateway(service, { runtime: network.host('gateway') })
+    .route('/echo', files.methods.echo, { download: {} })
+    .route('/progress', files.methods.progress, { maxFileBytes: 10 })
+    .route('/count', files.methods.count);
+  return { network, post: (path, body) => gateway.fetch(new Request(`http://gateway${path}`, { method: 'POST', duplex: 'half', body })) };
+}

@@ -1,0 +1,72 @@
+import assert from 'node:assert/strict';
+import { describe, it } from 'node:test';
+import fc from 'fast-check';
+import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
+import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
+import { AnyCodec, readAny, writeAny } from '../../../../src/rpc/wire/values/any.ts';
+
+/** Few keys, so that messages often have the keys of the one before, or some of them. */
+const key = fc.constantFrom('a', 'ab', 'b', '7', '__proto__', 'größe', '\ud83d', 'k'.repeat(300));
+const record = (value: fc.Arbitrary<unknown>) =>
+  fc.array(fc.tuple(key, value), { maxLength: 3 }).map((entries) => Object.fromEntries(entries));
+const message = fc.oneof(record(fc.nat(3)), record(record(fc.nat(3))), fc.array(record(fc.nat(3)), { maxLength: 12, size: 'max' }));
+const messages = fc
+  .array(fc.tuple(message, fc.integer({ min: 1, max: 2 })), { maxLength: 12 })
+  .map((all) => all.flatMap(([value, times]) => Array(times).fill(value)));
+
+describe('a codec that knows the keys of its last message', () => {
+  it('writes the same bytes as one that does not', () => {
+    fc.assert(
+      fc.property(messages, (values) => {
+        const codec = new AnyCodec();
+        for (const value of values)
+          assert.deepEqual(
+            bytesOf((writer) => codec.write(writer, value)),
+            bytesOf((writer) => writeAny(writer, value)),
+          );
+      }),
+    );
+  });
+
+  it('reads the same values, and charges the same memory', () => {
+    fc.assert(
+      fc.property(messages, (values) => {
+        const codec = new AnyCodec();
+        for (const value of values) {
+          const bytes = bytesOf((writer) => writeAny(writer, value));
+          assert.deepEqual(
+            outcomeOf(bytes, (reader) => codec.read(reader)),
+            outcomeOf(bytes, readAny),
+          );
+        }
+      }),
+    );
+  });
+
+  it('refuses a message that ends inside the known keys, whatever follows it in memory', () => {
+    const codec = new AnyCodec();
+    const bytes = bytesOf((writer) => writeAny(writer, { orderId: 1, item: 'lamp' }));
+    codec.read(new ByteReader(bytes));
+    for (let end = 1; end < bytes.length; end++)
+      assert.throws(() => codec.read(new ByteReader(bytes, 0, end)), { name: 'MalformedBytesError' });
+  });
+
+  it('keeps no view of its input, which is used again', () => {
+    const codec = new AnyCodec();
+    const bytes = bytesOf((writer) => writeAny(writer, { a: 1 }));
+    codec.read(new ByteReader(bytes));
+    bytes.set(bytesOf((writer) => writeAny(writer, { b: 1 })));
+    assert.deepEqual(codec.read(new ByteReader(bytes)), { b: 1 });
+  });
+});
+
+function bytesOf(write: (writer: ByteWriter) => void): Buffer {
+  const writer = new ByteWriter();
+  write(writer);
+  return Buffer.from(writer.take());
+}
+
+function outcomeOf(bytes: Buffer, read: (reader: ByteReader) => unknown) {
+  const reader = new ByteReader(bytes);
+  return [read(reader), reader.remaining, reader.memoryTaken, reader.wideTextBytes];
+}
