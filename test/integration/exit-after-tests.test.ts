@@ -49,6 +49,6 @@ describe('the runner of the tests', () => {
         timeout: 60_000,
       });
       assert.equal(status, 1);
-      assert.match(stdout, /FAILED leaves a server open.*the assertion.*src\/errors\/expect\.ts:\d+.*\n1 passed/s);
+      assert.match(stdout, /FAILED leaves a server open.*the assertion.*src\/base\/errors\/expect\.ts:\d+.*\n1 passed/s);
     });
 });
