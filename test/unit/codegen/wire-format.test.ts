@@ -12,7 +12,7 @@ const request = (method: { readonly request: unknown }): Codec<unknown> => metho
 
 const ONE = '000000000000f03f';
 
-// Whoever changes a row here changes what peers of other versions read: raise the version in src/codegen/emit/fingerprint.ts.
+// Whoever changes a row here changes what peers of other versions read: raise the version in src/codegen/emit/fingerprints.ts.
 const FORMAT: readonly (readonly [what: string, codec: Codec<unknown>, value: unknown, hex: string])[] = [
   [
     'parameters stand one after the other',

@@ -9,22 +9,31 @@ test('docs/internals/architecture.md names every entry point and command of the 
   const entries = Object.keys(exports)
     .filter((name) => name !== './package.json')
     .map((name) => name.replace(/^\./, 'rpcnet'));
-  const section = sectionOf(readDocument('docs/internals/architecture.md'), 'Layers');
+  const section = sectionOf(readDocument('docs/internals/architecture.md'), 'The parts');
   assert.deepEqual(
     [...entries, ...Object.keys(bin)].filter((name) => !section.includes(`\`${name}\``)),
     [],
   );
 });
 
-test('every file that the architecture and the security model name is there', () => {
-  const files = readdirSync(join(REPOSITORY, 'src'), { recursive: true, encoding: 'utf8' });
-  const text = readDocument('docs/internals/architecture.md') + readDocument('docs/internals/security-model.md');
-  const named = [...text.matchAll(/`(?:src\/)?([\w/-]+\.ts)`/g)].map((match) => match[1] ?? '');
-  const isThere = (name: string): boolean =>
-    name.startsWith('generated/') || name === 'codec.ts' || files.some((file) => file === name || file.endsWith(`/${name}`));
-  assert.ok(named.length > 20);
+const inSource = filesIn('src');
+const pages = [...filesIn('docs/internals'), ...inSource].filter((path) => path.endsWith('.md'));
+
+test('every source file that the internals and the READMEs of src name exists', () => {
+  const files = [...inSource, ...filesIn('test'), ...filesIn('bench/routers'), ...filesIn('templates')];
+  const named = pages.flatMap((page) =>
+    Array.from(readDocument(page).matchAll(/`(?:\.\.\/)*([\w/-]+\.ts)`/g), ([, name = '']) => ({ page, name })),
+  );
+  const exists = (name: string): boolean => files.some((file) => file === name || file.endsWith(`/${name}`));
+  assert.ok(named.length > 100);
   assert.deepEqual(
-    named.filter((name) => !isThere(name)),
+    named.filter(({ name }) => !name.startsWith('generated/') && !exists(name)),
     [],
   );
 });
+
+/** Returns the paths below a folder, relative to the repository. */
+function filesIn(folder: string): string[] {
+  const names = readdirSync(join(REPOSITORY, folder), { recursive: true, encoding: 'utf8' });
+  return names.map((name) => `${folder}/${name.replaceAll('\\', '/')}`);
+}

@@ -8,9 +8,11 @@ import { anchorsIn, brokenLinks, REPOSITORY, readDocument, tableRows } from './m
 
 const inRoot = readdirSync(REPOSITORY).filter((name) => name.endsWith('.md'));
 const inDocs = readdirSync(join(REPOSITORY, 'docs'), { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.md'));
+const inSource = readdirSync(join(REPOSITORY, 'src'), { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.md'));
 const documents = [
   ...inRoot,
   ...inDocs.map((name) => `docs/${name}`),
+  ...inSource.map((name) => `src/${name}`),
   'examples/README.md',
   'examples/cluster/README.md',
   'bench/README.md',
