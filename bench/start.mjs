@@ -1,6 +1,15 @@
 // Compiles one benchmark together with the library into bench/dist, and runs it: node bench/start.mjs FOLDER/PROGRAM [its arguments]
 import { spawn, spawnSync } from 'node:child_process';
-import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  copyFileSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { constants } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -35,9 +44,15 @@ function generate(folder) {
 async function compile() {
   rmSync(dist, { recursive: true, force: true });
   mkdirSync(dist);
-  const ownFiles = { include: [`../${name}`, '../../src/base/util/buffer-methods.d.ts'], exclude: [`../${name}/generate.ts`] };
+  const ownFiles = {
+    include: [`../${name}`, '../../src/base/util/buffer-methods.d.ts'],
+    exclude: [`../${name}/generate.ts`],
+  };
   // `calls` takes all files of bench/tsconfig.json, which also checks the types of the benchmarks that run uncompiled.
-  writeFileSync(join(dist, 'tsconfig.json'), JSON.stringify({ extends: '../tsconfig.json', ...(name !== 'calls' && ownFiles) }));
+  writeFileSync(
+    join(dist, 'tsconfig.json'),
+    JSON.stringify({ extends: '../tsconfig.json', ...(name !== 'calls' && ownFiles) }),
+  );
   runStep(join(bench, '../node_modules/typescript/bin/tsc'), '-p', dist);
   // The library is measured in the form in which it is published.
   rmSync(join(dist, 'src'), { recursive: true });

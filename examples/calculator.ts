@@ -1,6 +1,11 @@
 /** The errors of a service have types, too: the client can see why a calculation failed. */
 import { createDevelopmentCertificates, Server } from 'rpcnet';
-import { CalculatorClient, calculatorError, calculatorService, isCalculatorError } from './generated/calculator/index.ts';
+import {
+  CalculatorClient,
+  calculatorError,
+  calculatorService,
+  isCalculatorError,
+} from './generated/calculator/index.ts';
 
 const { ca, node } = await createDevelopmentCertificates();
 await using server = new Server(node).register(

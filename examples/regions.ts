@@ -22,7 +22,13 @@ for (const region of ['eu', 'us']) {
   }
   const workers = inside.client(ThumbnailsClient);
   const services = [thumbnailsService({ make: (picture, context) => workers.make(picture, context.callOptions()) })];
-  await join({ clusterName: 'leaders', nodeId: region, seeds: [addressOf(world)], tags: { role: 'worker', region }, services });
+  await join({
+    clusterName: 'leaders',
+    nodeId: region,
+    seeds: [addressOf(world)],
+    tags: { role: 'worker', region },
+    services,
+  });
 }
 
 await world.cluster.ready({ minNodes: 3 });

@@ -31,7 +31,8 @@ if (names.length === 0) {
   buildHere();
 } else {
   const unknown = names.find((name) => name !== '--all' && !(name in TARGETS));
-  if (unknown !== undefined) throw new Error(`Expected --all or some of ${Object.keys(TARGETS).join(', ')}, got ${unknown}`);
+  if (unknown !== undefined)
+    throw new Error(`Expected --all or some of ${Object.keys(TARGETS).join(', ')}, got ${unknown}`);
   const env = prepareCrossTools();
   for (const name of names.includes('--all') ? Object.keys(TARGETS) : names) buildFor(name, env);
 }
@@ -40,7 +41,10 @@ function buildHere() {
   const isMusl = process.platform === 'linux' && process.report.getReport().header.glibcVersionRuntime === undefined;
   const env = { ...process.env, RUSTFLAGS: withoutPaths(process.env), CARGO_TARGET_DIR: join(NATIVE, 'target') };
   run('cargo', ['build', '--release', '--lib'], { cwd: NATIVE, env, stdio: 'inherit' });
-  keep(`${process.platform}-${process.arch}${isMusl ? '-musl' : ''}`, { folder: join(env.CARGO_TARGET_DIR, 'release'), env });
+  keep(`${process.platform}-${process.arch}${isMusl ? '-musl' : ''}`, {
+    folder: join(env.CARGO_TARGET_DIR, 'release'),
+    env,
+  });
 }
 
 function buildFor(name, tools) {
@@ -65,7 +69,9 @@ function withoutPaths(env) {
   run('cargo', ['fetch'], { cwd: NATIVE, env });
   const crates = join(env.CARGO_HOME ?? join(homedir(), '.cargo'), 'registry/src');
   const folders = readdirSync(crates).map((registry) => join(crates, registry));
-  return [...folders, join(sysroot(env), 'lib/rustlib/src/rust')].map((folder) => `--remap-path-prefix=${folder}=`).join(' ');
+  return [...folders, join(sysroot(env), 'lib/rustlib/src/rust')]
+    .map((folder) => `--remap-path-prefix=${folder}=`)
+    .join(' ');
 }
 
 function sysroot(env) {

@@ -9,7 +9,8 @@ import { hashOfLockFile, NATIVE } from './native/sources.mjs';
 /** One for each system: neither the processor nor the C library adds a crate. */
 const TARGETS = ['x86_64-unknown-linux-gnu', 'aarch64-apple-darwin', 'x86_64-pc-windows-gnullvm'];
 /** The dependencies of Rust's standard library on these systems: see its std/Cargo.toml. */
-const STD_CRATES = 'addr2line adler2 cfg-if foldhash gimli hashbrown libc memchr miniz_oxide object rustc-demangle'.split(' ');
+const STD_CRATES =
+  'addr2line adler2 cfg-if foldhash gimli hashbrown libc memchr miniz_oxide object rustc-demangle'.split(' ');
 /** The licenses of the standard library itself: of its code, its Unicode tables, and its compiler-builtins. */
 const STD_LICENSES = ['MIT', 'Apache-2.0', 'Unicode-3.0', 'LLVM-exception'];
 /** What the linker adds, and where zig has its license. */
@@ -23,12 +24,19 @@ const LINKER_PARTS = {
 patchQuinn(fetchQuinn());
 const env = prepareCrossTools();
 const standardTexts = join(run('rustc', ['--print', 'sysroot']).trim(), 'share/doc/rust/licenses');
-writeFileSync(join(NATIVE, '../THIRD-PARTY-NOTICES.txt'), format([...engineCrates(), ...standardLibrary(), ...linkerParts()]));
+writeFileSync(
+  join(NATIVE, '../THIRD-PARTY-NOTICES.txt'),
+  format([...engineCrates(), ...standardLibrary(), ...linkerParts()]),
+);
 
 /** Macros and build scripts run in the compiler, and are not linked. */
 function engineCrates() {
   const targets = TARGETS.map((target) => `--target=${target}`);
-  const tree = run('cargo', ['tree', '--locked', '--quiet', '--edges=normal,no-proc-macro', '--prefix=none', ...targets], { cwd: NATIVE });
+  const tree = run(
+    'cargo',
+    ['tree', '--locked', '--quiet', '--edges=normal,no-proc-macro', '--prefix=none', ...targets],
+    { cwd: NATIVE },
+  );
   const linked = new Set(tree.split('\n').map((line) => line.split(' ', 2).join(' ')));
   return cratesOf(NATIVE)
     .filter(({ name, version }) => linked.has(`${name} v${version}`))
@@ -37,7 +45,9 @@ function engineCrates() {
 
 /** Has cargo download the dependencies of the package in a folder, and returns their descriptions. */
 function cratesOf(cwd) {
-  const { packages, resolve } = JSON.parse(run('cargo', ['metadata', '--format-version=1', '--quiet'], { cwd, maxBuffer: 2 ** 26 }));
+  const { packages, resolve } = JSON.parse(
+    run('cargo', ['metadata', '--format-version=1', '--quiet'], { cwd, maxBuffer: 2 ** 26 }),
+  );
   return packages.filter(({ id }) => id !== resolve.root);
 }
 
@@ -49,7 +59,8 @@ function toPart(crate) {
 function textsOf({ name, license, authors, manifest_path }) {
   const texts = licensesIn(dirname(manifest_path));
   if (texts.length > 0) return texts;
-  if (license !== 'MIT' || authors.length === 0) throw new Error(`${name} has no license file, and is under ${license}: add its text here`);
+  if (license !== 'MIT' || authors.length === 0)
+    throw new Error(`${name} has no license file, and is under ${license}: add its text here`);
   return [standardText('MIT', authors.join(', '))];
 }
 
@@ -77,7 +88,9 @@ function linkerParts() {
 /** Also those in subfolders, where a crate keeps code of others. */
 function licensesIn(folder) {
   const entries = readdirSync(folder, { recursive: true, withFileTypes: true });
-  const files = entries.filter((entry) => entry.isFile() && /^(?:licen[cs]e|copying|copyright|notice)(?!.*\.rs$)/i.test(entry.name));
+  const files = entries.filter(
+    (entry) => entry.isFile() && /^(?:licen[cs]e|copying|copyright|notice)(?!.*\.rs$)/i.test(entry.name),
+  );
   const paths = files.map((file) => join(file.parentPath, file.name)).sort();
   return paths.map((path) => readFileSync(path, 'utf8'));
 }
@@ -92,7 +105,8 @@ function format(parts) {
   for (const { name, texts } of parts) {
     for (const text of texts) {
       const words = text.trim().replace(/\s+/g, ' ');
-      if (!sections.has(words)) sections.set(words, { names: new Set(), text: text.replace(/[ \t\r]+$/gm, '').replace(/^\n+|\n+$/g, '') });
+      if (!sections.has(words))
+        sections.set(words, { names: new Set(), text: text.replace(/[ \t\r]+$/gm, '').replace(/^\n+|\n+$/g, '') });
       sections.get(words).names.add(name);
     }
   }
@@ -104,5 +118,8 @@ dist/page/lit-html.LICENSE.
 Written by npm run build:notices for Rust ${RUST}, zig ${ZIG} and the Cargo.lock with the SHA-256
 ${hashOfLockFile()}.
 `;
-  return [head, ...Array.from(sections.values(), ({ names, text }) => `${[rule, ...names, rule].join('\n')}\n\n${text}\n`)].join('\n');
+  return [
+    head,
+    ...Array.from(sections.values(), ({ names, text }) => `${[rule, ...names, rule].join('\n')}\n\n${text}\n`),
+  ].join('\n');
 }

@@ -27,7 +27,10 @@ async function writeCommonJs() {
   await build({
     ...OPTIONS,
     // Each entry runs when it is first required: that of OpenTelemetry fails without its optional package.
-    stdin: { contents: bundled.map((name) => `exports.${name} = () => require('./${name}.ts');`).join('\n'), resolveDir: resolve('src') },
+    stdin: {
+      contents: bundled.map((name) => `exports.${name} = () => require('./${name}.ts');`).join('\n'),
+      resolveDir: resolve('src'),
+    },
     outfile: 'dist/commonjs/all.cjs',
     // The sources are ES modules, which are always strict.
     banner: { js: "'use strict';" },

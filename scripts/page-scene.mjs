@@ -71,7 +71,8 @@ async function runClients() {
   const assistants = gateways.map((gateway) => assistant.client(gateway));
   const begun = performance.now();
   for (let i = 0; ; i++) {
-    const wave = 1 + 0.4 * Math.sin((performance.now() - begun) / 9_000) + 0.2 * Math.sin((performance.now() - begun) / 2_500);
+    const wave =
+      1 + 0.4 * Math.sin((performance.now() - begun) / 9_000) + 0.2 * Math.sin((performance.now() - begun) / 2_500);
     await sleep((20 / wave) * (0.5 + Math.random()));
     const client = assistants[Math.random() < 0.6 ? 0 : 1];
     const call = i % 3 === 0 ? client.answer(`question-${i}`) : client.suggest(`word-${i}`);

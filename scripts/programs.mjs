@@ -18,7 +18,10 @@ export const GROUPS = {
     byDefault: 'calls',
     programs: {
       calls: { about: 'calls and streams, beside other libraries', command: `${BENCH} calls/run` },
-      overload: { about: 'a mesh at twice its capacity, and the memory of waiting calls', command: `${BENCH} overload/run` },
+      overload: {
+        about: 'a mesh at twice its capacity, and the memory of waiting calls',
+        command: `${BENCH} overload/run`,
+      },
       mesh: { about: 'requests through three services, beside four other libraries', command: `${BENCH} mesh/run` },
       http: { about: 'CPU of HttpGateway for a request, beside Fastify', command: `${BENCH} http/run` },
       paced: { about: 'CPU and delay of a token, beside grpc-js', command: `${BENCH} paced/run` },
@@ -33,7 +36,10 @@ export const GROUPS = {
       routers: { about: 'rpcnet gateway, beside other routers', before: [BUILD], command: 'bench/routers/run.ts' },
       models: { about: 'another name for routers', before: [BUILD], command: 'bench/routers/run.ts' },
       files: { about: 'peak memory and CPU for uploads and downloads', command: `${BENCH} files/run` },
-      workers: { about: 'the choice of one worker among 1,000, and createPool beside a member', command: `${BENCH} workers/run` },
+      workers: {
+        about: 'the choice of one worker among 1,000, and createPool beside a member',
+        command: `${BENCH} workers/run`,
+      },
       hostile: { about: 'bad input against a server with a small heap', command: `${BENCH} hostile/run` },
     },
   },
@@ -43,12 +49,18 @@ export const GROUPS = {
       chaos: { about: 'random faults in 1,000 clusters', command: 'test/sim/chaos/run.ts' },
       pool: { about: 'random calls and faults, checked against docs/failures.md', command: 'test/sim/pool/run.ts' },
       overload: { about: 'what succeeds from half the load to ten times', command: 'test/sim/overload/run.ts' },
-      owners: { about: 'rooms with a ledger, through planned changes, freezes and cuts', command: 'test/sim/owners/run.ts' },
+      owners: {
+        about: 'rooms with a ledger, through planned changes, freezes and cuts',
+        command: 'test/sim/owners/run.ts',
+      },
       partitions: { about: 'long partitions', command: 'test/sim/partitions/run.ts' },
       figures: { about: 'times, traffic and memory of membership', command: 'test/sim/figures/run.ts' },
       udp: { about: 'whole nodes with and without UDP', command: 'test/sim/udp/run.ts' },
       tags: { about: 'changes of tags, and the age of loads', command: 'test/sim/tags/run.ts' },
-      balance: { about: 'compare the strategies; --write updates docs/internals/routing.md', command: 'test/sim/balance/run.ts' },
+      balance: {
+        about: 'compare the strategies; --write updates docs/internals/routing.md',
+        command: 'test/sim/balance/run.ts',
+      },
     },
   },
   soak: {
@@ -67,7 +79,11 @@ export const GROUPS = {
       client: { about: 'calls its workers', command: 'examples/cluster/client.ts' },
       'streaming-client': { about: 'streams from its workers', command: 'examples/cluster/streaming-client.ts' },
       coordinator: { about: 'hands out tasks to workers', command: 'examples/cluster/coordinator.ts' },
-      'inference-gateway': { about: 'HTTP in front of a pool', before: [BUILD], command: 'examples/inference-gateway/gateway.ts' },
+      'inference-gateway': {
+        about: 'HTTP in front of a pool',
+        before: [BUILD],
+        command: 'examples/inference-gateway/gateway.ts',
+      },
     },
   },
   generate: {
@@ -88,7 +104,11 @@ export const GROUPS = {
       },
       cluster: { about: 'examples/cluster', before: [BUILD], command: GENERATE.cluster },
       greeting: { about: 'examples/greeting', before: [BUILD], command: GENERATE.greeting },
-      'inference-gateway': { about: 'examples/inference-gateway', before: [BUILD], command: GENERATE['inference-gateway'] },
+      'inference-gateway': {
+        about: 'examples/inference-gateway',
+        before: [BUILD],
+        command: GENERATE['inference-gateway'],
+      },
       'media-pool': { about: 'examples/media-pool', before: [BUILD], command: GENERATE['media-pool'] },
       'peer-cache': { about: 'examples/peer-cache', before: [BUILD], command: GENERATE['peer-cache'] },
       shop: { about: 'examples/shop', before: [BUILD], command: GENERATE.shop },

@@ -68,6 +68,7 @@ function prepare() {
 function isRegistryUnavailable({ code, stderr }) {
   if (/checksum/.test(stderr)) return false;
   return (
-    code === 'ETIMEDOUT' || /failed to download|download of .* failed|failed to fetch|HTTP (request|response)|offline mode/.test(stderr)
+    code === 'ETIMEDOUT' ||
+    /failed to download|download of .* failed|failed to fetch|HTTP (request|response)|offline mode/.test(stderr)
   );
 }

@@ -40,11 +40,14 @@ function isFile({ nesting, name, file }) {
 
 /** Most tests run through a temporary file that is named after their folder. */
 function nameOf(file) {
-  return file.endsWith('.mjs') ? basename(file, '.mjs').replace('-', '/') : relative('test', file).replace(/\.test\.ts$/, '');
+  return file.endsWith('.mjs')
+    ? basename(file, '.mjs').replace('-', '/')
+    : relative('test', file).replace(/\.test\.ts$/, '');
 }
 
 function describeFailure({ name, file = '', details: { error } }, outputs) {
-  const cause = error?.failureType === 'testCodeFailure' || error?.failureType === 'hookFailed' ? (error.cause ?? error) : error;
+  const cause =
+    error?.failureType === 'testCodeFailure' || error?.failureType === 'hookFailed' ? (error.cause ?? error) : error;
   const contains = (other) => `${nameOf(file)}/`.startsWith(`${nameOf(other)}/`.replace('_others/', ''));
   const entry = outputs.has(file) ? file : [...outputs.keys()].sort().findLast(contains);
   const output = entry === undefined ? '' : `Its process last printed:\n${outputs.get(entry)}\n`;

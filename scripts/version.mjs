@@ -5,7 +5,11 @@ import { readFileSync, writeFileSync } from 'node:fs';
 
 /** @type {[path: string, replaced: RegExp, expected: string][]} */
 const PLACES = [
-  ['CHANGELOG.md', /(?<=^## )Unreleased(?=\s*\n(?!## )\S)/m, 'a section "## Unreleased" with the notes of this version'],
+  [
+    'CHANGELOG.md',
+    /(?<=^## )Unreleased(?=\s*\n(?!## )\S)/m,
+    'a section "## Unreleased" with the notes of this version',
+  ],
   ['src/base/util/version.ts', /(?<=VERSION = ')[^']+/, 'the constant VERSION'],
   ['docs/getting-started.md', /(?<=rpcnet-)\d[\w.-]*(?=\.tgz)/g, 'the name of the tarball'],
   ['examples/embedding-pool/package-lock.json', /(?<="name": "rpcnet",\s+"version": ")[^"]+/, 'the version of rpcnet'],

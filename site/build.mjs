@@ -41,7 +41,8 @@ function withLinks(path) {
 
 /** A page that shows a source file, or those of a folder. */
 function listing(path) {
-  const block = (file) => `\`\`\`\`${LANGUAGES[extname(file)] ?? extname(file).slice(1)}\n${readFileSync(file, 'utf8')}\`\`\`\`\n`;
+  const block = (file) =>
+    `\`\`\`\`${LANGUAGES[extname(file)] ?? extname(file).slice(1)}\n${readFileSync(file, 'utf8')}\`\`\`\`\n`;
   const names = statSync(path).isDirectory() ? readdirSync(path).filter((name) => name.endsWith('.ts')) : undefined;
   const body = names?.map((name) => `## ${name}\n\n${block(join(path, name))}`).join('\n') ?? block(path);
   return `---\nsearch: false\naside: false\nnext: false\n---\n\n# ${basename(path)}\n\n\`${path}\`\n\n${body}`;
@@ -52,10 +53,12 @@ async function writeReference() {
   const app = await Application.bootstrapWithPlugins({ options: 'site/typedoc.json' });
   const project = await app.convert();
   if (project === undefined) throw new Error('TypeDoc could not read the declarations in dist: see its errors above');
-  for (const member of Object.values(project.reflections)) if (member.comment?.getTag('@deprecated')) project.removeReflection(member);
+  for (const member of Object.values(project.reflections))
+    if (member.comment?.getTag('@deprecated')) project.removeReflection(member);
   // TypeDoc leaves them in the groups, from which the lists are written.
   for (const parent of Object.values(project.reflections)) {
-    for (const group of parent.groups ?? []) group.children = group.children.filter(({ id }) => project.getReflectionById(id));
+    for (const group of parent.groups ?? [])
+      group.children = group.children.filter(({ id }) => project.getReflectionById(id));
     parent.groups &&= parent.groups.filter(({ children }) => children.length > 0);
   }
   for (const module of project.children) module.name = module.name === 'index' ? 'rpcnet' : `rpcnet/${module.name}`;

@@ -4,7 +4,12 @@
  * @packageDocumentation
  */
 export { type CheckBreakingOptions, type CheckBreakingResult, checkBreaking } from './codegen/api/check-breaking.ts';
-export { type GeneratorConfig, type LoadConfigOptions, type LoadedConfig, loadConfig } from './codegen/api/config-file.ts';
+export {
+  type GeneratorConfig,
+  type LoadConfigOptions,
+  type LoadedConfig,
+  loadConfig,
+} from './codegen/api/config-file.ts';
 export { type GenerateOptions, type GenerateResult, generate } from './codegen/api/generate.ts';
 export { type WatchOptions, watchDefinitions } from './codegen/api/watch.ts';
 export { type Diagnostic, type DiagnosticStyle, formatDiagnostic } from './codegen/diagnostic.ts';

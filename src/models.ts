@@ -9,5 +9,11 @@ export { type GatewayOptions, type ModelGateway, startGateway } from './gateways
 export { poolFetch } from './gateways/models/gateway/pool-fetch.ts';
 export type { RoutingOptions } from './gateways/models/gateway/routing.ts';
 export { type ExposeOptions, exposeServer } from './gateways/models/worker/expose.ts';
-export { type ChatEnd, type ChatMessage, type ChatRequest, type Generate, modelService } from './gateways/models/worker/model-service.ts';
+export {
+  type ChatEnd,
+  type ChatMessage,
+  type ChatRequest,
+  type Generate,
+  modelService,
+} from './gateways/models/worker/model-service.ts';
 export { type ServeModelOptions, serveModel } from './gateways/models/worker/serve-model.ts';

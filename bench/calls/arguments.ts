@@ -39,11 +39,16 @@ export async function readArguments(): Promise<Arguments | undefined> {
 }
 
 /** All when there is no list. @throws Error naming what is possible when the list holds anything else. */
-export function chooseNames<T extends string>(option: string, list: string | undefined, possible: readonly T[]): readonly T[] {
+export function chooseNames<T extends string>(
+  option: string,
+  list: string | undefined,
+  possible: readonly T[],
+): readonly T[] {
   if (list === undefined) return possible;
   const names = list.split(',');
   const unknown = names.filter((name) => !possible.some((other) => other === name));
-  if (unknown.length > 0) throw new Error(`Expected ${option} to name some of ${possible.join(', ')}, got ${unknown.join(', ')}`);
+  if (unknown.length > 0)
+    throw new Error(`Expected ${option} to name some of ${possible.join(', ')}, got ${unknown.join(', ')}`);
   return possible.filter((name) => names.includes(name));
 }
 

@@ -18,7 +18,13 @@ export type ClientCommand =
   /** Gives a `MemoryUse`. */
   | { readonly kind: 'memory' }
   /** Gives `HandshakeTimes`. */
-  | { readonly kind: 'handshakes'; readonly contender: string; readonly port: number; readonly ca: string; readonly count: number }
+  | {
+      readonly kind: 'handshakes';
+      readonly contender: string;
+      readonly port: number;
+      readonly ca: string;
+      readonly count: number;
+    }
   | { readonly kind: 'stop' };
 
 let subject: Subject | undefined;
@@ -41,7 +47,11 @@ answerCommands<ClientCommand>(async (command) => {
     case 'handshakes': {
       const contender = await loadContender(command.contender);
       if (contender.createConnector === undefined) throw new Error(`${command.contender} has no createConnector`);
-      return timeHandshakes(contender.createConnector(command.port, command.ca), contender.toPayload(UNARY_TEXT), command.count);
+      return timeHandshakes(
+        contender.createConnector(command.port, command.ca),
+        contender.toPayload(UNARY_TEXT),
+        command.count,
+      );
     }
     case 'stop':
       return subject?.client.close();

@@ -39,14 +39,19 @@ answerCommands<ClusterClientCommand>(async (command) => {
   }
 });
 
-async function join(identity: BenchIdentity, director: string, workers: number): Promise<Readonly<Record<ClusterWay, Subject>>> {
+async function join(
+  identity: BenchIdentity,
+  director: string,
+  workers: number,
+): Promise<Readonly<Record<ClusterWay, Subject>>> {
   const server = new Server(identity);
   await server.listen('127.0.0.1:0');
   const cluster = await server.enableCluster({ nodeId: 'client', seeds: [director] });
   const registry = new WorkerRegistry(cluster, 'leastConnections');
   const until = performance.now() + JOIN_TIMEOUT_MS;
   while (registry.workers().length < workers) {
-    if (performance.now() > until) throw new Error(`Expected ${workers} workers in the cluster, got ${registry.workers().length}`);
+    if (performance.now() > until)
+      throw new Error(`Expected ${workers} workers in the cluster, got ${registry.workers().length}`);
     await sleep(20);
   }
   const clusterClient = new ClusterClient(registry);

@@ -26,7 +26,10 @@ export interface ClusterFigures {
 
 /** Starts five processes, measures, ends them. @throws Error saying which process failed at what */
 export async function measureCluster(identity: BenchIdentity, plan: Plan): Promise<ClusterFigures> {
-  const nodes = NODE_IDS.map((nodeId) => ({ nodeId, process: new BenchProcess<ClusterNodeCommand>('calls/cluster-node') }));
+  const nodes = NODE_IDS.map((nodeId) => ({
+    nodeId,
+    process: new BenchProcess<ClusterNodeCommand>('calls/cluster-node'),
+  }));
   const client = new BenchProcess<ClusterClientCommand>('calls/cluster-client');
   try {
     const seeds: string[] = [];
@@ -70,7 +73,11 @@ function rateOf({ operations, elapsedMs }: Measurement): number {
   return (operations / elapsedMs) * 1_000;
 }
 
-function toResult(point: Point, way: ClusterWay, turns: readonly Readonly<Record<ClusterWay, Measurement>>[]): WayResult {
+function toResult(
+  point: Point,
+  way: ClusterWay,
+  turns: readonly Readonly<Record<ClusterWay, Measurement>>[],
+): WayResult {
   const of = (value: (measured: Measurement) => number): number => median(turns.map((turn) => value(turn[way])));
   return {
     point,

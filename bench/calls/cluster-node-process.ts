@@ -7,7 +7,12 @@ import { echoHandler } from '../shared/rpcnet-contender.ts';
 /** What a director or worker process is told. */
 export type ClusterNodeCommand =
   /** Gives the address. A director has no seeds; a worker has the director. */
-  | { readonly kind: 'start'; readonly nodeId: string; readonly identity: BenchIdentity; readonly seeds: readonly string[] }
+  | {
+      readonly kind: 'start';
+      readonly nodeId: string;
+      readonly identity: BenchIdentity;
+      readonly seeds: readonly string[];
+    }
   | { readonly kind: 'stop' };
 
 let server: Server | undefined;

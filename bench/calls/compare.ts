@@ -20,7 +20,8 @@ const { values, positionals: names } = parseArgs({
     parts: { type: 'string', default: 'unary,stream,bulk' },
   },
 });
-if (names.length < 2) throw new Error(`Expected at least two contenders, such as ../old:rpcnet-tls rpcnet-tls, got ${names.length}`);
+if (names.length < 2)
+  throw new Error(`Expected at least two contenders, such as ../old:rpcnet-tls rpcnet-tls, got ${names.length}`);
 const parts = chooseNames('--parts', values.parts, [...SHAPES, 'handshakes', 'memory', 'cluster']);
 const points = FULL_PLAN.points.filter(({ shape }) => parts.includes(shape));
 const plan = { ...FULL_PLAN, points, warmUpCpuMs: 2_000, pointMs: Number(values.ms) };
@@ -48,11 +49,13 @@ for (let start = 0; start < Number(values.starts); start++) {
 const rows = measured.flatMap(({ point, results }) =>
   results.map((own, index) => [pointName(point), names[index] ?? '', ...figures(own, results[0] ?? [])]),
 );
-if (rows.length > 0) console.log(formatTable(['point', 'contender', 'per second', 'p50', 'ratio: rate', 'p50', 'CPU'], rows));
+if (rows.length > 0)
+  console.log(formatTable(['point', 'contender', 'per second', 'p50', 'ratio: rate', 'p50', 'CPU'], rows));
 const sideRows = [...sideFigures].flatMap(([figure, results]) =>
   results.map((own, index) => [figure, names[index] ?? '', ...summarize(own, results[0] ?? [])]),
 );
-if (sideRows.length > 0) console.log(`\n${formatTable(['figure', 'contender', 'median', 'ratio', 'lowest', 'highest'], sideRows)}`);
+if (sideRows.length > 0)
+  console.log(`\n${formatTable(['figure', 'contender', 'median', 'ratio', 'lowest', 'highest'], sideRows)}`);
 
 async function measurePoints(): Promise<void> {
   const pairs: Pair[] = [];
@@ -75,7 +78,10 @@ async function startPair(name: string): Promise<Pair> {
 
 /** These start processes of their own, so a contender has one turn for each start. */
 async function* measureSideFigures(name: string): AsyncGenerator<readonly [figure: string, value: number]> {
-  const { measureHandshakes, measureOpenStreams } = await load<typeof import('./side-figures.ts')>(name, 'side-figures');
+  const { measureHandshakes, measureOpenStreams } = await load<typeof import('./side-figures.ts')>(
+    name,
+    'side-figures',
+  );
   if (parts.includes('handshakes')) {
     const { fullUs, resumedUs } = await measureHandshakes(contenderOf(name), identity, plan.handshakes);
     yield ['full handshake, us', fullUs];

@@ -34,7 +34,8 @@ async function timeHandshake(
   const { client, isResumed } = await connect();
   const answer = payloadOf(await client.unary(payload));
   const us = (performance.now() - startedAt) * 1_000;
-  if (answer.length !== payload.length) throw new Error(`Expected an answer of ${payload.length}, got one of ${answer.length}`);
+  if (answer.length !== payload.length)
+    throw new Error(`Expected an answer of ${payload.length}, got one of ${answer.length}`);
   await client.close();
   return { us, isResumed };
 }

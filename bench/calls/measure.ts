@@ -1,5 +1,13 @@
 import { type Measurement, runClosedLoop } from '../shared/closed-loop.ts';
-import { BULK_TEXT, type Contender, type ContenderClient, type Payload, payloadOf, STREAM_TEXT, UNARY_TEXT } from '../shared/contender.ts';
+import {
+  BULK_TEXT,
+  type Contender,
+  type ContenderClient,
+  type Payload,
+  payloadOf,
+  STREAM_TEXT,
+  UNARY_TEXT,
+} from '../shared/contender.ts';
 import { allocationOf } from './allocation.ts';
 import type { Point, Shape } from './plan.ts';
 
@@ -12,7 +20,12 @@ export interface Subject {
 }
 
 export function toSubject({ toPayload }: Pick<Contender, 'toPayload'>, client: ContenderClient): Subject {
-  return { client, unaryPayload: toPayload(UNARY_TEXT), streamPayload: toPayload(STREAM_TEXT), bulkPayload: toPayload(BULK_TEXT) };
+  return {
+    client,
+    unaryPayload: toPayload(UNARY_TEXT),
+    streamPayload: toPayload(STREAM_TEXT),
+    bulkPayload: toPayload(BULK_TEXT),
+  };
 }
 
 /** Checks whole contents once, so that the measurement itself only has to check lengths. @throws Error saying what came. */
@@ -30,14 +43,19 @@ export async function checkAnswers(subject: Subject): Promise<void> {
   await exchangeBulk(client, bulkPayload, (piece) => {
     bulkText += toText(piece);
   });
-  if (bulkText !== BULK_TEXT) throw new Error(`Expected the bulk answer to be what was sent, got ${bulkText.length} other bytes`);
+  if (bulkText !== BULK_TEXT)
+    throw new Error(`Expected the bulk answer to be what was sent, got ${bulkText.length} other bytes`);
 }
 
 /**
  * Keeps `inFlight` operations open for `durationMs`, each started when one has ended, and waits for the last to end.
  * @throws Error when an operation fails or gives something else than was sent.
  */
-export async function measure(subject: Subject, point: Point, times: { durationMs: number; streamItems: number }): Promise<Measurement> {
+export async function measure(
+  subject: Subject,
+  point: Point,
+  times: { durationMs: number; streamItems: number },
+): Promise<Measurement> {
   const operate = operationOf(subject, point.shape, times.streamItems);
   return runClosedLoop(operate, point.inFlight, times.durationMs);
 }
@@ -78,7 +96,8 @@ function operationOf(subject: Subject, shape: Shape, streamItems: number): () =>
 function unaryOperation({ client, unaryPayload }: Subject): () => Promise<void> {
   return async () => {
     const answer = payloadOf(await client.unary(unaryPayload));
-    if (answer.length !== unaryPayload.length) throw new Error(`Expected an answer of ${unaryPayload.length}, got one of ${answer.length}`);
+    if (answer.length !== unaryPayload.length)
+      throw new Error(`Expected an answer of ${unaryPayload.length}, got one of ${answer.length}`);
   };
 }
 
@@ -88,7 +107,8 @@ function streamOperation({ client, streamPayload }: Subject, count: number): () 
     await client.stream(count, (item) => {
       if (item.length === streamPayload.length) items += 1;
     });
-    if (items !== count) throw new Error(`Expected a stream of ${count} items of ${streamPayload.length}, got ${items}`);
+    if (items !== count)
+      throw new Error(`Expected a stream of ${count} items of ${streamPayload.length}, got ${items}`);
   };
 }
 
@@ -98,11 +118,16 @@ function bulkOperation({ client, bulkPayload }: Subject): () => Promise<void> {
     await exchangeBulk(client, bulkPayload, (piece) => {
       length += piece.length;
     });
-    if (length !== bulkPayload.length) throw new Error(`Expected an answer of ${bulkPayload.length}, got one of ${length}`);
+    if (length !== bulkPayload.length)
+      throw new Error(`Expected an answer of ${bulkPayload.length}, got one of ${length}`);
   };
 }
 
-async function exchangeBulk(client: ContenderClient, payload: Payload, onPiece: (piece: Payload) => void): Promise<void> {
+async function exchangeBulk(
+  client: ContenderClient,
+  payload: Payload,
+  onPiece: (piece: Payload) => void,
+): Promise<void> {
   if (client.bulk === undefined) onPiece(payloadOf(await client.unary(payload)));
   else await client.bulk(payload, onPiece);
 }

@@ -81,7 +81,10 @@ export class Pair {
   /** Bytes of heap that a unary call allocates in the client. */
   async allocation(): Promise<number> {
     const durationMs = this.#options.plan.pointMs;
-    return (await this.#client.ask({ kind: 'allocation', durationMs }, durationMs + LAST_OPERATIONS_TIMEOUT_MS)) as number;
+    return (await this.#client.ask(
+      { kind: 'allocation', durationMs },
+      durationMs + LAST_OPERATIONS_TIMEOUT_MS,
+    )) as number;
   }
 
   /** Closes the connection and the server. */

@@ -18,12 +18,17 @@ const head = plan.points.map(({ shape, inFlight }) => {
 });
 const rows = libraries.map(({ name, medians }) => [
   name,
-  ...medians.map(({ point, perSecond }) => (point.startsWith('bulk') ? `${perSecond.toFixed(0)} MB/s` : formatRate(perSecond))),
+  ...medians.map(({ point, perSecond }) =>
+    point.startsWith('bulk') ? `${perSecond.toFixed(0)} MB/s` : formatRate(perSecond),
+  ),
 ]);
 const about = `Per second, on ${machine.cores} shared cores with Node.js ${machine.node}, ${date.slice(0, 10)}.`;
 updatePage('docs/performance.md', 'npm run bench -- publish', `${about}\n\n${formatTable(['', ...head], rows)}`);
 
 const shown = pointName({ shape: 'unary', inFlight: 64 });
 const charted = libraries.filter(({ name }) => !name.startsWith('RpcNet on TLS'));
-const rates = charted.map(({ name, medians }) => ({ name, perSecond: medians.find(({ point }) => point === shown)?.perSecond ?? 0 }));
+const rates = charted.map(({ name, medians }) => ({
+  name,
+  perSecond: medians.find(({ point }) => point === shown)?.perSecond ?? 0,
+}));
 writeFileSync('docs/images/calls-per-second.svg', drawRates('Calls per second, 64 at a time', rates));

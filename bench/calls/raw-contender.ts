@@ -1,5 +1,11 @@
 import type { Lane } from '../../src/base/interfaces/transport.ts';
-import { type BenchIdentity, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from '../shared/contender.ts';
+import {
+  type BenchIdentity,
+  type Contender,
+  type ContenderClient,
+  type ContenderServer,
+  STREAM_TEXT,
+} from '../shared/contender.ts';
 import { RawFrames } from './raw-frames.ts';
 
 /** What raw frames travel on: connections with one lane each. */

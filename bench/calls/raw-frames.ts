@@ -48,7 +48,9 @@ export class RawFrames implements LaneHandler {
 
   onData(bytes: Uint8Array): void {
     const isWhole = this.#rest.length === 0;
-    const chunk = isWhole ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) : Buffer.concat([this.#rest, bytes]);
+    const chunk = isWhole
+      ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+      : Buffer.concat([this.#rest, bytes]);
     let at = 0;
     while (at < chunk.length) {
       if (this.#blockBytesLeft > 0) {

@@ -59,7 +59,9 @@ function formatContender({ name, description, versions }: ContenderResult): stri
 
 function formatPoints({ plan, contenders }: Report): string[] {
   if (plan.points.length === 0) return [];
-  const rows = plan.points.flatMap((_, index) => contenders.map((contender, i) => resultRow(contender, index, i === 0)));
+  const rows = plan.points.flatMap((_, index) =>
+    contenders.map((contender, i) => resultRow(contender, index, i === 0)),
+  );
   return [
     '',
     `Unary rows count calls; stream rows count items of streams of ${plan.streamItems}, and their p50 and p99 are of a whole stream; bulk rows count`,
@@ -100,8 +102,19 @@ function formatOpenStreams({ plan, openStreams }: Report): string[] {
     formatBytes(client.residentBytes + server.residentBytes),
   ]);
   if (rows.length === 0) return [];
-  const head = ['each of them, after collecting garbage', 'client', 'server', 'together', 'resident memory of both grew by'];
-  return ['', `${plan.openStreams} server streams open on one connection, each of which has given one item:`, '', formatTable(head, rows)];
+  const head = [
+    'each of them, after collecting garbage',
+    'client',
+    'server',
+    'together',
+    'resident memory of both grew by',
+  ];
+  return [
+    '',
+    `${plan.openStreams} server streams open on one connection, each of which has given one item:`,
+    '',
+    formatTable(head, rows),
+  ];
 }
 
 function formatHandshakes({ plan, handshakes }: Report): string[] {
@@ -113,13 +126,23 @@ function formatHandshakes({ plan, handshakes }: Report): string[] {
       : `${formatTime(resumedUs)}${isResumptionCertain ? '' : ' (by a ticket; whether it was accepted is not known)'}`,
   ]);
   if (rows.length === 0) return [];
-  return ['', formatTable([`connect to first answer, median of ${plan.handshakes}`, 'full handshake', 'resumed'], rows)];
+  return [
+    '',
+    formatTable([`connect to first answer, median of ${plan.handshakes}`, 'full handshake', 'resumed'], rows),
+  ];
 }
 
 function formatReconnects({ reconnects = [] }: Report): string[] {
   if (reconnects.length === 0) return [];
-  const rows = reconnects.map(({ transport, idempotentUs, otherUs }) => [transport, formatTime(idempotentUs), formatTime(otherUs)]);
-  return ['', formatTable([`reconnect to first answer over ${PATH_MS} ms each way`, 'idempotent call', 'other call'], rows)];
+  const rows = reconnects.map(({ transport, idempotentUs, otherUs }) => [
+    transport,
+    formatTime(idempotentUs),
+    formatTime(otherUs),
+  ]);
+  return [
+    '',
+    formatTable([`reconnect to first answer over ${PATH_MS} ms each way`, 'idempotent call', 'other call'], rows),
+  ];
 }
 
 function formatCluster({ cluster }: Report): string[] {

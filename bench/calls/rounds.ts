@@ -11,7 +11,10 @@ export interface Rounds {
 }
 
 /** Point by point in turns (A B C at the first point, A B C at the second, ...), so that what is compared was measured within seconds. */
-export async function runRounds(ids: readonly string[], options: PairOptions & { readonly hasGarbage: boolean }): Promise<Rounds> {
+export async function runRounds(
+  ids: readonly string[],
+  options: PairOptions & { readonly hasGarbage: boolean },
+): Promise<Rounds> {
   const rounds = new Map<string, PointResult[][]>(ids.map((id) => [id, []]));
   const allocations = new Map<string, number>();
   const failures = new Map<string, string>();
@@ -29,7 +32,8 @@ export async function runRounds(ids: readonly string[], options: PairOptions & {
         await forEachWorking(what, async (pair, id) => rounds.get(id)?.[round - 1]?.push(await pair.measure(point)));
       }
     }
-    if (options.hasGarbage) await forEachWorking('garbage', async (pair, id) => allocations.set(id, await pair.allocation()));
+    if (options.hasGarbage)
+      await forEachWorking('garbage', async (pair, id) => allocations.set(id, await pair.allocation()));
     await forEachWorking('closing', (pair) => pair.close());
   } finally {
     await Promise.all([...pairs.values()].map((pair) => pair.end()));
@@ -38,7 +42,11 @@ export async function runRounds(ids: readonly string[], options: PairOptions & {
 }
 
 /** Runs the task and notes, under the name, why it failed, if it did. */
-export async function noteFailure(failures: Map<string, string>, name: string, task: () => Promise<unknown>): Promise<void> {
+export async function noteFailure(
+  failures: Map<string, string>,
+  name: string,
+  task: () => Promise<unknown>,
+): Promise<void> {
   try {
     await task();
   } catch (error) {

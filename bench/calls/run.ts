@@ -38,7 +38,9 @@ async function main(args: Arguments): Promise<number> {
   return run.failures.size === 0 ? 0 : 1;
 }
 
-async function findAvailable(chosen: readonly string[]): Promise<{ ids: readonly string[]; skipped: Readonly<Record<string, string>> }> {
+async function findAvailable(
+  chosen: readonly string[],
+): Promise<{ ids: readonly string[]; skipped: Readonly<Record<string, string>> }> {
   const skipped: Record<string, string> = {};
   for (const id of chosen) {
     const contender = await loadContender(id);

@@ -20,7 +20,11 @@ interface PairProcesses {
 }
 
 /** Opens `count` streams on one connection, each of which has given one item and waits, and divides what that took by their number. */
-export function measureOpenStreams(contender: string, identity: BenchIdentity, count: number): Promise<OpenStreamMemory> {
+export function measureOpenStreams(
+  contender: string,
+  identity: BenchIdentity,
+  count: number,
+): Promise<OpenStreamMemory> {
   return withProcesses(contender, { identity, nodeOptions: ['--expose-gc'] }, async ({ server, client, port }) => {
     const uses = async (): Promise<OpenStreamMemory> => ({
       client: (await client.ask({ kind: 'memory' })) as MemoryUse,
@@ -32,7 +36,10 @@ export function measureOpenStreams(contender: string, identity: BenchIdentity, c
     const before = await uses();
     await client.ask({ kind: 'hold', count }, OPENING_TIMEOUT_MS);
     const after = await uses();
-    return { client: perStream(before.client, after.client, count), server: perStream(before.server, after.server, count) };
+    return {
+      client: perStream(before.client, after.client, count),
+      server: perStream(before.server, after.server, count),
+    };
   });
 }
 

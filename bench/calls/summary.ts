@@ -62,7 +62,9 @@ export function compareAll(results: readonly ContenderResult[]): Comparison[] {
   return results
     .filter(({ role }) => role === 'subject')
     .flatMap((subject) =>
-      others.filter(({ role, ceilingOf }) => role === 'peer' || ceilingOf === subject.id).map((other) => compare(subject, other)),
+      others
+        .filter(({ role, ceilingOf }) => role === 'peer' || ceilingOf === subject.id)
+        .map((other) => compare(subject, other)),
     );
 }
 
@@ -94,7 +96,9 @@ function compare(subject: ContenderResult, other: ContenderResult): Comparison {
 function ratiosOf(subject: ContenderResult, other: ContenderResult): PointRatio[] {
   return subject.medians.map(({ point }, index) => {
     const ratios = (value: (result: PointResult) => number): number[] =>
-      subject.rounds.map((round, i) => value(round[index] as PointResult) / value(other.rounds[i]?.[index] as PointResult));
+      subject.rounds.map(
+        (round, i) => value(round[index] as PointResult) / value(other.rounds[i]?.[index] as PointResult),
+      );
     const rates = ratios(({ perSecond }) => perSecond);
     return {
       point,

@@ -5,7 +5,10 @@ import { WebSocketServer } from 'ws';
 import type { BenchIdentity, ContenderServer } from '../shared/contender.ts';
 
 /** A server of secure WebSockets on a free port of 127.0.0.1, for the contenders that speak over them. `attach` serves what connects. */
-export async function serveWss({ cert, key }: BenchIdentity, attach: (sockets: WebSocketServer) => void): Promise<ContenderServer> {
+export async function serveWss(
+  { cert, key }: BenchIdentity,
+  attach: (sockets: WebSocketServer) => void,
+): Promise<ContenderServer> {
   const https = createServer({ cert, key });
   const sockets = new WebSocketServer({ server: https });
   attach(sockets);

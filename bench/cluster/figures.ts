@@ -101,7 +101,12 @@ const FIGURES: readonly Figure[] = [
     format: String,
     strain: worstStrain,
   },
-  { name: 'suspicions of live nodes (the same)', of: ({ result }) => result.falseAlarms.suspicions, format: String, strain: worstStrain },
+  {
+    name: 'suspicions of live nodes (the same)',
+    of: ({ result }) => result.falseAlarms.suspicions,
+    format: String,
+    strain: worstStrain,
+  },
   { name: 'at rest, sent in a second as gossip', of: ({ result }) => gossipRate(result.idle), format: formatBytes },
   { name: '... as calls (views, TLS included)', of: ({ result }) => callRate(result.idle), format: formatBytes },
   {
@@ -109,8 +114,16 @@ const FIGURES: readonly Figure[] = [
     of: ({ result }) => gossipRate(result.idle) + callRate(result.idle),
     format: formatBytes,
   },
-  { name: '... together, simulated', of: ({ simulated }) => simulated && simulated.gossipBytes + simulated.callBytes, format: formatBytes },
-  { name: 'during churn, sent in a second as gossip', of: ({ result }) => result.churn && gossipRate(result.churn), format: formatBytes },
+  {
+    name: '... together, simulated',
+    of: ({ simulated }) => simulated && simulated.gossipBytes + simulated.callBytes,
+    format: formatBytes,
+  },
+  {
+    name: 'during churn, sent in a second as gossip',
+    of: ({ result }) => result.churn && gossipRate(result.churn),
+    format: formatBytes,
+  },
   { name: '... as calls', of: ({ result }) => result.churn && callRate(result.churn), format: formatBytes },
   {
     name: 'CPU of a node at rest, of one core',
@@ -118,7 +131,11 @@ const FIGURES: readonly Figure[] = [
     format: percent,
   },
   { name: '... during churn', of: ({ result }) => result.churn && cpuShare(result.churn), format: percent },
-  { name: 'memory of a node with all that it tracks', of: ({ result }) => result.heldBytesPerNode, format: formatBytes },
+  {
+    name: 'memory of a node with all that it tracks',
+    of: ({ result }) => result.heldBytesPerNode,
+    format: formatBytes,
+  },
   {
     name: '... of each tracked node (growth since the size before)',
     of: trackedBytes,
@@ -132,7 +149,9 @@ const FIGURES: readonly Figure[] = [
 
 /** What was the hardest for the machine from beginning to end. */
 function worstStrain({ result: { formation: formed, idle, churn, crashes, killed } }: MeasuredSize): Strain {
-  const all = [formed.strain, idle.strain, churn?.strain, crashes?.strain, killed?.strain].filter((strain) => strain !== undefined);
+  const all = [formed.strain, idle.strain, churn?.strain, crashes?.strain, killed?.strain].filter(
+    (strain) => strain !== undefined,
+  );
   const most = (of: (strain: Strain) => number): number => Math.max(...all.map(of));
   return {
     machineBusy: most(({ machineBusy }) => machineBusy),
@@ -143,7 +162,9 @@ function worstStrain({ result: { formation: formed, idle, churn, crashes, killed
 
 /** The next smaller cluster of the run that was set up in the same way. */
 function smallerThan({ result: { plan } }: MeasuredSize, sizes: readonly MeasuredSize[]): MeasuredSize | undefined {
-  const smaller = sizes.filter(({ result: { plan: other } }) => other.isPhiOn === plan.isPhiOn && other.nodes < plan.nodes);
+  const smaller = sizes.filter(
+    ({ result: { plan: other } }) => other.isPhiOn === plan.isPhiOn && other.nodes < plan.nodes,
+  );
   return smaller.sort((a, b) => b.result.plan.nodes - a.result.plan.nodes)[0];
 }
 

@@ -28,9 +28,13 @@ export class HostGroup {
   /** Node ids are dealt out to the processes in turn. */
   constructor(nodeIds: readonly string[], { processes, nodeOptions, tell }: HostGroupOptions) {
     this.tell = tell;
-    this.#hosts = Array.from({ length: processes }, () => new BenchProcess<HostCommand>('cluster/host', ['--expose-gc', ...nodeOptions]));
+    this.#hosts = Array.from(
+      { length: processes },
+      () => new BenchProcess<HostCommand>('cluster/host', ['--expose-gc', ...nodeOptions]),
+    );
     this.#ids = nodeIds;
-    for (const [i, nodeId] of nodeIds.entries()) this.#homes.set(nodeId, this.#hosts[i % processes] as BenchProcess<HostCommand>);
+    for (const [i, nodeId] of nodeIds.entries())
+      this.#homes.set(nodeId, this.#hosts[i % processes] as BenchProcess<HostCommand>);
   }
 
   /** Names of the nodes of all processes that run. */
@@ -58,9 +62,14 @@ export class HostGroup {
   }
 
   async start(orders: readonly StartOrder[]): Promise<void> {
-    const perHost = this.#hosts.map((host) => ({ host, orders: orders.filter(({ nodeId }) => this.#homeOf(nodeId) === host) }));
+    const perHost = this.#hosts.map((host) => ({
+      host,
+      orders: orders.filter(({ nodeId }) => this.#homeOf(nodeId) === host),
+    }));
     await Promise.all(
-      perHost.filter((part) => part.orders.length > 0).map((part) => part.host.ask({ kind: 'start', orders: part.orders }, PATIENCE_MS)),
+      perHost
+        .filter((part) => part.orders.length > 0)
+        .map((part) => part.host.ask({ kind: 'start', orders: part.orders }, PATIENCE_MS)),
     );
   }
 

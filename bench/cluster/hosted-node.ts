@@ -42,7 +42,12 @@ export class HostedNode {
   async join(seeds: readonly string[]): Promise<void> {
     if (this.#server.address === undefined) await this.listen();
     const { phi } = this.#settings;
-    const cluster = await this.#server.enableCluster({ nodeId: this.nodeId, seeds, tuning: { phi }, joinTimeoutMs: JOIN_TIMEOUT_MS });
+    const cluster = await this.#server.enableCluster({
+      nodeId: this.nodeId,
+      seeds,
+      tuning: { phi },
+      joinTimeoutMs: JOIN_TIMEOUT_MS,
+    });
     this.#cluster = cluster;
     cluster.subscribe((event) => {
       this.#isChanged = true;

@@ -24,7 +24,11 @@ export interface ClusterResult {
 /** Starts a cluster of real nodes, measures, ends it. @throws Error saying what did not happen */
 export async function measureCluster(
   plan: ClusterPlan,
-  options: { readonly identity: BenchIdentity; readonly nodeOptions: readonly string[]; readonly tell: (what: string) => void },
+  options: {
+    readonly identity: BenchIdentity;
+    readonly nodeOptions: readonly string[];
+    readonly tell: (what: string) => void;
+  },
 ): Promise<ClusterResult> {
   const { identity, nodeOptions, tell } = options;
   const nodeIds = Array.from({ length: plan.nodes }, (_, i) => `node-${i + 1}`);
@@ -49,7 +53,10 @@ export async function measureCluster(
   }
 }
 
-async function measureChanges(group: HostGroup, plan: ClusterPlan): Promise<Pick<ClusterResult, 'churn' | 'crashes' | 'killed'>> {
+async function measureChanges(
+  group: HostGroup,
+  plan: ClusterPlan,
+): Promise<Pick<ClusterResult, 'churn' | 'crashes' | 'killed'>> {
   group.tell(`churn for ${plan.churnMs / 1_000} s`);
   const changed = await churn(group, plan.churnMs);
   group.tell(`${plan.crashes} crashes, ${plan.crashesAtOnce} in a row`);

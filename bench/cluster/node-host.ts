@@ -90,7 +90,11 @@ export class NodeHost {
 
   totals(): Totals {
     const { user, system } = process.cpuUsage();
-    let totals = addTotals(this.#ended, { ...NO_TOTALS, callBytes: this.#traffic.bytes, cpuMs: (user + system) / 1_000 });
+    let totals = addTotals(this.#ended, {
+      ...NO_TOTALS,
+      callBytes: this.#traffic.bytes,
+      cpuMs: (user + system) / 1_000,
+    });
     for (const { stats } of this.#nodes.values()) if (stats !== undefined) totals = addTotals(totals, totalsOf(stats));
     return totals;
   }

@@ -36,7 +36,11 @@ export async function form(group: HostGroup, plan: ClusterPlan): Promise<Formati
   let beginMs = 0;
   const window = await observe(group, async () => {
     beginMs = sharedNow() + START_DELAY_MS;
-    const orders = group.nodeIds.map((nodeId, i) => ({ nodeId, seeds: group.seeds.slice(0, i), atMs: beginMs + i * everyMs }));
+    const orders = group.nodeIds.map((nodeId, i) => ({
+      nodeId,
+      seeds: group.seeds.slice(0, i),
+      atMs: beginMs + i * everyMs,
+    }));
     await group.start(orders);
     return waitForOneView(group, plan.nodes);
   });
@@ -95,7 +99,10 @@ export async function killProcess(
     const atMs = sharedNow();
     const nodeIds = await group.killOne();
     const departures = await waitUntilKnown(group, nodeIds, group.nodeIds.length);
-    return { nodes: nodeIds.length, knownToAllMs: Math.max(...departures.map(({ lastKnownAtMs }) => lastKnownAtMs)) - atMs };
+    return {
+      nodes: nodeIds.length,
+      knownToAllMs: Math.max(...departures.map(({ lastKnownAtMs }) => lastKnownAtMs)) - atMs,
+    };
   });
   return { ...result, strain };
 }
@@ -108,7 +115,13 @@ async function observe<T>(group: HostGroup, action: () => Promise<T>): Promise<W
   const result = await action();
   const elapsedMs = sharedNow() - beginMs;
   const { totals, delay } = await group.totals();
-  return { result, elapsedMs, nodes: group.nodeIds.length, totals: subtractTotals(totals, before), strain: meter.finish(delay) };
+  return {
+    result,
+    elapsedMs,
+    nodes: group.nodeIds.length,
+    totals: subtractTotals(totals, before),
+    strain: meter.finish(delay),
+  };
 }
 
 async function crashTogether(group: HostGroup, nodeIds: readonly string[], everyMs: number): Promise<CrashTimes[]> {
@@ -156,9 +169,11 @@ async function waitForOneView(
   for (;;) {
     const parts = await group.progress(expected);
     const failures = parts.flatMap(({ failures: reasons }) => reasons);
-    if (failures.length > 0) throw new Error(`${failures.length} nodes could not join: ${failures.slice(0, 3).join('; ')}`);
+    if (failures.length > 0)
+      throw new Error(`${failures.length} nodes could not join: ${failures.slice(0, 3).join('; ')}`);
     const views = new Map<string, number>();
-    for (const part of parts) for (const [view, count] of Object.entries(part.views)) views.set(view, (views.get(view) ?? 0) + count);
+    for (const part of parts)
+      for (const [view, count] of Object.entries(part.views)) views.set(view, (views.get(view) ?? 0) + count);
     if (Math.max(0, ...views.values()) === expected) {
       return {
         changedAtMs: Math.max(...parts.map(({ changedAtMs }) => changedAtMs)),
@@ -185,7 +200,10 @@ async function comeBack(group: HostGroup, nodeIds: readonly string[]): Promise<v
 /** Different nodes, none of them a seed, others in each round. */
 function victims(group: HostGroup, count: number, round: number): string[] {
   const candidates = group.nodeIds.slice(SEEDS);
-  return Array.from({ length: count }, (_, i) => candidates[((round * count + i) * STRIDE) % candidates.length] as string);
+  return Array.from(
+    { length: count },
+    (_, i) => candidates[((round * count + i) * STRIDE) % candidates.length] as string,
+  );
 }
 
 const SEEDS = 3;

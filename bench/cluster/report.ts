@@ -33,7 +33,9 @@ export function formatClusterReport({ machine, sizes, figures, isQuick }: Cluste
   const rows = figures.map(({ name, cells }) => [name, ...cells.map(formatCell)]);
   const isLimited = figures.some(({ cells }) => cells.some(({ isMachineTheLimit }) => isMachineTheLimit));
   const accused = sizes.flatMap(({ result: { plan, falseAlarms } }) =>
-    falseAlarms.failures === 0 ? [] : [`- called failed among ${plan.nodes} although they ran: ${falseAlarms.failed.join(', ')}`],
+    falseAlarms.failures === 0
+      ? []
+      : [`- called failed among ${plan.nodes} although they ran: ${falseAlarms.failed.join(', ')}`],
   );
   return [
     `${machine.cores} cores of ${machine.cpu}, Node ${machine.node}, ${machine.platform}, RpcNet ${machine.rpcnet}.`,

@@ -17,7 +17,8 @@ async function main(args: ClusterArguments): Promise<number> {
   const failures: Record<string, string> = {};
   for (const plan of args.plans) {
     const name = `${plan.nodes} nodes${plan.isPhiOn ? '' : ', no heartbeats'}`;
-    const tell = (what: string): void => console.error(`[${((performance.now() - beganMs) / 1_000).toFixed(0)} s] ${name}: ${what}`);
+    const tell = (what: string): void =>
+      console.error(`[${((performance.now() - beganMs) / 1_000).toFixed(0)} s] ${name}: ${what}`);
     try {
       const result = await measureCluster(plan, { identity, nodeOptions: args.nodeOptions, tell });
       if (args.isSimulated) tell('the same in simulation');

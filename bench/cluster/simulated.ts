@@ -46,9 +46,13 @@ function crashTogether(simulation: ClusterSimulation, nodeIds: readonly string[]
   return nodeIds.map((nodeId, i) => {
     const diedAt = diedAtMs[i] as number;
     const told = [...marks].flatMap(([node, mark]) => eventsAbout(node, { nodeId, mark, sinceMs: diedAt }));
-    const timesOf = (kind: string): number[] => told.filter((item) => item.kind === kind).map(({ atMs }) => atMs - diedAt);
+    const timesOf = (kind: string): number[] =>
+      told.filter((item) => item.kind === kind).map(({ atMs }) => atMs - diedAt);
     const suspected = timesOf('nodeSuspect');
-    return { suspectedMs: suspected.length === 0 ? undefined : Math.min(...suspected), knownToAllMs: Math.max(...timesOf('nodeFailed')) };
+    return {
+      suspectedMs: suspected.length === 0 ? undefined : Math.min(...suspected),
+      knownToAllMs: Math.max(...timesOf('nodeFailed')),
+    };
   });
 }
 

@@ -8,7 +8,11 @@ export interface CodecReport {
   readonly date: string;
   readonly machine: Machine;
   readonly rounds: number;
-  readonly contenders: readonly { readonly name: string; readonly note: string; readonly versions: Readonly<Record<string, string>> }[];
+  readonly contenders: readonly {
+    readonly name: string;
+    readonly note: string;
+    readonly versions: Readonly<Record<string, string>>;
+  }[];
   readonly results: readonly CodecResult[];
 }
 
@@ -57,7 +61,17 @@ function formatSize(results: readonly CodecResult[], message: MessageName): stri
   const subject = ofMessage.find(({ role }) => role === 'subject');
   const [smallest] = ofMessage.filter(({ role }) => role === 'peer').sort((a, b) => a.bytes - b.bytes);
   if (subject === undefined || smallest === undefined) return [];
-  return [`RpcNet takes ${(subject.bytes / smallest.bytes).toFixed(3)} times the bytes of the smallest peer, ${smallest.contender}.`];
+  return [
+    `RpcNet takes ${(subject.bytes / smallest.bytes).toFixed(3)} times the bytes of the smallest peer, ${smallest.contender}.`,
+  ];
 }
 
-const COLUMNS: readonly string[] = ['bytes', 'encode/s', 'decode/s', 'both/s', 'RpcNet is faster: encode', 'decode', 'both'];
+const COLUMNS: readonly string[] = [
+  'bytes',
+  'encode/s',
+  'decode/s',
+  'both/s',
+  'RpcNet is faster: encode',
+  'decode',
+  'both',
+];

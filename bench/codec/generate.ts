@@ -35,7 +35,10 @@ function writeDescriptors(): void {
   const { FileDescriptorSet } = require('../node_modules/protobufjs/ext/descriptor');
   const { root } = protobuf.parse(readFileSync(join(folder, 'messages.proto'), 'utf8'));
   root.resolveAll();
-  writeFileSync(join(folder, 'generated/descriptors.binpb'), FileDescriptorSet.encode(root.toDescriptor('proto3')).finish());
+  writeFileSync(
+    join(folder, 'generated/descriptors.binpb'),
+    FileDescriptorSet.encode(root.toDescriptor('proto3')).finish(),
+  );
 }
 
 mkdirSync(join(folder, 'generated'), { recursive: true });

@@ -120,7 +120,19 @@ function createRandom(seed: number): Random {
   return () => ((next() >>> 5) * 2 ** 26 + (next() >>> 6)) / 2 ** 53;
 }
 
-const NAMES: readonly string[] = ['Ada Lovelace', 'Grace Hopper', 'Alan Turing', 'Edsger Dijkstra', 'Barbara Liskov', 'Leslie Lamport'];
+const NAMES: readonly string[] = [
+  'Ada Lovelace',
+  'Grace Hopper',
+  'Alan Turing',
+  'Edsger Dijkstra',
+  'Barbara Liskov',
+  'Leslie Lamport',
+];
 const STREETS: readonly string[] = ['Merrion Square North', 'Harbour Road', 'Long Acre', 'Mill Lane'];
 const CITIES: readonly string[] = ['Dublin', 'Cork', 'Galway', 'Limerick'];
-const TITLES: readonly string[] = ['Mechanical keyboard', 'Desk lamp with dimmer', 'Notebook, 120 pages', 'Fountain pen'];
+const TITLES: readonly string[] = [
+  'Mechanical keyboard',
+  'Desk lamp with dimmer',
+  'Notebook, 120 pages',
+  'Fountain pen',
+];

@@ -6,7 +6,8 @@ import type { Rows } from './messages.rpc.ts';
 export function withNumericDates(codec: MessageCodec<unknown>): MessageCodec<Rows> {
   return {
     ...codec,
-    prepare: ({ rows }) => codec.prepare({ rows: rows.map((row) => ({ ...row, createdAt: +row.createdAt, updatedAt: +row.updatedAt })) }),
+    prepare: ({ rows }) =>
+      codec.prepare({ rows: rows.map((row) => ({ ...row, createdAt: +row.createdAt, updatedAt: +row.updatedAt })) }),
     decode: withRevivedDates(codec.decode),
   };
 }

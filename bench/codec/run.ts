@@ -50,7 +50,9 @@ async function main(): Promise<void> {
   const machine = describeMachine();
   const chosen = contenders.filter(({ name }) => names.includes(name));
   const samples = createMessages();
-  const tasks = chosen.flatMap((contender) => createTasks(contender, samples)).filter(({ message }) => messages.includes(message));
+  const tasks = chosen
+    .flatMap((contender) => createTasks(contender, samples))
+    .filter(({ message }) => messages.includes(message));
   const results = measureInTurns(tasks, plan);
   const report: CodecReport = {
     date: new Date().toISOString(),
@@ -100,7 +102,8 @@ function takeTurn(task: Task, { turnMs }: CodecPlan): number {
 function choose<T extends string>(option: string, list: string, possible: readonly T[]): readonly T[] {
   const names = list.split(',');
   const unknown = names.filter((name) => !possible.some((other) => other === name));
-  if (unknown.length > 0) throw new Error(`Expected ${option} to name some of ${possible.join(', ')}, got ${unknown.join(', ')}`);
+  if (unknown.length > 0)
+    throw new Error(`Expected ${option} to name some of ${possible.join(', ')}, got ${unknown.join(', ')}`);
   return possible.filter((name) => names.includes(name));
 }
 

@@ -14,7 +14,10 @@ export interface CodecTasks {
 }
 
 /** Prepares and checks everything. @throws AssertionError when a contender does not give back what it was given */
-export function createTasks(contender: CodecContender, messages: Readonly<Record<MessageName, readonly unknown[]>>): CodecTasks[] {
+export function createTasks(
+  contender: CodecContender,
+  messages: Readonly<Record<MessageName, readonly unknown[]>>,
+): CodecTasks[] {
   return MESSAGE_NAMES.map((message) => {
     const codec = contender.messages[message] as MessageCodec<unknown>;
     const prepared = messages[message].map((value) => codec.prepare(value));
@@ -22,7 +25,11 @@ export function createTasks(contender: CodecContender, messages: Readonly<Record
     const encoded = prepared.map((value) => Buffer.from(codec.encodeAlone?.(value) ?? codec.encode(value)));
     prepared.forEach((value, index) => {
       const decoded = codec.toPlain(codec.decode(encoded[index] as Buffer));
-      deepStrictEqual(decoded, codec.toPlain(value), `${contender.name} does not give back what it was given: ${message}, value ${index}`);
+      deepStrictEqual(
+        decoded,
+        codec.toPlain(value),
+        `${contender.name} does not give back what it was given: ${message}, value ${index}`,
+      );
     });
     const bytes = encoded.reduce((sum, { length }) => sum + length, 0) / encoded.length;
     return {

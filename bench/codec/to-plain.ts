@@ -10,7 +10,8 @@ export function toPlain(message: unknown): unknown {
   const plain: Record<string, unknown> = {};
   for (const key in message) {
     const value = (message as Record<string, unknown>)[key];
-    if (value !== undefined && value !== null && typeof value !== 'function' && !key.startsWith('$')) plain[key] = toPlain(value);
+    if (value !== undefined && value !== null && typeof value !== 'function' && !key.startsWith('$'))
+      plain[key] = toPlain(value);
   }
   return plain;
 }

@@ -13,9 +13,12 @@ import { median } from '../shared/statistics.ts';
  * benchmark's figures differ from run to run. With `--against DIR`, the compiled benchmark (`bench/dist`) of another checkout takes turns with this one.
  */
 async function run(): Promise<void> {
-  const { values } = parseArgs({ options: { against: { type: 'string' }, rounds: { type: 'string', default: '160' } } });
+  const { values } = parseArgs({
+    options: { against: { type: 'string' }, rounds: { type: 'string', default: '160' } },
+  });
   const rounds = Number(values.rounds);
-  if (!Number.isInteger(rounds) || rounds < 1) throw new Error(`Expected --rounds to be a whole number above 0, got "${values.rounds}"`);
+  if (!Number.isInteger(rounds) || rounds < 1)
+    throw new Error(`Expected --rounds to be a whole number above 0, got "${values.rounds}"`);
   const own = fileURLToPath(new URL('../..', import.meta.url));
   const clients = [await connect(own)];
   if (values.against !== undefined) clients.push(await connect(resolve(values.against)));
@@ -42,13 +45,19 @@ async function connect(folder: string): Promise<ContenderClient<Uint8Array>> {
     `${shared}/rpcnet-contender.js`,
   )) as typeof import('../shared/rpcnet-contender.ts');
   const transport = createMemoryNetwork({ clock: systemClock, random: systemRandom }).transport();
-  const address = await new Server({ transport, cert: 'unused', key: 'unused' }).register(echoService(echoHandler)).listen('127.0.0.1:1');
+  const address = await new Server({ transport, cert: 'unused', key: 'unused' })
+    .register(echoService(echoHandler))
+    .listen('127.0.0.1:1');
   const client = await Client.connect(address, { transport });
   return toContenderClient(client, () => client.close());
 }
 
 /** Of each client the nanoseconds of a call or an item in each round. Rounds are short, so that both have had the same of what else the machine did. */
-async function measure(clients: readonly ContenderClient<Uint8Array>[], shape: 'call' | 'item', rounds: number): Promise<number[][]> {
+async function measure(
+  clients: readonly ContenderClient<Uint8Array>[],
+  shape: 'call' | 'item',
+  rounds: number,
+): Promise<number[][]> {
   const times: number[][] = clients.map(() => []);
   for (let round = -WARM_UP_ROUNDS; round < rounds; round += 1) {
     const order = round % 2 === 0 ? clients.keys() : [...clients.keys()].reverse();

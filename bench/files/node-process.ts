@@ -30,7 +30,8 @@ const service = files.implement({
 
 answerCommands<FilesCommand>(async (command) => {
   if (command.kind === 'peak') return process.resourceUsage().maxRSS * 1024;
-  if (command.kind === 'worker') return new Server({ cert: command.cert, key: command.key }).register(service).listen('127.0.0.1:0');
+  if (command.kind === 'worker')
+    return new Server({ cert: command.cert, key: command.key }).register(service).listen('127.0.0.1:0');
   return new HttpGateway(await Client.connect(command.worker, { ca: command.ca }))
     .route('/upload', files.methods.upload)
     .route('/download', files.methods.download, { download: { fileName: 'file.bin' } })

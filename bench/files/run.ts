@@ -19,7 +19,11 @@ const MB = 1_000_000;
 const MAX_RATIO = 1.5;
 
 const { values } = parseArgs({
-  options: { only: { type: 'string' }, rounds: { type: 'string', default: '11' }, mb: { type: 'string', default: '100' } },
+  options: {
+    only: { type: 'string' },
+    rounds: { type: 'string', default: '11' },
+    mb: { type: 'string', default: '100' },
+  },
 });
 const parts = selectParts(['memory', 'cpu'], values.only);
 const plan = { rounds: positive('rounds', values.rounds), bytes: positive('mb', values.mb) * MB };
@@ -35,11 +39,18 @@ async function printPeaks(): Promise<void> {
     const large = await measurePeaks(transfer, 300 * MB);
     for (const role of ['gateway', 'worker'] as const) {
       const ratio = large[role] / small[role];
-      rows.push([transfer, role, ...[small, large].map((peaks) => `${Math.round(peaks[role] / MB)} MB`), ratio.toFixed(2)]);
+      rows.push([
+        transfer,
+        role,
+        ...[small, large].map((peaks) => `${Math.round(peaks[role] / MB)} MB`),
+        ratio.toFixed(2),
+      ]);
       if (ratio > MAX_RATIO) process.exitCode = 1;
     }
   }
-  console.log(formatTable(['transfer', 'process', 'peak for 30 MB', 'peak for 300 MB', `ratio (at most ${MAX_RATIO})`], rows));
+  console.log(
+    formatTable(['transfer', 'process', 'peak for 30 MB', 'peak for 300 MB', `ratio (at most ${MAX_RATIO})`], rows),
+  );
 }
 
 /** With new processes, because a peak never falls. */
@@ -49,8 +60,14 @@ async function measurePeaks(transfer: Transfer, bytes: number): Promise<Record<'
   try {
     const address = (await worker.ask({ kind: 'worker', cert: node.cert, key: node.key })) as string;
     const origin = `http://${await gateway.ask({ kind: 'gateway', worker: address, ca: ca.cert })}`;
-    assert.equal(await (transfer === 'download' ? download(origin, bytes) : upload(origin, bytes, transfer === 'multipart')), bytes);
-    return { gateway: (await gateway.ask({ kind: 'peak' })) as number, worker: (await worker.ask({ kind: 'peak' })) as number };
+    assert.equal(
+      await (transfer === 'download' ? download(origin, bytes) : upload(origin, bytes, transfer === 'multipart')),
+      bytes,
+    );
+    return {
+      gateway: (await gateway.ask({ kind: 'peak' })) as number,
+      worker: (await worker.ask({ kind: 'peak' })) as number,
+    };
   } finally {
     await Promise.all([gateway.end(), worker.end()]);
   }
@@ -58,11 +75,14 @@ async function measurePeaks(transfer: Transfer, bytes: number): Promise<Record<'
 
 /** Returns how many bytes the worker got. */
 async function upload(origin: string, bytes: number, isForm: boolean): Promise<number> {
-  const headers = { 'content-type': isForm ? 'multipart/form-data; boundary=boundary-of-the-form' : 'application/octet-stream' };
+  const headers = {
+    'content-type': isForm ? 'multipart/form-data; boundary=boundary-of-the-form' : 'application/octet-stream',
+  };
   const sent = request(`${origin}/upload?bytes=${bytes}`, { method: 'POST', headers });
   const chunk = Buffer.alloc(MB, 'x');
   function* body(): Generator<string | Buffer> {
-    if (isForm) yield '--boundary-of-the-form\r\ncontent-disposition: form-data; name="file"; filename="file.bin"\r\n\r\n';
+    if (isForm)
+      yield '--boundary-of-the-form\r\ncontent-disposition: form-data; name="file"; filename="file.bin"\r\n\r\n';
     for (let done = 0; done < bytes; done += MB) yield chunk;
     if (isForm) yield '\r\n--boundary-of-the-form--\r\n';
   }

@@ -23,7 +23,12 @@ interface Pair {
 }
 
 const PEERS: readonly LibraryName[] = ['HTTPS', 'grpc-js'];
-const LIBRARIES: readonly LibraryName[] = ['RpcNet on QUIC', 'RpcNet on QUIC, loopback datagrams', 'RpcNet on TLS', ...PEERS];
+const LIBRARIES: readonly LibraryName[] = [
+  'RpcNet on QUIC',
+  'RpcNet on QUIC, loopback datagrams',
+  'RpcNet on TLS',
+  ...PEERS,
+];
 const WARM_UP_ROUNDS = 2;
 const TRANSFER_TIMEOUT_MS = 120_000;
 
@@ -44,7 +49,9 @@ export async function printTransferCpu(plan: CpuPlan): Promise<void> {
     console.log(
       `CPU of client and server: medians of ${plan.rounds} rounds of ${plan.bytes / 1e6} MB, with the middle half of the ratios.\n`,
     );
-    console.log(formatTable(['transfer', 'library', 'CPU for a gigabyte', ...PEERS.map((peer) => `ratio to ${peer}`)], rows));
+    console.log(
+      formatTable(['transfer', 'library', 'CPU for a gigabyte', ...PEERS.map((peer) => `ratio to ${peer}`)], rows),
+    );
   } finally {
     await Promise.all(pairs.flatMap(({ client, server }) => [client.end(), server.end()]));
   }
@@ -79,7 +86,8 @@ async function measureRounds(
       const { library, client, server } = tally;
       const received = await client.ask({ kind: direction, bytes }, TRANSFER_TIMEOUT_MS);
       assert.equal(received, bytes, `Expected ${bytes} bytes in the ${direction} of ${library}, got ${received}`);
-      const usedUs = ((await client.ask({ kind: 'usage' })) as number) + ((await server.ask({ kind: 'usage' })) as number);
+      const usedUs =
+        ((await client.ask({ kind: 'usage' })) as number) + ((await server.ask({ kind: 'usage' })) as number);
       if (round >= 0) tally.seconds.push((usedUs - tally.usedUs) / 1e6 / (bytes / 1e9));
       tally.usedUs = usedUs;
     }

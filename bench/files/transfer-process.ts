@@ -8,7 +8,12 @@ import type { handleClientStreamingCall, handleServerStreamingCall } from '@grpc
 import { answerCommands } from '../shared/answer-commands.ts';
 import { fileChunks, readChecked } from '../shared/checked-file.ts';
 
-export type LibraryName = 'RpcNet on QUIC' | 'RpcNet on QUIC, loopback datagrams' | 'RpcNet on TLS' | 'HTTPS' | 'grpc-js';
+export type LibraryName =
+  | 'RpcNet on QUIC'
+  | 'RpcNet on QUIC, loopback datagrams'
+  | 'RpcNet on TLS'
+  | 'HTTPS'
+  | 'grpc-js';
 
 /**
  * `serve` returns the server's port, `download` and `upload` how many bytes the receiver has
@@ -52,7 +57,10 @@ answerCommands<TransferCommand>(async (command) => {
 });
 
 async function loadRpcNet(transport: 'quic' | 'tls', host: string): Promise<Library> {
-  const [{ Client, defineService, Server, stream }, { z }] = await Promise.all([import('../../src/index.ts'), import('zod')]);
+  const [{ Client, defineService, Server, stream }, { z }] = await Promise.all([
+    import('../../src/index.ts'),
+    import('zod'),
+  ]);
   const Chunks = stream(z.instanceof(Uint8Array));
   const files = defineService('Files', {
     download: { input: z.number(), output: Chunks },
@@ -60,13 +68,19 @@ async function loadRpcNet(transport: 'quic' | 'tls', host: string): Promise<Libr
   });
   return {
     async serve(cert, key) {
-      const service = files.implement({ download: (bytes) => fileChunks(bytes), upload: (chunks) => readChecked(chunks) });
+      const service = files.implement({
+        download: (bytes) => fileChunks(bytes),
+        upload: (chunks) => readChecked(chunks),
+      });
       const address = await new Server({ cert, key, transport }).register(service).listen(`${host}:0`);
       return Number(address.split(':').at(-1));
     },
     async connect(port, ca) {
       const client = files.client(await Client.connect(`${host}:${port}`, { ca, transport }));
-      return { download: (bytes) => readChecked(client.download(bytes)), upload: (bytes) => client.upload(fileChunks(bytes)) };
+      return {
+        download: (bytes) => readChecked(client.download(bytes)),
+        upload: (bytes) => client.upload(fileChunks(bytes)),
+      };
     },
   };
 }
@@ -83,7 +97,10 @@ async function loadHttps(): Promise<Library> {
     },
     async connect(port, ca) {
       const { Client } = await import('undici');
-      const client = new Client(`https://127.0.0.1:${port}`, { keepAliveTimeout: KEEP_ALIVE_MS, connect: { ca, servername: 'localhost' } });
+      const client = new Client(`https://127.0.0.1:${port}`, {
+        keepAliveTimeout: KEEP_ALIVE_MS,
+        connect: { ca, servername: 'localhost' },
+      });
       return {
         download: async (bytes) => readChecked((await client.request({ method: 'GET', path: `/${bytes}` })).body),
         async upload(bytes) {
@@ -110,20 +127,28 @@ async function loadGrpc(): Promise<Library> {
         respond(null, await readChecked(call.iterator({ destroyOnReturn: false })));
       server.register('/Files/download', download, same, Number, 'serverStream');
       server.register('/Files/upload', upload, encodeNumber, same, 'clientStream');
-      const credentials = grpc.ServerCredentials.createSsl(null, [{ cert_chain: Buffer.from(cert), private_key: Buffer.from(key) }]);
+      const credentials = grpc.ServerCredentials.createSsl(null, [
+        { cert_chain: Buffer.from(cert), private_key: Buffer.from(key) },
+      ]);
       return new Promise((resolve, reject) => {
         server.bindAsync('127.0.0.1:0', credentials, (error, port) => (error ? reject(error) : resolve(port)));
       });
     },
     async connect(port, ca) {
       const credentials = grpc.credentials.createSsl(Buffer.from(ca));
-      const client = new grpc.Client(`ipv4:127.0.0.1:${port}`, credentials, { ...options, 'grpc.ssl_target_name_override': 'localhost' });
+      const client = new grpc.Client(`ipv4:127.0.0.1:${port}`, credentials, {
+        ...options,
+        'grpc.ssl_target_name_override': 'localhost',
+      });
       return {
         download: (bytes) => readChecked(client.makeServerStreamRequest('/Files/download', encodeNumber, same, bytes)),
         upload: (bytes) =>
           new Promise((resolve, reject) => {
-            const call = client.makeClientStreamRequest<Buffer, number>('/Files/upload', same, Number, (error, received) =>
-              received === undefined ? reject(error) : resolve(received),
+            const call = client.makeClientStreamRequest<Buffer, number>(
+              '/Files/upload',
+              same,
+              Number,
+              (error, received) => (received === undefined ? reject(error) : resolve(received)),
             );
             Readable.from(fileChunks(bytes)).pipe(call as Writable);
           }),

@@ -28,23 +28,41 @@ export interface Attack {
   readonly interceptorMs?: number;
 }
 
-const many = <T>(count: number, item: (index: number) => T): T[] => Array.from({ length: count }, (_, index) => item(index));
+const many = <T>(count: number, item: (index: number) => T): T[] =>
+  Array.from({ length: count }, (_, index) => item(index));
 const parts = (count: number, bytes = 0): Uint8Array[] => new Array(count).fill(new Uint8Array(bytes));
 /** Some of the 28 optional fields, chosen by a number. */
 const someFields = (seed: number) =>
-  Object.fromEntries(many(28, (index) => [`f${index}`, true]).filter((_, index) => Math.floor(Math.sin(seed * 29 + index) * 1e6) & 1));
+  Object.fromEntries(
+    many(28, (index) => [`f${index}`, true]).filter((_, index) => Math.floor(Math.sin(seed * 29 + index) * 1e6) & 1),
+  );
 
 const OVER_BUDGET = /^INVALID_ARGUMENT.*too much memory/;
 
 export const ATTACKS: Readonly<Record<string, Attack>> = {
-  'limit: 5 MB of text': { ...message(methods.text, () => 'a'.repeat(5_000_000)), refusal: /^RESOURCE_EXHAUSTED.*maxMessageBytes/ },
+  'limit: 5 MB of text': {
+    ...message(methods.text, () => 'a'.repeat(5_000_000)),
+    refusal: /^RESOURCE_EXHAUSTED.*maxMessageBytes/,
+  },
   'limit: a million levels': { ...raw(methods.json, () => nestedLists(1_000_000)), refusal: /^INVALID_ARGUMENT.*64/ },
-  'limit: four million empty objects': { ...message(methods.items, () => new Array(4_000_000).fill({})), refusal: OVER_BUDGET },
+  'limit: four million empty objects': {
+    ...message(methods.items, () => new Array(4_000_000).fill({})),
+    refusal: OVER_BUDGET,
+  },
   'limit: four million empty byte arrays': { ...message(methods.parts, () => parts(4_000_000)), refusal: OVER_BUDGET },
-  'limit: combinations of optional fields': { ...message(methods.sparse, () => many(100_000, someFields)), refusal: OVER_BUDGET },
-  'limit: colliding keys': { ...message(methods.keys, () => new Set(many(20_000, (at) => BigInt(at) << 64n))), refusal: OVER_BUDGET },
+  'limit: combinations of optional fields': {
+    ...message(methods.sparse, () => many(100_000, someFields)),
+    refusal: OVER_BUDGET,
+  },
+  'limit: colliding keys': {
+    ...message(methods.keys, () => new Set(many(20_000, (at) => BigInt(at) << 64n))),
+    refusal: OVER_BUDGET,
+  },
   'limit: HTTP, 5 MB of text': { ...post(methods.text, () => `"${'a'.repeat(5_000_000)}"`), refusal: /^413/ },
-  'limit: HTTP, a million levels': { ...post(methods.json, () => '['.repeat(1e6) + ']'.repeat(1e6)), refusal: /^400.*(64|deep)/ },
+  'limit: HTTP, a million levels': {
+    ...post(methods.json, () => '['.repeat(1e6) + ']'.repeat(1e6)),
+    refusal: /^400.*(64|deep)/,
+  },
   'limit: HTTP, a long key': { ...post(methods.json, () => `{"${'k'.repeat(20_000)}":1}`), refusal: /^400.*16,?383/ },
   'message: short strings': message(methods.texts, () => new Array(1_300_000).fill('ab')),
   'message: records with key 1023': message(methods.records, () => new Array(500_000).fill({ 1023: true })),
@@ -56,12 +74,19 @@ export const ATTACKS: Readonly<Record<string, Attack>> = {
   'flood: small requests that handlers keep': calls(5_000, methods.keep, parts(1_000)),
   'flood: large requests that handlers keep': calls(100, methods.keep, parts(1, 4_000_000)),
   'flood: costly requests behind an interceptor': { ...calls(200, methods.keep, parts(100_000)), interceptorMs: 300 },
-  'flood: requests that wait in an interceptor': { ...calls(2_500, methods.keep, parts(1, 240_000)), interceptorMs: 60_000 },
+  'flood: requests that wait in an interceptor': {
+    ...calls(2_500, methods.keep, parts(1, 240_000)),
+    interceptorMs: 60_000,
+  },
   'flood: streams of costly messages': uploads(50, methods.upload, parts(100_000)),
   'flood: streams of large messages': uploads(100, methods.upload, parts(1, 2_000_000)),
   'flood: silent subscriptions': flood(16_384, ({ client }) => client.stream(methods.subscribe, undefined).next()),
   'flood: small responses, never read': unread(16_000, methods.download, encode(methods.download, { bytes: 16_000 })),
-  'flood: large responses, never read': unread(16_000, methods.download, encode(methods.download, { bytes: 1_000_000 })),
+  'flood: large responses, never read': unread(
+    16_000,
+    methods.download,
+    encode(methods.download, { bytes: 1_000_000 }),
+  ),
 };
 
 /** The encoder refuses such a value, so this repeats the two bytes that begin a list of one item. */
@@ -153,7 +178,10 @@ function abandoned(count: number, method: AnyMethod): Attack {
 
 function beginRequest(out: FrameBuffer, method: AnyMethod, id: number): number {
   const start = out.begin(FrameType.REQUEST, FrameFlag.DATA, id);
-  out.addFlags(start, writeRequestHead({ method, remainingMs: Number.POSITIVE_INFINITY, metadata: NO_METADATA }, out.writer));
+  out.addFlags(
+    start,
+    writeRequestHead({ method, remainingMs: Number.POSITIVE_INFINITY, metadata: NO_METADATA }, out.writer),
+  );
   return start;
 }
 
@@ -175,7 +203,13 @@ function bare(write: (out: FrameBuffer) => void): Attack {
 
 function hello(): FrameBuffer {
   const out = new FrameBuffer();
-  const limits = { maxMessageBytes: 2 ** 22, maxCalls: 0, maxLanes: 1, callCreditBytes: 2 ** 18, connectionCreditBytes: 2 ** 22 };
+  const limits = {
+    maxMessageBytes: 2 ** 22,
+    maxCalls: 0,
+    maxLanes: 1,
+    callCreditBytes: 2 ** 18,
+    connectionCreditBytes: 2 ** 22,
+  };
   writeHelloFrames({ minVersion: 1, maxVersion: 1, features: 0, ...limits, methods: [] }, out);
   return out;
 }

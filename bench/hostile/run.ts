@@ -14,11 +14,15 @@ const DECODE_BUDGET_BYTES = 2 ** 26;
 /** Credit that was already given can take a server to twice its total. */
 const MAX_HELD_BYTES = 2 * MAX_BUFFERED_BYTES + DECODE_BUDGET_BYTES;
 
-const { values } = parseArgs({ options: { only: { type: 'string', default: '' }, transport: { type: 'string', default: 'tls' } } });
+const { values } = parseArgs({
+  options: { only: { type: 'string', default: '' }, transport: { type: 'string', default: 'tls' } },
+});
 const { transport } = values;
-if (transport !== 'tls' && transport !== 'quic') throw new Error(`Expected --transport to be tls or quic, got ${transport}`);
+if (transport !== 'tls' && transport !== 'quic')
+  throw new Error(`Expected --transport to be tls or quic, got ${transport}`);
 const wanted = Object.entries(ATTACKS).filter(([name]) => new RegExp(values.only).test(name));
-if (wanted.length === 0) throw new Error(`Expected --only to match one of these, got ${values.only}:\n${Object.keys(ATTACKS).join('\n')}`);
+if (wanted.length === 0)
+  throw new Error(`Expected --only to match one of these, got ${values.only}:\n${Object.keys(ATTACKS).join('\n')}`);
 const { ca, node } = await createDevelopmentCertificates();
 const clientOptions = { ca: ca.cert, transport } as const;
 
@@ -51,7 +55,8 @@ async function check({ run, refusal, mustServeOthers, interceptorMs = 0 }: Attac
     const [outcome] = await Promise.all([attacking, mustServeOthers && repeatUntil(attacking, ping)]);
     if (refusal?.test(outcome ?? '') === false) throw new Error(`Expected a refusal like ${refusal}, got ${outcome}`);
     const heldBytes = (await victim.ask({ kind: 'measure' })) as number;
-    if (heldBytes > MAX_HELD_BYTES) throw new Error(`Expected the server to hold at most ${MAX_HELD_BYTES} bytes, got ${heldBytes}`);
+    if (heldBytes > MAX_HELD_BYTES)
+      throw new Error(`Expected the server to hold at most ${MAX_HELD_BYTES} bytes, got ${heldBytes}`);
     if (outcome !== undefined) await ping();
     return [outcome?.split(' ')[0] ?? '', (heldBytes / 1e6).toFixed(0)];
   } finally {

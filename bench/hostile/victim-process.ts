@@ -26,7 +26,9 @@ export interface VictimAddresses {
 }
 
 const service = victimService({
-  ...(Object.fromEntries(Object.keys(victimMethods).map((name) => [name, () => undefined])) as unknown as VictimHandler),
+  ...(Object.fromEntries(
+    Object.keys(victimMethods).map((name) => [name, () => undefined]),
+  ) as unknown as VictimHandler),
   async keep(value, { signal }) {
     await once(signal, 'abort');
     value.length = 0;
@@ -53,7 +55,8 @@ answerCommands(async (command: VictimCommand): Promise<VictimAddresses | number>
   const server = new Server({ cert, key, interceptors: interceptorMs > 0 ? [slow] : [], tuning: { maxBufferedBytes } });
   server.register(service);
   const gateway = new HttpGateway(service);
-  for (const method of Object.values(victimMethods) as AnyMethod[]) if (method.kind === 'unary') gateway.route(`/${method.name}`, method);
+  for (const method of Object.values(victimMethods) as AnyMethod[])
+    if (method.kind === 'unary') gateway.route(`/${method.name}`, method);
   const http = createServer(gateway.listener).listen(0, '127.0.0.1');
   await once(http, 'listening');
   const address = await server.listen('127.0.0.1:0');

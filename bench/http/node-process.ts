@@ -37,7 +37,10 @@ answerCommands<NodeCommand>(async (command) => {
     case 'gateway':
     case 'fastify': {
       const client = await Client.connect(command.worker, command.settings.identity);
-      return (command.kind === 'gateway' ? startGateway : startFastify)(client, (await define(command.settings)).methods);
+      return (command.kind === 'gateway' ? startGateway : startFastify)(
+        client,
+        (await define(command.settings)).methods,
+      );
     }
     case 'usage': {
       const { user, system } = process.cpuUsage();
@@ -51,15 +54,21 @@ answerCommands<NodeCommand>(async (command) => {
   }
 });
 
-async function define({ definition }: Settings): Promise<{ readonly methods: Methods; readonly service: ServiceRegistration }> {
+async function define({
+  definition,
+}: Settings): Promise<{ readonly methods: Methods; readonly service: ServiceRegistration }> {
   const list = (table: string): Row[] => TABLES[table] ?? [];
-  if (definition === 'generated') return { methods: rowsMethods, service: rowsService({ list, save: (rows) => rows.length }) };
+  if (definition === 'generated')
+    return { methods: rowsMethods, service: rowsService({ list, save: (rows) => rows.length }) };
   const [{ z }, { rowSchema }] = await Promise.all([import('zod'), import('../shared/row-schema.ts')]);
   const defined = defineService('RowsService', {
     list: { input: z.object({ table: z.string() }), output: z.array(rowSchema), safe: true },
     save: { input: z.object({ rows: z.array(rowSchema) }), output: z.number() },
   });
-  return { methods: defined.methods, service: defined.implement({ list: ({ table }) => list(table), save: ({ rows }) => rows.length }) };
+  return {
+    methods: defined.methods,
+    service: defined.implement({ list: ({ table }) => list(table), save: ({ rows }) => rows.length }),
+  };
 }
 
 async function startGateway(client: Client, { list, save }: Methods): Promise<string> {

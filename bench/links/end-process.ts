@@ -66,7 +66,8 @@ async function measure({ transport, load, isApart }: Scenario): Promise<Figures>
   const startedAt = nowMs();
   const moved = { bytes: 0, at: Number.NaN };
   const callers = [1, 2].map(async () => {
-    for await (const bytes of move(other, load, stop.signal)) Object.assign(moved, { bytes: moved.bytes + bytes, at: nowMs() });
+    for await (const bytes of move(other, load, stop.signal))
+      Object.assign(moved, { bytes: moved.bytes + bytes, at: nowMs() });
   });
   const ended = Promise.allSettled(callers);
   const streams = Array.from({ length: STREAMS }, async (_, index) => {
@@ -77,11 +78,15 @@ async function measure({ transport, load, isApart }: Scenario): Promise<Figures>
   });
   const delays = (await Promise.all(streams)).flat().sort((a, b) => a - b);
   stop.abort();
-  for (const caller of await ended) if (caller.status === 'rejected' && caller.reason.code !== 'CANCELLED') throw caller.reason;
+  for (const caller of await ended)
+    if (caller.status === 'rejected' && caller.reason.code !== 'CANCELLED') throw caller.reason;
   await Promise.all([first.close(), second.close()]);
   // TCP still sends what its buffer holds.
   await sleep(transport === 'tls' ? 2_000 : 200);
-  return { p99Ms: delays[Math.floor(delays.length * 0.99)] as number, rate: moved.bytes / 1_000 / (moved.at - startedAt) };
+  return {
+    p99Ms: delays[Math.floor(delays.length * 0.99)] as number,
+    rate: moved.bytes / 1_000 / (moved.at - startedAt),
+  };
 }
 
 /** Yields the size of each message that has arrived. */
@@ -100,7 +105,10 @@ async function* makeTokens(): AsyncGenerator<number> {
   }
 }
 
-async function collect(tokens: AsyncIterable<number>, delayOf: (dueAt: number) => number | Promise<number>): Promise<number[]> {
+async function collect(
+  tokens: AsyncIterable<number>,
+  delayOf: (dueAt: number) => number | Promise<number>,
+): Promise<number[]> {
   const delays: (number | Promise<number>)[] = [];
   for await (const dueAt of tokens) delays.push(delayOf(dueAt));
   return Promise.all(delays);

@@ -72,7 +72,9 @@ process.on('exit', () => {
 });
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1));
 
-execFileSync('cc', ['-O2', '-Wall', '-o', join(folder, 'link'), fileURLToPath(new URL('link.c', import.meta.url))], { stdio: 'inherit' });
+execFileSync('cc', ['-O2', '-Wall', '-o', join(folder, 'link'), fileURLToPath(new URL('link.c', import.meta.url))], {
+  stdio: 'inherit',
+});
 const { ca, node } = await createDevelopmentCertificates();
 const identity = { cert: node.cert, key: node.key, ca: ca.cert };
 if (parts.includes('tokens')) console.log(formatTable(HEAD, (await Promise.all(LINKS.map(measure))).flat()));
@@ -87,7 +89,9 @@ process.exit();
 
 async function measure(link: Link): Promise<string[][]> {
   const [serverSide, clientSide] = await connectNamespaces(link);
-  const scenarios: Scenario[] = PAIRS.flatMap(([transport, load]) => [true, false].map((isApart) => ({ transport, load, isApart })));
+  const scenarios: Scenario[] = PAIRS.flatMap(([transport, load]) =>
+    [true, false].map((isApart) => ({ transport, load, isApart })),
+  );
   await once(startEnd(serverSide, 'end', { identity, ms }), 'data');
   const lines = (await text(startEnd(clientSide, 'end', { identity, ms, scenarios }))).trim().split('\n');
   return PAIRS.map(([transport, load], index) => {
@@ -102,24 +106,38 @@ async function measure(link: Link): Promise<string[][]> {
 /** Returns a row for each direction. Ratios are taken within a round. */
 async function measureRates(link: Link): Promise<string[][]> {
   const [serverSide, clientSide] = await connectNamespaces(link);
-  const round: Transfer[] = DIRECTIONS.flatMap((direction) => TRANSPORTS.map((transport) => ({ direction, transport })));
-  const transfers = Array.from({ length: rounds }, (_, index) => (index % 2 === 0 ? round : [...round].reverse())).flat();
+  const round: Transfer[] = DIRECTIONS.flatMap((direction) =>
+    TRANSPORTS.map((transport) => ({ direction, transport })),
+  );
+  const transfers = Array.from({ length: rounds }, (_, index) =>
+    index % 2 === 0 ? round : [...round].reverse(),
+  ).flat();
   await once(startEnd(serverSide, 'transfer', { identity, bytes }), 'data');
   const output = await text(startEnd(clientSide, 'transfer', { identity, bytes, transfers }));
   const rates = output.split('\n').filter(Boolean).map(Number);
-  if (rates.length !== transfers.length) throw new Error(`Expected the rates of ${transfers.length} transfers, got ${rates.length}`);
+  if (rates.length !== transfers.length)
+    throw new Error(`Expected the rates of ${transfers.length} transfers, got ${rates.length}`);
   return DIRECTIONS.map((direction) => {
     const [tcp, ...own] = TRANSPORTS.map((transport) =>
       rates.filter((_, index) => transfers[index]?.direction === direction && transfers[index].transport === transport),
     ) as [number[], ...number[][]];
     const ratios = own.map((ownRates) => median(ownRates.map((rate, index) => rate / (tcp[index] as number))));
-    return [`${2 * link.oneWayMs} ms`, direction, ...[tcp, ...own].map((each) => median(each).toFixed(1)), ...ratios.map(formatRatio)];
+    return [
+      `${2 * link.oneWayMs} ms`,
+      direction,
+      ...[tcp, ...own].map((each) => median(each).toFixed(1)),
+      ...ratios.map(formatRatio),
+    ];
   });
 }
 
 /** Returns the namespaces of the server and of the client. */
 async function connectNamespaces({ name, oneWayMs, loss, rate, bottleneck }: Link): Promise<[string, string]> {
-  const [hub, ...ends] = ['hub', 'server', 'client'].map((role) => `rpcnet-${process.pid}-${name}-${role}`) as [string, string, string];
+  const [hub, ...ends] = ['hub', 'server', 'client'].map((role) => `rpcnet-${process.pid}-${name}-${role}`) as [
+    string,
+    string,
+    string,
+  ];
   for (const namespace of [hub, ...ends]) {
     run(`ip netns add ${namespace}`);
     namespaces.push(namespace);
@@ -139,7 +157,9 @@ async function connectNamespaces({ name, oneWayMs, loss, rate, bottleneck }: Lin
 
 function startEnd(namespace: string, role: 'end' | 'transfer', settings: EndSettings | TransferSettings): Readable {
   const program = fileURLToPath(new URL(`${role}-process.ts`, import.meta.url));
-  return start(namespace, [process.execPath, '--import', import.meta.resolve('tsx'), program], { SETTINGS: JSON.stringify(settings) });
+  return start(namespace, [process.execPath, '--import', import.meta.resolve('tsx'), program], {
+    SETTINGS: JSON.stringify(settings),
+  });
 }
 
 /** Returns what the program prints. Its failure ends the benchmark. */

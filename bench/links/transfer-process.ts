@@ -38,13 +38,19 @@ for (const { transport, direction } of transfers ?? [])
   console.log(await (transport === 'tcp' ? measureTcp(direction) : measureRpc(transport, direction)));
 
 async function serve(): Promise<void> {
-  const downloads = createServer({ noDelay: true }, (socket) => socket.once('data', () => void pipeline(fileChunks(bytes), socket)));
+  const downloads = createServer({ noDelay: true }, (socket) =>
+    socket.once('data', () => void pipeline(fileChunks(bytes), socket)),
+  );
   const uploads = createServer({ allowHalfOpen: true }, async (socket) => {
     socket.end(String(await readChecked(socket.iterator({ destroyOnReturn: false }))));
   });
   await once(downloads.listen(PORTS.download, HOST), 'listening');
   await once(uploads.listen(PORTS.upload, HOST), 'listening');
-  const service = files.implement({ ping: () => undefined, download: () => fileChunks(bytes), upload: (chunks) => readChecked(chunks) });
+  const service = files.implement({
+    ping: () => undefined,
+    download: () => fileChunks(bytes),
+    upload: (chunks) => readChecked(chunks),
+  });
   console.log(await new Server(identity).register(service).listen(`${HOST}:${PORTS.rpc}`));
 }
 
@@ -53,7 +59,8 @@ async function measureTcp(direction: Transfer['direction']): Promise<number> {
   const socket = connect({ host: HOST, port: PORTS[direction], noDelay: true });
   await once(socket, 'connect');
   return measureRate(async () => {
-    if (direction === 'upload') return Number((await Promise.all([text(socket), pipeline(fileChunks(bytes), socket)]))[0]);
+    if (direction === 'upload')
+      return Number((await Promise.all([text(socket), pipeline(fileChunks(bytes), socket)]))[0]);
     socket.write('?');
     return readChecked(socket);
   });
@@ -64,7 +71,9 @@ async function measureRpc(transport: 'quic' | 'tls', direction: Transfer['direct
   const client = files.client(connection);
   // The first call completes the handshake, which the time of plain TCP does not include either.
   await client.ping();
-  const rate = await measureRate(() => (direction === 'upload' ? client.upload(fileChunks(bytes)) : readChecked(client.download())));
+  const rate = await measureRate(() =>
+    direction === 'upload' ? client.upload(fileChunks(bytes)) : readChecked(client.download()),
+  );
   await connection.close();
   return rate;
 }

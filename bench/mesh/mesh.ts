@@ -11,7 +11,12 @@ export class Mesh {
   readonly library: Library;
   readonly #caller = createMember('caller', 'caller');
   /** In the order in which they join: a service before its callers. */
-  readonly #members = [...createReplicas('stock'), ...createReplicas('payments'), ...createReplicas('orders'), this.#caller];
+  readonly #members = [
+    ...createReplicas('stock'),
+    ...createReplicas('payments'),
+    ...createReplicas('orders'),
+    this.#caller,
+  ];
   #broker: Broker | undefined;
 
   constructor(library: Library) {

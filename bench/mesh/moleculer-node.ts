@@ -1,13 +1,25 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Context, ServiceBroker, type ServiceSchema } from 'moleculer';
-import { type Confirmation, charge, type MeshNode, type NodeSettings, type Order, REPLICAS, reserve, type Tier } from './shop.ts';
+import {
+  type Confirmation,
+  charge,
+  type MeshNode,
+  type NodeSettings,
+  type Order,
+  REPLICAS,
+  reserve,
+  type Tier,
+} from './shop.ts';
 
 /** Joins the mesh of Moleculer, on its unencrypted TCP transporter. Calls `onCall` for each call that this process handles. */
 export async function joinMesh({ tier, nodeId, seeds }: NodeSettings, onCall: () => void): Promise<MeshNode> {
   const broker = new ServiceBroker({
     nodeID: nodeId,
     namespace: 'rpcnet-bench',
-    transporter: { type: 'TCP', options: { udpDiscovery: false, urls: [...seeds], useHostname: false, gossipPeriod: GOSSIP_SECONDS } },
+    transporter: {
+      type: 'TCP',
+      options: { udpDiscovery: false, urls: [...seeds], useHostname: false, gossipPeriod: GOSSIP_SECONDS },
+    },
     validator: true,
     retryPolicy: { enabled: true },
     logger: false,
@@ -21,7 +33,10 @@ export async function joinMesh({ tier, nodeId, seeds }: NodeSettings, onCall: ()
   await broker.start();
   for (const action of CALLED_ACTIONS[tier]) while (replicasOf(broker, action) < REPLICAS) await sleep(POLL_MS);
   const { port } = broker.getLocalNodeInfo();
-  return { address: `${LOOPBACK}:${port}/${nodeId}`, place: (order) => broker.call<Confirmation, Order>('orders.place', order) };
+  return {
+    address: `${LOOPBACK}:${port}/${nodeId}`,
+    place: (order) => broker.call<Confirmation, Order>('orders.place', order),
+  };
 }
 
 function createServices(onCall: () => void): Record<Exclude<Tier, 'caller'>, ServiceSchema> {
@@ -38,7 +53,12 @@ function createServices(onCall: () => void): Record<Exclude<Tier, 'caller'>, Ser
               context.call<ReturnType<typeof reserve>, object>('stock.reserve', { orderId, item, quantity }),
               context.call<ReturnType<typeof charge>, object>('payments.charge', { orderId, card, cents }),
             ]);
-            return { reservation: reserved.reservation, quantity: reserved.quantity, receipt: charged.receipt, cents: charged.cents };
+            return {
+              reservation: reserved.reservation,
+              quantity: reserved.quantity,
+              receipt: charged.receipt,
+              cents: charged.cents,
+            };
           },
         },
       },

@@ -11,9 +11,17 @@ export function createHandler<TContext>(
     onCall();
     if (tier !== 'orders') return tier === 'stock' ? reserve(request) : charge(request);
     const { orderId, item, quantity, card, cents } = request;
-    const calls = [call('stock', { orderId, item, quantity }, context), call('payments', { orderId, card, cents }, context)];
+    const calls = [
+      call('stock', { orderId, item, quantity }, context),
+      call('payments', { orderId, card, cents }, context),
+    ];
     const [reserved, charged] = (await Promise.all(calls)) as [Confirmation, Confirmation];
-    return { reservation: reserved.reservation, quantity: reserved.quantity, receipt: charged.receipt, cents: charged.cents };
+    return {
+      reservation: reserved.reservation,
+      quantity: reserved.quantity,
+      receipt: charged.receipt,
+      cents: charged.cents,
+    };
   };
 }
 

@@ -17,8 +17,20 @@ export type LoadResult = { readonly inFlight: number } & { [Name in Library]?: r
 
 /** A table of the medians over the rounds. */
 export function formatFigures(results: readonly LoadResult[]): string {
-  const head = ['at once', '', 'requests a second', 'p50', 'p99', 'CPU, caller', 'CPU, Orders', 'CPU, Stock', 'CPU, Payments'];
-  const rows = results.flatMap((result) => roundsOf(result).map(([name, rounds]) => [String(result.inFlight), name, ...toCells(rounds)]));
+  const head = [
+    'at once',
+    '',
+    'requests a second',
+    'p50',
+    'p99',
+    'CPU, caller',
+    'CPU, Orders',
+    'CPU, Stock',
+    'CPU, Payments',
+  ];
+  const rows = results.flatMap((result) =>
+    roundsOf(result).map(([name, rounds]) => [String(result.inFlight), name, ...toCells(rounds)]),
+  );
   return formatTable(head, rows);
 }
 
@@ -38,7 +50,11 @@ export function formatRatios(results: readonly LoadResult[]): string {
 /** A table of the time that each library has taken for its first requests. */
 export function formatColdStart(requests: number, elapsedMs: ReadonlyMap<Library, number>): string {
   const ownMs = elapsedMs.get('rpcnet') as number;
-  const rows = [...elapsedMs].map(([library, ms]) => [LIBRARIES[library], ((1_000 * requests) / ms).toFixed(0), formatRatio(ms / ownMs)]);
+  const rows = [...elapsedMs].map(([library, ms]) => [
+    LIBRARIES[library],
+    ((1_000 * requests) / ms).toFixed(0),
+    formatRatio(ms / ownMs),
+  ]);
   return formatTable([`the first ${requests} requests`, 'requests a second', "RpcNet's rate"], rows);
 }
 

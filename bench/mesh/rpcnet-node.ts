@@ -4,7 +4,10 @@ import { defineService } from '../../src/index.ts';
 import { charge, type MeshNode, type NodeSettings, reserve } from './shop.ts';
 
 /** Joins the mesh of RpcNet as a member, with the default options. Calls `onCall` for each call that this process handles. */
-export async function joinMesh({ tier, nodeId, seeds, identity, transport }: NodeSettings, onCall: () => void): Promise<MeshNode> {
+export async function joinMesh(
+  { tier, nodeId, seeds, identity, transport }: NodeSettings,
+  onCall: () => void,
+): Promise<MeshNode> {
   const node = await joinCluster({
     identity,
     nodeId,
@@ -25,7 +28,12 @@ export async function joinMesh({ tier, nodeId, seeds, identity, transport }: Nod
           stock.reserve({ orderId, item, quantity }, context.callOptions()),
           payments.charge({ orderId, card, cents }, context.callOptions()),
         ]);
-        return { reservation: reserved.reservation, quantity: reserved.quantity, receipt: charged.receipt, cents: charged.cents };
+        return {
+          reservation: reserved.reservation,
+          quantity: reserved.quantity,
+          receipt: charged.receipt,
+          cents: charged.cents,
+        };
       },
     }),
     stock: stockService.implement({

@@ -56,7 +56,8 @@ try {
 
 async function choosePeers(): Promise<readonly Library[]> {
   const parse = (name: string): Library =>
-    PEERS.find((peer) => peer === name) ?? exitWith(`Expected --peers to name some of ${PEERS.join(', ')}, got ${name}`);
+    PEERS.find((peer) => peer === name) ??
+    exitWith(`Expected --peers to name some of ${PEERS.join(', ')}, got ${name}`);
   const chosen = [...new Set(values.peers?.split(',').map(parse) ?? PEERS)];
   if (!chosen.includes('nats') || (await findProgram()) !== undefined) return chosen;
   console.error('NATS is skipped: there is no nats-server on the PATH');
@@ -68,7 +69,10 @@ async function measureColdStart(): Promise<ReadonlyMap<Library, number>> {
   const elapsedMs = new Map<Library, number>();
   for (let turn = 0; turn < COLD.turns; turn++)
     for (const mesh of meshes)
-      elapsedMs.set(mesh.library, (elapsedMs.get(mesh.library) ?? 0) + (await mesh.time(COLD.inFlight, plan.coldRequests / COLD.turns)));
+      elapsedMs.set(
+        mesh.library,
+        (elapsedMs.get(mesh.library) ?? 0) + (await mesh.time(COLD.inFlight, plan.coldRequests / COLD.turns)),
+      );
   return elapsedMs;
 }
 
@@ -93,9 +97,12 @@ async function measureRounds(inFlight: number): Promise<LoadResult> {
 function printResults(results: readonly LoadResult[]): void {
   const versions = Object.entries(pinnedVersions(['moleculer', 'undici', '@grpc/grpc-js', '@nats-io/transport-node']));
   console.log(`\n${machine.cores} cores, Node.js ${machine.node}, load ${machine.loadBefore.toFixed(1)} before.`);
-  console.log(`RpcNet ${machine.rpcnet} with the transport ${transport}; ${versions.map((pair) => pair.join(' ')).join(', ')}.`);
+  console.log(
+    `RpcNet ${machine.rpcnet} with the transport ${transport}; ${versions.map((pair) => pair.join(' ')).join(', ')}.`,
+  );
   console.log("Only Moleculer is unencrypted. The CPU of NATS is without its broker's.");
   console.log(`Medians of ${roundCount} rounds of ${roundMs} ms. CPU is for each request.`);
-  if (values.profile !== undefined) console.log(`The profiler slowed down RpcNet only. Its profiles are in ${values.profile}.`);
+  if (values.profile !== undefined)
+    console.log(`The profiler slowed down RpcNet only. Its profiles are in ${values.profile}.`);
   console.log(`\n${formatFigures(results)}\n\n${formatRatios(results)}`);
 }

@@ -10,7 +10,13 @@ export type Tier = (typeof TIERS)[number];
 export const REPLICAS = 2;
 
 /** How tables name each library. Its code is in `NAME-node.ts`. */
-export const LIBRARIES = { rpcnet: 'RpcNet', moleculer: 'Moleculer', undici: 'undici', grpc: 'grpc-js', nats: 'NATS' } as const;
+export const LIBRARIES = {
+  rpcnet: 'RpcNet',
+  moleculer: 'Moleculer',
+  undici: 'undici',
+  grpc: 'grpc-js',
+  nats: 'NATS',
+} as const;
 
 export type Library = keyof typeof LIBRARIES;
 
@@ -56,7 +62,11 @@ export function reserve({
   return { reservation: `${item}/${orderId}`, quantity };
 }
 
-export function charge({ orderId, card, cents }: Pick<Order, 'orderId' | 'card' | 'cents'>): Pick<Confirmation, 'receipt' | 'cents'> {
+export function charge({
+  orderId,
+  card,
+  cents,
+}: Pick<Order, 'orderId' | 'card' | 'cents'>): Pick<Confirmation, 'receipt' | 'cents'> {
   return { receipt: `${card}/${orderId}`, cents };
 }
 
@@ -67,5 +77,6 @@ export async function placeChecked(node: Pick<MeshNode, 'place'>, orderId: numbe
   const response = await node.place(order);
   const isReserved = response.reservation === reserve(order).reservation && response.quantity === quantity;
   const isCharged = response.receipt === charge(order).receipt && response.cents === order.cents;
-  if (!isReserved || !isCharged) throw new Error(`Expected the confirmation of ${JSON.stringify(order)}, got ${JSON.stringify(response)}`);
+  if (!isReserved || !isCharged)
+    throw new Error(`Expected the confirmation of ${JSON.stringify(order)}, got ${JSON.stringify(response)}`);
 }

@@ -6,13 +6,22 @@ import { createHandler, createRoundRobin, TIMEOUT_MS } from './plain-services.ts
 import type { Confirmation, MeshNode, NodeSettings } from './shop.ts';
 
 /** Serves JSON with `node:https`, and calls with undici on connections that stay open. */
-export async function joinMesh({ tier, seeds, identity: { cert, key, ca } }: NodeSettings, onCall: () => void): Promise<MeshNode> {
+export async function joinMesh(
+  { tier, seeds, identity: { cert, key, ca } }: NodeSettings,
+  onCall: () => void,
+): Promise<MeshNode> {
   const next = createRoundRobin(
     seeds,
-    (address) => new Pool(`https://${address}`, { connect: { ca, servername: 'localhost' }, headersTimeout: TIMEOUT_MS }),
+    (address) =>
+      new Pool(`https://${address}`, { connect: { ca, servername: 'localhost' }, headersTimeout: TIMEOUT_MS }),
   );
   const call = async (service: string, request: object): Promise<unknown> => {
-    const { body } = await next(service).request({ method: 'POST', path: '/', headers: HEADERS, body: JSON.stringify(request) });
+    const { body } = await next(service).request({
+      method: 'POST',
+      path: '/',
+      headers: HEADERS,
+      body: JSON.stringify(request),
+    });
     return body.json();
   };
   const handle = createHandler(tier, call, onCall);

@@ -24,7 +24,8 @@ const workers = ['stock', 'orders'].map((nodeId) => {
 });
 try {
   console.log(`At twice the capacity, ${(await measureGoodput()).toFixed(2)} of it succeeds`);
-  for (const count of [10_000, 100_000]) console.log(`Each of ${count} waiting calls takes ${await measureBytes(count)} bytes`);
+  for (const count of [10_000, 100_000])
+    console.log(`Each of ${count} waiting calls takes ${await measureBytes(count)} bytes`);
 } finally {
   await node.close();
   for (const worker of workers) worker.kill();
@@ -53,7 +54,9 @@ async function measureBytes(count: number): Promise<number> {
   const controller = new AbortController();
   collectGarbage();
   const before = process.memoryUsage().heapUsed;
-  const calls = Promise.allSettled(Array.from({ length: count }, () => stock.run(60_000, { signal: controller.signal })));
+  const calls = Promise.allSettled(
+    Array.from({ length: count }, () => stock.run(60_000, { signal: controller.signal })),
+  );
   await setTimeout(100);
   collectGarbage();
   const bytes = (process.memoryUsage().heapUsed - before) / node.workers.stats().waitingCalls;

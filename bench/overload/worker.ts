@@ -14,11 +14,14 @@ await joinCluster({
   setup(node): void {
     const stock = node.client(Stock);
     if (nodeId === 'stock')
-      node.server.register(Stock.implement({ run: (ms, { signal }) => setTimeout(ms, ms, { signal }) }), { capacity: SLOTS });
+      node.server.register(Stock.implement({ run: (ms, { signal }) => setTimeout(ms, ms, { signal }) }), {
+        capacity: SLOTS,
+      });
     else
       node.server.register(
         Orders.implement({
-          run: async (ms, context) => (await stock.run(ms, context.callOptions())) + (await stock.run(ms, context.callOptions())),
+          run: async (ms, context) =>
+            (await stock.run(ms, context.callOptions())) + (await stock.run(ms, context.callOptions())),
         }),
       );
   },

@@ -27,7 +27,10 @@ try {
   const rows = [...(await sample(FEW, 1, idle)), ...(await sample(MANY, SAMPLES, idle))];
   const cpu = ['tokens a second', 'CPU, worker', 'CPU, gateway', 'p99'];
   console.log(
-    formatTable(['streams', 'after', ...cpu, 'stream, worker', 'stream, gateway', 'resident, worker', 'resident, gateway'], rows),
+    formatTable(
+      ['streams', 'after', ...cpu, 'stream, worker', 'stream, gateway', 'resident, worker', 'resident, gateway'],
+      rows,
+    ),
   );
 } finally {
   await stack.end();
@@ -49,7 +52,9 @@ function sample(streams: number, count: number, idle: readonly MemoryUse[]): Pro
         formatRate(tokensPerSecond),
         ...[workerUs, gatewayUs].map((us) => `${us.toFixed(1)} us`),
         formatTime(p99Us),
-        ...memory.map(({ heldBytes }, index) => formatBytes((heldBytes - (idle[index] as MemoryUse).heldBytes) / streams)),
+        ...memory.map(({ heldBytes }, index) =>
+          formatBytes((heldBytes - (idle[index] as MemoryUse).heldBytes) / streams),
+        ),
         ...memory.map(({ residentBytes }) => `${(residentBytes / 1e6).toFixed(0)} MB`),
       ]);
     }

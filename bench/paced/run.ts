@@ -26,7 +26,8 @@ const sizes = values.streams.split(',').map((text) => positive('streams', text))
 const [roundCount, measuredMs] = [positive('rounds', values.rounds), positive('ms', values.ms)];
 const ids = values.only.split(',') as StackId[];
 const unknown = ids.find((id) => !Object.hasOwn(STACK_NAMES, id));
-if (unknown !== undefined) exitWith(`Expected --only to name some of ${Object.keys(STACK_NAMES).join(', ')}, got ${unknown}`);
+if (unknown !== undefined)
+  exitWith(`Expected --only to name some of ${Object.keys(STACK_NAMES).join(', ')}, got ${unknown}`);
 
 const { cores, node: version, loadBefore } = describeMachine();
 const { ca, node } = await createDevelopmentCertificates();
@@ -39,8 +40,20 @@ try {
   }
   const rows: string[][] = [];
   for (const streams of sizes) rows.push(...toRows(streams, await measureRounds(streams)));
-  console.log(`\n${cores} cores, Node.js ${version}, load ${loadBefore.toFixed(1)} before. Medians of ${roundCount} rounds.\n`);
-  const head = ['streams', '', 'tokens a second', 'CPU, worker', 'CPU, gateway', 'CPU / grpc-js', 'p50', 'p99', 'p99 / grpc-js'];
+  console.log(
+    `\n${cores} cores, Node.js ${version}, load ${loadBefore.toFixed(1)} before. Medians of ${roundCount} rounds.\n`,
+  );
+  const head = [
+    'streams',
+    '',
+    'tokens a second',
+    'CPU, worker',
+    'CPU, gateway',
+    'CPU / grpc-js',
+    'p50',
+    'p99',
+    'p99 / grpc-js',
+  ];
   console.log(formatTable(head, rows));
 } finally {
   await Promise.all([...stacks.values()].map((stack) => stack.end()));
@@ -57,7 +70,9 @@ async function measureRounds(streams: number): Promise<readonly Round[]> {
     for (const [id, stack] of stacks)
       round.set(
         id,
-        await stack.withStreams(streams, PAUSE_MS, (readers) => sleep(SETTLE_MS).then(() => stack.measure(readers, measuredMs))),
+        await stack.withStreams(streams, PAUSE_MS, (readers) =>
+          sleep(SETTLE_MS).then(() => stack.measure(readers, measuredMs)),
+        ),
       );
     rounds.push(round);
   }
@@ -70,7 +85,9 @@ function toRows(streams: number, rounds: readonly Round[]): string[][] {
     const of = (key: keyof TokenFigures): number => median(own.map((figures) => figures[key]));
     const ratio = (value: (figures: TokenFigures) => number): string => {
       if (id === 'grpc-js' || !stacks.has('grpc-js')) return '';
-      const all = rounds.map((round, index) => value(own[index] as TokenFigures) / value(round.get('grpc-js') as TokenFigures));
+      const all = rounds.map(
+        (round, index) => value(own[index] as TokenFigures) / value(round.get('grpc-js') as TokenFigures),
+      );
       return `${formatRatio(median(all))} (${formatRatio(Math.min(...all))} to ${formatRatio(Math.max(...all))})`;
     };
     const cpu = [id === 'floor' ? '' : `${of('workerUs').toFixed(1)} us`, `${of('gatewayUs').toFixed(1)} us`];

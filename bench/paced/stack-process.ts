@@ -28,7 +28,9 @@ answerCommands<StackCommand>(async (command) => {
     case 'serve': {
       const { stack, identity, worker } = command;
       if (stack === 'floor') return listen(floorGateway);
-      return listen(await (stack === 'grpc-js' ? grpcGateway(identity, worker) : rpcnetGateway(identity, stack, worker)));
+      return listen(
+        await (stack === 'grpc-js' ? grpcGateway(identity, worker) : rpcnetGateway(identity, stack, worker)),
+      );
     }
     case 'cpu': {
       const { user, system } = process.cpuUsage();
@@ -55,13 +57,21 @@ async function* tokens(pauseMs: number): AsyncGenerator<string> {
 
 /** Each process loads only its own library: a larger heap changes how often V8 collects garbage. */
 async function rpcnetWorker(identity: BenchIdentity, stack: StackId): Promise<string | undefined> {
-  const [{ joinCluster }, { tokensService }] = await Promise.all([import('../../src/cluster.ts'), import('./generated/tokens/index.ts')]);
+  const [{ joinCluster }, { tokensService }] = await Promise.all([
+    import('../../src/cluster.ts'),
+    import('./generated/tokens/index.ts'),
+  ]);
   const services = [tokensService({ complete: tokens })];
-  return (await joinCluster({ identity, server: { transport: transportOf(stack) }, tags: { role: 'worker' }, services })).server.address;
+  return (
+    await joinCluster({ identity, server: { transport: transportOf(stack) }, tags: { role: 'worker' }, services })
+  ).server.address;
 }
 
 async function rpcnetGateway(identity: BenchIdentity, stack: StackId, worker: string): Promise<RequestListener> {
-  const [{ joinCluster }, { HttpGateway }] = await Promise.all([import('../../src/cluster.ts'), import('../../src/http.ts')]);
+  const [{ joinCluster }, { HttpGateway }] = await Promise.all([
+    import('../../src/cluster.ts'),
+    import('../../src/http.ts'),
+  ]);
   const { tokensMethods } = await import('./generated/tokens/index.ts');
   const node = await joinCluster({ identity, server: { transport: transportOf(stack) }, seeds: [worker] });
   return new HttpGateway(node.workers.channel()).route('/', tokensMethods.complete).listener;
@@ -81,16 +91,22 @@ async function grpcWorker({ cert, key }: BenchIdentity): Promise<string> {
     }
   };
   server.addService({ complete: GRPC_METHOD }, { complete });
-  const credentials = ServerCredentials.createSsl(null, [{ cert_chain: Buffer.from(cert), private_key: Buffer.from(key) }]);
+  const credentials = ServerCredentials.createSsl(null, [
+    { cert_chain: Buffer.from(cert), private_key: Buffer.from(key) },
+  ]);
   return new Promise((resolve, reject) => {
-    server.bindAsync('127.0.0.1:0', credentials, (error, port) => (error ? reject(error) : resolve(`127.0.0.1:${port}`)));
+    server.bindAsync('127.0.0.1:0', credentials, (error, port) =>
+      error ? reject(error) : resolve(`127.0.0.1:${port}`),
+    );
   });
 }
 
 async function grpcGateway({ ca }: BenchIdentity, worker: string): Promise<RequestListener> {
   const { credentials, makeGenericClientConstructor } = await import('@grpc/grpc-js');
   const Tokens = makeGenericClientConstructor({ complete: GRPC_METHOD }, 'Tokens');
-  const client = new Tokens(worker, credentials.createSsl(Buffer.from(ca)), { 'grpc.ssl_target_name_override': 'localhost' });
+  const client = new Tokens(worker, credentials.createSsl(Buffer.from(ca)), {
+    'grpc.ssl_target_name_override': 'localhost',
+  });
   return (request, response) => {
     const call = client.complete?.(String(pauseOf(request.url))) as ClientReadableStream<string>;
     call.on('data', (token: string) => response.write(toEvent(token)));

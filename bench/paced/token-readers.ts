@@ -66,7 +66,8 @@ export class TokenReaders {
         // A stream whose first token is late begins with a comment.
         if (!event.includes('data: ')) continue;
         const madeAt = Number(event.slice(event.lastIndexOf('data: "') + 'data: "'.length, -1));
-        if (event.includes('event: ') || Number.isNaN(madeAt)) this.#failure ??= new Error(`Expected a token, got ${event}`);
+        if (event.includes('event: ') || Number.isNaN(madeAt))
+          this.#failure ??= new Error(`Expected a token, got ${event}`);
         this.delays.record((now - madeAt) / 1_000);
         this.tokens++;
         if (!hasBegun) this.#begun++;

@@ -30,7 +30,11 @@ export async function measureChat(contenders: readonly Contender[], plan: Plan):
   return samples;
 }
 
-async function measureRouter(contender: Contender, { scenario, workload }: Trial, { profileFolder }: Plan): Promise<Sample[]> {
+async function measureRouter(
+  contender: Contender,
+  { scenario, workload }: Trial,
+  { profileFolder }: Plan,
+): Promise<Sample[]> {
   const { serverCount, server } = workload;
   const capacity = scenario.hasCapacity && contender.hasCapacity ? server.slots : undefined;
   const routing = contender.start
@@ -40,7 +44,8 @@ async function measureRouter(contender: Contender, { scenario, workload }: Trial
     return [{ table: scenario.name, id: contender.id, figures: await new Replay(workload, routing, scenario).run() }];
   } catch (error) {
     const isPeer = contender.needs !== undefined;
-    if (!(isPeer && error instanceof UnknownPathError)) throw new Error(`${contender.id} failed in ${scenario.name}`, { cause: error });
+    if (!(isPeer && error instanceof UnknownPathError))
+      throw new Error(`${contender.id} failed in ${scenario.name}`, { cause: error });
     console.log(`Skipped ${contender.id} in ${scenario.name}: ${error.message}.`);
     return [];
   } finally {

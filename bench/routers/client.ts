@@ -28,19 +28,43 @@ let questions = 0;
 /** Sends JSON and discards the response. @throws Error if the response is cut off, or its status is not 200 */
 export async function post(port: number, path: string, body: string | Buffer): Promise<void> {
   const headers = { 'content-type': 'application/json' };
-  const outgoing = request({ host: '127.0.0.1', port, path, method: 'POST', headers, agent, signal: AbortSignal.timeout(60_000) });
+  const outgoing = request({
+    host: '127.0.0.1',
+    port,
+    path,
+    method: 'POST',
+    headers,
+    agent,
+    signal: AbortSignal.timeout(60_000),
+  });
   const [response] = await once(outgoing.end(body), 'response');
   await finished(response.resume());
-  if (response.statusCode !== 200) throw new Error(`${path} at port ${port} responded with status ${response.statusCode}`);
+  if (response.statusCode !== 200)
+    throw new Error(`${path} at port ${port} responded with status ${response.statusCode}`);
 }
 
 /** Never rejects: a failure is an outcome that is not whole. */
 export function ask(port: number, body: Partial<ChatRequest>, options: AskOptions = {}): Promise<Outcome> {
   const { signal, patienceMs = 60_000, onToken } = options;
   const sentAt = performance.now();
-  const outcome: Outcome = { sentAt, firstTokenAt: undefined, endedAt: sentAt, answer: '', longestPauseMs: 0, isWhole: false };
+  const outcome: Outcome = {
+    sentAt,
+    firstTokenAt: undefined,
+    endedAt: sentAt,
+    answer: '',
+    longestPauseMs: 0,
+    isWhole: false,
+  };
   const headers = { 'content-type': 'application/json' };
-  const outgoing = request({ host: '127.0.0.1', port, path: '/v1/chat/completions', method: 'POST', headers, agent, signal });
+  const outgoing = request({
+    host: '127.0.0.1',
+    port,
+    path: '/v1/chat/completions',
+    method: 'POST',
+    headers,
+    agent,
+    signal,
+  });
   const patience = setTimeout(() => outgoing.destroy(new Error('No token in time')), patienceMs);
   const messages = [{ role: 'user', content: `${questions++}: why is the sky blue?` }];
   outgoing.end(JSON.stringify({ model: 'mock', stream: true, messages, ...body }));
@@ -70,7 +94,8 @@ export function ask(port: number, body: Partial<ChatRequest>, options: AskOption
     };
     outgoing.on('error', ({ code }: NodeJS.ErrnoException) => {
       // Real clients also repeat a request when the router has just closed the idle connection.
-      if (outgoing.reusedSocket && !hasResponse && (code === 'ECONNRESET' || code === 'EPIPE')) resolve(ask(port, body, options));
+      if (outgoing.reusedSocket && !hasResponse && (code === 'ECONNRESET' || code === 'EPIPE'))
+        resolve(ask(port, body, options));
       end();
     });
     outgoing.on('response', (response) => {
@@ -83,7 +108,8 @@ export function ask(port: number, body: Partial<ChatRequest>, options: AskOption
       });
       response.on('end', () => {
         if (body.stream === false) readEvent(rest);
-        outcome.isWhole = response.statusCode === 200 && hasFinished && outcome.answer !== '' && isCountingUp(outcome.answer);
+        outcome.isWhole =
+          response.statusCode === 200 && hasFinished && outcome.answer !== '' && isCountingUp(outcome.answer);
       });
     });
   });

@@ -54,14 +54,26 @@ export function toOrigin(port: number): string {
 }
 
 function rpcnet(id: string, parts: readonly Part[], { hasSidecars = false, resumes = false }): Contender {
-  async function start(site: Site, { part, port, servers, capacity, hasFallback, profileFolder }: Setup): Promise<void> {
+  async function start(
+    site: Site,
+    { part, port, servers, capacity, hasFallback, profileFolder }: Setup,
+  ): Promise<void> {
     if (!existsSync(join(FOLDER, 'certs'))) execFileSync(process.execPath, [RPCNET, 'certs'], { cwd: FOLDER });
     const run = (name: string, args: readonly (string | number)[]): void => {
-      const profile = ['--cpu-prof', `--cpu-prof-dir=${profileFolder}`, `--cpu-prof-name=${part}-${id}-${name}.cpuprofile`];
+      const profile = [
+        '--cpu-prof',
+        `--cpu-prof-dir=${profileFolder}`,
+        `--cpu-prof-name=${part}-${id}-${name}.cpuprofile`,
+      ];
       site.run(process.execPath, [...(profileFolder === undefined ? [] : profile), RPCNET, ...args]);
     };
     const limit = capacity === undefined ? [] : ['--capacity', capacity];
-    const gateway = ['gateway', '--http', `127.0.0.1:${port}`, ...(resumes ? ['--resume', '--stall', STALL_SECONDS] : [])];
+    const gateway = [
+      'gateway',
+      '--http',
+      `127.0.0.1:${port}`,
+      ...(resumes ? ['--resume', '--stall', STALL_SECONDS] : []),
+    ];
     const fallback = hasFallback ? servers.at(-1) : undefined;
     const urls = servers.flatMap((server) => [server === fallback ? '--fallback' : '--server', toOrigin(server)]);
     if (!hasSidecars) return run(`gateway-${port}`, [...gateway, ...limit, ...urls]);
@@ -81,7 +93,16 @@ async function startSglang(site: Site, { part, port, servers }: Setup): Promise<
     chat: ['--balance-abs-threshold', 8, '--cache-threshold', 0.7],
     faults: ['--health-check-interval-secs', 2, '--health-check-timeout-secs', 2],
   }[part];
-  const addresses = ['--host', '127.0.0.1', '--port', port, '--prometheus-host', '127.0.0.1', '--prometheus-port', await findFreePort()];
+  const addresses = [
+    '--host',
+    '127.0.0.1',
+    '--port',
+    port,
+    '--prometheus-host',
+    '127.0.0.1',
+    '--prometheus-port',
+    await findFreePort(),
+  ];
   const settings = ['--log-level', 'error', '--worker-startup-check-interval', 1, '--policy', 'cache_aware', ...tuning];
   site.run('sglang-router', ['launch', ...addresses, ...settings, '--worker-urls', ...servers.map(toOrigin)]);
 }

@@ -22,12 +22,19 @@ const CONVERSATIONS = 10;
 export async function measureCost(contenders: readonly Contender[], plan: Plan): Promise<Sample[]> {
   const sizes = plan.isQuick ? QUICK : FULL;
   const mocks = await startMocks(plan.serverCount, ENGINE);
-  const setup = { part: 'cost', servers: mocks.ports, capacity: ENGINE.slots, profileFolder: plan.profileFolder } as const;
+  const setup = {
+    part: 'cost',
+    servers: mocks.ports,
+    capacity: ENGINE.slots,
+    profileFolder: plan.profileFolder,
+  } as const;
   const routers = new Map<string, Router>();
   for (const contender of contenders) {
     const router = await startRouter(contender, setup);
     routers.set(contender.id, router);
-    await Promise.all(Array.from({ length: WARM_UP_CLIENTS }, () => timeRequests(router.port, sizes.warmUpRequests / WARM_UP_CLIENTS)));
+    await Promise.all(
+      Array.from({ length: WARM_UP_CLIENTS }, () => timeRequests(router.port, sizes.warmUpRequests / WARM_UP_CLIENTS)),
+    );
     await measureTokens(router, sizes.warmUpStreams, sizes.warmUpMs);
   }
   const samples: Sample[] = [];
@@ -37,10 +44,17 @@ export async function measureCost(contenders: readonly Contender[], plan: Plan):
       const directMs = await timeRequests(mocks.ports[0] as number, sizes.requests);
       const cpuBefore = router.site.cpuUs();
       const routedMs = await timeRequests(router.port, sizes.requests);
-      const requests = { [REQUEST_CPU]: (router.site.cpuUs() - cpuBefore) / sizes.requests, 'added p50, ms': routedMs - directMs };
+      const requests = {
+        [REQUEST_CPU]: (router.site.cpuUs() - cpuBefore) / sizes.requests,
+        'added p50, ms': routedMs - directMs,
+      };
       const tokens = await measureTokens(router, STREAMS, sizes.windowMs);
       const figures = { ...tokens, ...requests, 'resident, MB': router.site.residentMb() };
-      samples.push({ table: `Cost: ${STREAMS} streams of 50 tokens a second; small requests one at a time`, id, figures });
+      samples.push({
+        table: `Cost: ${STREAMS} streams of 50 tokens a second; small requests one at a time`,
+        id,
+        figures,
+      });
     }
   }
   // These come last, so that the resident memory above is that of ordinary traffic.
@@ -50,7 +64,11 @@ export async function measureCost(contenders: readonly Contender[], plan: Plan):
   return samples;
 }
 
-async function measureLargeBodies(routers: ReadonlyMap<string, Router>, rounds: number, sizes: typeof FULL_LARGE): Promise<Sample[]> {
+async function measureLargeBodies(
+  routers: ReadonlyMap<string, Router>,
+  rounds: number,
+  sizes: typeof FULL_LARGE,
+): Promise<Sample[]> {
   const prompts = Array.from({ length: sizes.prompts }, (_, index) => createLargePrompt(index % CONVERSATIONS));
   const inputs = Array.from({ length: sizes.embeddings }, () => JSON.stringify({ model: 'mock', input: ['a'] }));
   const samples: Sample[] = [];
@@ -68,7 +86,11 @@ async function measureLargeBodies(routers: ReadonlyMap<string, Router>, rounds: 
 }
 
 /** The mean CPU time of a request. */
-async function measureCpuUs({ site, port }: Router, path: string, bodies: readonly (string | Buffer)[]): Promise<number> {
+async function measureCpuUs(
+  { site, port }: Router,
+  path: string,
+  bodies: readonly (string | Buffer)[],
+): Promise<number> {
   const before = site.cpuUs();
   for (const body of bodies) await post(port, path, body);
   return (site.cpuUs() - before) / bodies.length;
@@ -104,7 +126,10 @@ async function measureTokens({ site, port }: Router, streams: number, windowMs: 
   await sleep(windowMs);
   const arrived = tokens - before.tokens;
   const due = (streams * (performance.now() - before.at)) / ENGINE.stepMs;
-  const figures = { [TOKEN_CPU]: (site.cpuUs() - before.cpuUs) / arrived, 'tokens delivered, %': (100 * arrived) / due };
+  const figures = {
+    [TOKEN_CPU]: (site.cpuUs() - before.cpuUs) / arrived,
+    'tokens delivered, %': (100 * arrived) / due,
+  };
   leave.abort();
   await Promise.all(calls);
   // The router cancels the streams before the next measurement starts.

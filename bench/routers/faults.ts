@@ -52,7 +52,11 @@ async function startPool(trial: Trial, { serverCount, profileFolder }: Plan): Pr
   return { ...trial, victim, others, router };
 }
 
-async function measurePool({ contender, fault, victim, others, router }: Pool, plan: Plan, round: number): Promise<Sample> {
+async function measurePool(
+  { contender, fault, victim, others, router }: Pool,
+  plan: Plan,
+  round: number,
+): Promise<Sample> {
   const { clients, minTokens, warmUpMs, seconds } = plan.isQuick ? QUICK : FULL;
   const endAt = performance.now() + warmUpMs + 1_000 * (plan.seconds ?? seconds);
   const outcomes: Outcome[] = [];

@@ -44,7 +44,10 @@ export function formatSamples(samples: readonly Sample[]): string {
   const tables = [...new Set(samples.map(({ table }) => table))].map((title) => {
     const own = samples.filter(({ table }) => table === title);
     const columns = Object.keys(own[0]?.figures ?? {});
-    const rows = [...new Set(own.map(({ id }) => id))].map((id) => [id, ...columns.map((column) => toCell(valuesOf(own, id, column)))]);
+    const rows = [...new Set(own.map(({ id }) => id))].map((id) => [
+      id,
+      ...columns.map((column) => toCell(valuesOf(own, id, column))),
+    ]);
     return `\n${title}\n\n${formatTable(['router', ...columns], rows)}`;
   });
   return tables.join('\n');
@@ -76,7 +79,8 @@ function valuesOf(samples: readonly Sample[], id: string, column: string): numbe
 }
 
 function toCell(values: readonly number[]): string {
-  const show = (value: number): string => String(Math.abs(value) >= 100 ? Math.round(value) : Number(value.toPrecision(3)));
+  const show = (value: number): string =>
+    String(Math.abs(value) >= 100 ? Math.round(value) : Number(value.toPrecision(3)));
   const [lowest, highest] = [Math.min(...values), Math.max(...values)].map(show);
   return `${show(median(values))}${lowest === highest ? '' : ` (${lowest} to ${highest})`}`;
 }

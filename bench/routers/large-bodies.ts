@@ -20,5 +20,7 @@ export function createEmbeddings(): Buffer {
     index,
     embedding: Array.from({ length: 1_536 }, (_, at) => Math.fround(Math.sin(at + index) / 20)),
   }));
-  return Buffer.from(JSON.stringify({ object: 'list', data, model: 'mock', usage: { prompt_tokens: 9, total_tokens: 9 } }));
+  return Buffer.from(
+    JSON.stringify({ object: 'list', data, model: 'mock', usage: { prompt_tokens: 9, total_tokens: 9 } }),
+  );
 }

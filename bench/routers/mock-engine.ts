@@ -42,7 +42,10 @@ export class MockEngine {
   }
 
   /** Continues a last message of the assistant. Returns a cancel function. */
-  submit({ messages, max_tokens, max_completion_tokens: limit = max_tokens }: ChatRequest, emit: Job['emit']): () => void {
+  submit(
+    { messages, max_tokens, max_completion_tokens: limit = max_tokens }: ChatRequest,
+    emit: Job['emit'],
+  ): () => void {
     const last = messages.at(-1);
     const begun = last?.role === 'assistant' ? last.content : '';
     const next = begun.length / TOKEN_LENGTH;

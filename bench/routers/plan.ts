@@ -32,15 +32,29 @@ const ALIASES = new Map([
 /** Prints a line for each peer that is not installed. @throws Error for an unknown name or option, or a bad number or trace */
 export function parsePlan(args: string[]): Plan {
   const text = { type: 'string' } as const;
-  const options = { only: text, rounds: text, seconds: text, together: text, profile: text, quick: { type: 'boolean' } } as const;
+  const options = {
+    only: text,
+    rounds: text,
+    seconds: text,
+    together: text,
+    profile: text,
+    quick: { type: 'boolean' },
+  } as const;
   const replayOptions = { workloads: text, trace: { ...text, multiple: true }, seed: text } as const;
-  const { values, positionals } = parseArgs({ args, options: { ...options, ...replayOptions }, allowPositionals: true });
+  const { values, positionals } = parseArgs({
+    args,
+    options: { ...options, ...replayOptions },
+    allowPositionals: true,
+  });
   const allIds = CONTENDERS.map(({ id }) => id);
   const parts = choose(PARTS, positionals);
   const ids = choose(allIds, values.only?.split(',').map((id) => ALIASES.get(id) ?? id) ?? []);
-  const contenders = CONTENDERS.filter(({ id, parts: own }) => ids.includes(id) && own.some((part) => parts.includes(part)));
+  const contenders = CONTENDERS.filter(
+    ({ id, parts: own }) => ids.includes(id) && own.some((part) => parts.includes(part)),
+  );
   if (contenders.length === 0) throw new Error(`None of ${ids.join(', ')} takes part in ${parts.join(' or ')}`);
-  if ((values.trace || values.workloads) && !parts.includes('chat')) throw new Error('--trace and --workloads need the part chat');
+  if ((values.trace || values.workloads) && !parts.includes('chat'))
+    throw new Error('--trace and --workloads need the part chat');
   const defaults = values.quick ? ['short-chat'] : DEFAULT_SCENARIOS;
   return {
     parts,
@@ -57,7 +71,9 @@ export function parsePlan(args: string[]): Plan {
 }
 
 export function toBatches<T>(items: readonly T[], size: number): T[][] {
-  return Array.from({ length: Math.ceil(items.length / size) }, (_, index) => items.slice(index * size, (index + 1) * size));
+  return Array.from({ length: Math.ceil(items.length / size) }, (_, index) =>
+    items.slice(index * size, (index + 1) * size),
+  );
 }
 
 function choose<T extends string>(known: readonly T[], names: readonly string[]): readonly T[] {
@@ -68,12 +84,17 @@ function choose<T extends string>(known: readonly T[], names: readonly string[])
 
 function parseCount(option: string, text: string | undefined): number | undefined {
   if (text === undefined) return undefined;
-  if (!/^[1-9]\d{0,8}$/.test(text)) throw new Error(`${option} takes a whole number from 1 to 999999999, got "${text}"`);
+  if (!/^[1-9]\d{0,8}$/.test(text))
+    throw new Error(`${option} takes a whole number from 1 to 999999999, got "${text}"`);
   return Number(text);
 }
 
 function isInstalled({ id, needs }: Contender): boolean {
-  if (needs === undefined || (process.env.PATH ?? '').split(delimiter).some((folder) => existsSync(join(folder, needs)))) return true;
+  if (
+    needs === undefined ||
+    (process.env.PATH ?? '').split(delimiter).some((folder) => existsSync(join(folder, needs)))
+  )
+    return true;
   console.log(`Skipped ${id}: ${needs} is not on the PATH.`);
   return false;
 }

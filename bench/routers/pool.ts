@@ -23,7 +23,13 @@ const MOCK_PROCESS = fileURLToPath(new URL('mock-process.ts', import.meta.url));
 export async function startMocks(count: number, settings: EngineSettings): Promise<Mocks> {
   const site = new Site();
   const ports = await Promise.all(Array.from({ length: count }, findFreePort));
-  const child = site.run(process.execPath, ['--import', import.meta.resolve('tsx'), MOCK_PROCESS, JSON.stringify(settings), ...ports]);
+  const child = site.run(process.execPath, [
+    '--import',
+    import.meta.resolve('tsx'),
+    MOCK_PROCESS,
+    JSON.stringify(settings),
+    ...ports,
+  ]);
   await site.waitUntil('the mock servers respond', async () => (await readStats(ports)).length === count);
   return { site, child, ports };
 }
@@ -45,5 +51,7 @@ export async function startRouter(contender: Contender, setup: Omit<Setup, 'port
 }
 
 export function readStats(ports: readonly number[]): Promise<EngineStats[]> {
-  return Promise.all(ports.map(async (port) => (await fetch(`${toOrigin(port)}/stats`)).json() as Promise<EngineStats>));
+  return Promise.all(
+    ports.map(async (port) => (await fetch(`${toOrigin(port)}/stats`)).json() as Promise<EngineStats>),
+  );
 }

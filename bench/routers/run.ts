@@ -35,7 +35,8 @@ async function runPart(part: Part): Promise<void> {
 
 function readPlan(): Plan {
   try {
-    if (process.platform !== 'linux') throw new Error(`This benchmark reads /proc, so it needs Linux, not ${process.platform}`);
+    if (process.platform !== 'linux')
+      throw new Error(`This benchmark reads /proc, so it needs Linux, not ${process.platform}`);
     return parsePlan(process.argv.slice(2));
   } catch (error) {
     console.error(`${(error as Error).message}\n${USAGE}`);

@@ -12,7 +12,13 @@ import { sum } from './figures.ts';
 export const FOLDER: string = mkdtempSync(join(tmpdir(), 'rpcnet-routers-'));
 
 // No proxy or key of the user's environment reaches a router, and Python libraries stay offline.
-const ENVIRONMENT = { PATH: process.env.PATH, HOME: FOLDER, DO_NOT_TRACK: '1', HF_HUB_OFFLINE: '1', HF_HUB_DISABLE_TELEMETRY: '1' };
+const ENVIRONMENT = {
+  PATH: process.env.PATH,
+  HOME: FOLDER,
+  DO_NOT_TRACK: '1',
+  HF_HUB_OFFLINE: '1',
+  HF_HUB_DISABLE_TELEMETRY: '1',
+};
 const START_TIMEOUT_MS = 90_000;
 const STOP_TIMEOUT_MS = 15_000;
 const running = new Set<ChildProcess>();
@@ -44,14 +50,18 @@ export class Site {
     const deadline = performance.now() + START_TIMEOUT_MS;
     while (!(await holds().catch(() => false))) {
       if (performance.now() > deadline || !this.#children.every((child) => running.has(child)))
-        throw new Error(`Gave up waiting until ${what}. The log ends in:\n${readFileSync(this.#log, 'utf8').slice(-1_500)}`);
+        throw new Error(
+          `Gave up waiting until ${what}. The log ends in:\n${readFileSync(this.#log, 'utf8').slice(-1_500)}`,
+        );
       await sleep(100);
     }
   }
 
   /** User and system time of all threads so far. */
   cpuUs(): number {
-    const threads = this.#children.flatMap(({ pid }) => readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`));
+    const threads = this.#children.flatMap(({ pid }) =>
+      readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`),
+    );
     return sum(threads.map(readThreadCpuUs));
   }
 
@@ -65,7 +75,9 @@ export class Site {
   }
 
   #readMemoryMb(field: RegExp): number {
-    return sum(this.#children.map(({ pid }) => Number(field.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1_024));
+    return sum(
+      this.#children.map(({ pid }) => Number(field.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1_024),
+    );
   }
 
   async close(): Promise<void> {

@@ -38,7 +38,10 @@ export function createRandom(seed: number): Random {
   };
 }
 
-export function logNormal(random: Random, { median, sigma, max }: { median: number; sigma: number; max: number }): number {
+export function logNormal(
+  random: Random,
+  { median, sigma, max }: { median: number; sigma: number; max: number },
+): number {
   const normal = Math.sqrt(-2 * Math.log(1 - random())) * Math.cos(2 * Math.PI * random());
   return Math.min(max, Math.ceil(median * Math.exp(sigma * normal)));
 }

@@ -7,7 +7,8 @@ export function answerCommands<TCommand>(handle: (command: TCommand) => Promise<
   process.on('message', (command: TCommand) => {
     handle(command).then(
       (value) => reply({ ok: true, value }),
-      (error: unknown) => reply({ ok: false, reason: error instanceof Error ? (error.stack ?? error.message) : String(error) }),
+      (error: unknown) =>
+        reply({ ok: false, reason: error instanceof Error ? (error.stack ?? error.message) : String(error) }),
     );
   });
   process.on('disconnect', () => process.exit());

@@ -28,9 +28,11 @@ export class BenchProcess<TCommand extends { readonly kind: string }> {
         this.#child.off('exit', onExit);
         settle();
       };
-      const fail = (reason: string): void => end(() => reject(new Error(`the ${this.#role} process, told to ${command.kind}: ${reason}`)));
+      const fail = (reason: string): void =>
+        end(() => reject(new Error(`the ${this.#role} process, told to ${command.kind}: ${reason}`)));
       const onReply = (reply: Reply): void => (reply.ok ? end(() => resolve(reply.value)) : fail(reply.reason));
-      const onExit = (code: number | null, signal: string | null): void => fail(`it ended (${signal ?? `exit code ${code}`})`);
+      const onExit = (code: number | null, signal: string | null): void =>
+        fail(`it ended (${signal ?? `exit code ${code}`})`);
       const timer = setTimeout(() => fail(`no answer within ${timeoutMs} ms`), timeoutMs);
       this.#child.on('message', onReply);
       this.#child.on('exit', onExit);

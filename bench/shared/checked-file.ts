@@ -4,7 +4,9 @@ import { createHash } from 'node:crypto';
 
 const CHUNK_BYTES = 65_536;
 /** The file repeats these chunks. They differ, so that swapped or repeated chunks are noticed. */
-const CHUNKS = Array.from({ length: 7 }, (_, index) => createHash('shake256', { outputLength: CHUNK_BYTES }).update(`${index}`).digest());
+const CHUNKS = Array.from({ length: 7 }, (_, index) =>
+  createHash('shake256', { outputLength: CHUNK_BYTES }).update(`${index}`).digest(),
+);
 
 /** Yields a file of `bytes` bytes in chunks of 64 KiB, without allocating memory for them. */
 export async function* fileChunks(bytes: number): AsyncGenerator<Buffer<ArrayBuffer>> {

@@ -13,7 +13,11 @@ export interface Measurement {
 }
 
 /** Keeps `inFlight` operations open for `durationMs`, and waits for the last to end. Only one loop may run in a process at a time. */
-export async function runClosedLoop(operate: () => Promise<void>, inFlight: number, durationMs: number): Promise<Measurement> {
+export async function runClosedLoop(
+  operate: () => Promise<void>,
+  inFlight: number,
+  durationMs: number,
+): Promise<Measurement> {
   latencies.clear();
   let operations = 0;
   const cpuBefore = process.cpuUsage();

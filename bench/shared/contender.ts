@@ -42,7 +42,9 @@ export type Payload = Uint8Array | string;
 export type Answer<TPayload extends Payload = Payload> = TPayload | { readonly data: TPayload };
 
 export function payloadOf<TPayload extends Payload>(answer: Answer<TPayload>): TPayload {
-  return typeof answer === 'string' || answer instanceof Uint8Array ? answer : (answer as { readonly data: TPayload }).data;
+  return typeof answer === 'string' || answer instanceof Uint8Array
+    ? answer
+    : (answer as { readonly data: TPayload }).data;
 }
 
 /** PEM texts: the server's certificate (for `localhost` and `127.0.0.1`), its key, and the authority that signed it. */

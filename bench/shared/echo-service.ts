@@ -1,5 +1,20 @@
-import type { ByteReader, ByteWriter, CallContext, MethodDescriptor, ServiceRegistration } from '../../src/generated.ts';
-import { isObject, mismatch, readBytes, readNumber, toDecodeError, toEncodeError, writeBytes, writeNumber } from '../../src/generated.ts';
+import type {
+  ByteReader,
+  ByteWriter,
+  CallContext,
+  MethodDescriptor,
+  ServiceRegistration,
+} from '../../src/generated.ts';
+import {
+  isObject,
+  mismatch,
+  readBytes,
+  readNumber,
+  toDecodeError,
+  toEncodeError,
+  writeBytes,
+  writeNumber,
+} from '../../src/generated.ts';
 
 /** What travels both ways in a call, and as the item of a stream. */
 export interface EchoMessage {

@@ -1,6 +1,8 @@
 /** The value of a flag as a whole number of at least 1. Anything else ends the process. */
 export function positive(flag: string, text: string): number {
-  return /^[1-9]\d*$/u.test(text) ? Number(text) : exitWith(`Expected --${flag} to be a whole number of at least 1, got ${text}`);
+  return /^[1-9]\d*$/u.test(text)
+    ? Number(text)
+    : exitWith(`Expected --${flag} to be a whole number of at least 1, got ${text}`);
 }
 
 /** The parts that `--only` selects, or all of them without the flag. An unknown name ends the process. */

@@ -2,7 +2,8 @@
 export function formatTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const all = [head, ...rows];
   const widths = head.map((_, column) => Math.max(...all.map((row) => (row[column] ?? '').length)));
-  const line = (row: readonly string[]): string => `| ${widths.map((width, column) => (row[column] ?? '').padEnd(width)).join(' | ')} |`;
+  const line = (row: readonly string[]): string =>
+    `| ${widths.map((width, column) => (row[column] ?? '').padEnd(width)).join(' | ')} |`;
   return [line(head), line(widths.map((width) => '-'.repeat(width))), ...rows.map(line)].join('\n');
 }
 
@@ -12,7 +13,9 @@ export function formatRate(perSecond: number): string {
 }
 
 export function formatTime(microseconds: number): string {
-  return microseconds < 1_000 ? `${microseconds.toFixed(0)} us` : `${(microseconds / 1_000).toFixed(microseconds < 10_000 ? 2 : 1)} ms`;
+  return microseconds < 1_000
+    ? `${microseconds.toFixed(0)} us`
+    : `${(microseconds / 1_000).toFixed(microseconds < 10_000 ? 2 : 1)} ms`;
 }
 
 export function formatRatio(ratio: number): string {

@@ -37,7 +37,10 @@ export function pinnedVersions(packages: readonly string[]): Record<string, stri
   );
 }
 
-function readPackage(folder: URL): { readonly version?: string; readonly dependencies?: Readonly<Record<string, string>> } {
+function readPackage(folder: URL): {
+  readonly version?: string;
+  readonly dependencies?: Readonly<Record<string, string>>;
+} {
   return JSON.parse(readFileSync(new URL('package.json', folder), 'utf8'));
 }
 

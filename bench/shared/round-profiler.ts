@@ -28,14 +28,23 @@ export class RoundProfiler {
 
 /** One profile with the samples of all parts, without the time between them. Equal call stacks share a node. */
 export function joinProfiles(parts: readonly Profiler.Profile[]): Profiler.Profile {
-  const nodes = new Map<string, { id: number; callFrame: Profiler.ProfileNode['callFrame']; hitCount: number; children: number[] }>();
+  const nodes = new Map<
+    string,
+    { id: number; callFrame: Profiler.ProfileNode['callFrame']; hitCount: number; children: number[] }
+  >();
   const samples: number[] = [];
   const timeDeltas: number[] = [];
   for (const part of parts) {
     const partNodes = new Map(part.nodes.map((node) => [node.id, node]));
     const joinedIds = new Map<number, number>();
     const add = ({ id, callFrame, hitCount = 0, children = [] }: Profiler.ProfileNode, parentId: number): number => {
-      const key = [parentId, callFrame.scriptId, callFrame.lineNumber, callFrame.columnNumber, callFrame.functionName].join();
+      const key = [
+        parentId,
+        callFrame.scriptId,
+        callFrame.lineNumber,
+        callFrame.columnNumber,
+        callFrame.functionName,
+      ].join();
       const joined = nodes.get(key) ?? { id: nodes.size + 1, callFrame, hitCount: 0, children: [] };
       nodes.set(key, joined);
       joinedIds.set(id, joined.id);
@@ -53,5 +62,11 @@ export function joinProfiles(parts: readonly Profiler.Profile[]): Profiler.Profi
       timeDeltas.push(index === 0 ? 0 : (part.timeDeltas?.[index] ?? 0));
     }
   }
-  return { nodes: [...nodes.values()], startTime: 0, endTime: timeDeltas.reduce((sum, delta) => sum + delta, 0), samples, timeDeltas };
+  return {
+    nodes: [...nodes.values()],
+    startTime: 0,
+    endTime: timeDeltas.reduce((sum, delta) => sum + delta, 0),
+    samples,
+    timeDeltas,
+  };
 }

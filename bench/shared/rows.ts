@@ -64,4 +64,6 @@ function cycle<T>(items: readonly T[], index: number): T {
   return items[index % items.length] as T;
 }
 
-const WORDS = 'steel frame with a light cover for outdoor use and two spare parts in the same box made from oak'.split(' ');
+const WORDS = 'steel frame with a light cover for outdoor use and two spare parts in the same box made from oak'.split(
+  ' ',
+);

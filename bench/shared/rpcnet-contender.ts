@@ -1,11 +1,21 @@
 import { once } from 'node:events';
 import type { Connection, Transport } from '../../src/base/interfaces/transport.ts';
 import { type Channel, Client, Server } from '../../src/index.ts';
-import { type Connector, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from './contender.ts';
+import {
+  type Connector,
+  type Contender,
+  type ContenderClient,
+  type ContenderServer,
+  STREAM_TEXT,
+} from './contender.ts';
 import { type EchoHandler, echoMethods, echoService } from './echo-service.ts';
 
 /** RpcNet as users have it on one of its transports: typed methods, every default, deadlines on unary calls included. */
-export function rpcnetContender(name: string, createTransport: () => Transport, options: { metrics?: true } = {}): Contender<Uint8Array> {
+export function rpcnetContender(
+  name: string,
+  createTransport: () => Transport,
+  options: { metrics?: true } = {},
+): Contender<Uint8Array> {
   return {
     name,
     role: 'subject',
@@ -70,7 +80,10 @@ function createConnector(createTransport: () => Transport, port: number, ca: str
       },
     };
     const client = await Client.connect(`127.0.0.1:${port}`, { ca, transport: watched });
-    return { client: toContenderClient(client, () => client.close()), isResumed: isResuming ? connection?.isResumed : false };
+    return {
+      client: toContenderClient(client, () => client.close()),
+      isResumed: isResuming ? connection?.isResumed : false,
+    };
   };
 }
 

@@ -36,7 +36,11 @@ async function compare(transport: 'quic' | 'tls'): Promise<string[]> {
   await Promise.all(clients.map((client) => client.close()));
   const ratios = inThread.map((us, round) => us / (plain[round] as number));
   const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`;
-  return [`${median(plain).toFixed(0)} µs`, `${median(inThread).toFixed(0)} µs`, `${median(ratios).toFixed(2)} (${range})`];
+  return [
+    `${median(plain).toFixed(0)} µs`,
+    `${median(inThread).toFixed(0)} µs`,
+    `${median(ratios).toFixed(2)} (${range})`,
+  ];
 }
 
 /** The median time of a call. */
@@ -46,7 +50,8 @@ async function measureUs(client: Client, calls: number): Promise<number> {
     const startedAt = performance.now();
     const { data } = await client.unary(echoMethods.echo, request);
     times.push(1_000 * (performance.now() - startedAt));
-    if (data.length !== request.data.length) throw new Error(`Expected an echo of ${request.data.length} bytes, got ${data.length}`);
+    if (data.length !== request.data.length)
+      throw new Error(`Expected an echo of ${request.data.length} bytes, got ${data.length}`);
   }
   return median(times);
 }

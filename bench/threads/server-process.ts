@@ -12,6 +12,8 @@ export interface ServeCommand {
 }
 
 answerCommands<ServeCommand>(({ cert, key, isThreaded }) => {
-  const service = isThreaded ? threaded(echoService, new URL('./threaded-echo.js', import.meta.url)) : echoService(echoHandler);
+  const service = isThreaded
+    ? threaded(echoService, new URL('./threaded-echo.js', import.meta.url))
+    : echoService(echoHandler);
   return new Server({ cert, key }).register(service).listen('127.0.0.1:0');
 });

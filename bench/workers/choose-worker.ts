@@ -40,7 +40,10 @@ function measure(strategy: StrategyName, affinityOf?: (choice: number) => Affini
   for (let round = 0; round < ROUNDS && performance.now() < endsAt; round++) {
     const before = process.cpuUsage();
     for (let choice = 0; choice < CHOICES; choice++) {
-      const { nodeId } = registry.selectWorker('role=worker', affinityOf === undefined ? {} : { affinity: affinityOf(choice) });
+      const { nodeId } = registry.selectWorker(
+        'role=worker',
+        affinityOf === undefined ? {} : { affinity: affinityOf(choice) },
+      );
       const place = choice % CALLS_IN_FLIGHT;
       calls[place]?.release();
       calls[place] = registry.acquire(nodeId);
@@ -65,7 +68,14 @@ function measureOwners(): number {
 function fixedNodes(): NodeSource {
   const nodes = Array.from({ length: WORKERS }, (_, index): NodeInfo => {
     const address = `10.0.${index >> 8}.${index & 255}:61000`;
-    const state = { state: 'alive', epoch: 1, incarnation: 0, load: 0, loadAtMs: undefined, lastContactMs: undefined } as const;
+    const state = {
+      state: 'alive',
+      epoch: 1,
+      incarnation: 0,
+      load: 0,
+      loadAtMs: undefined,
+      lastContactMs: undefined,
+    } as const;
     return {
       nodeId: `worker-${index}`,
       address,

@@ -8,7 +8,12 @@ import { echoHandler } from '../shared/rpcnet-contender.ts';
 /** What a process of `npm run bench -- workers` is told. `serve` returns an address, `call` calls a second, and `cpu` milliseconds. */
 export type NodeCommand =
   | { readonly kind: 'serve'; readonly identity: Identity; readonly nodes: number }
-  | { readonly kind: 'connect'; readonly identity: Identity; readonly seeds: readonly string[]; readonly isMember: boolean }
+  | {
+      readonly kind: 'connect';
+      readonly identity: Identity;
+      readonly seeds: readonly string[];
+      readonly isMember: boolean;
+    }
   | { readonly kind: 'call'; readonly inFlight: number; readonly ms: number }
   | { readonly kind: 'cpu' };
 
@@ -21,7 +26,9 @@ answerCommands<NodeCommand>(async (command) => {
   const { identity } = command;
   if (command.kind === 'connect') {
     const { seeds, isMember } = command;
-    channel = (isMember ? await joinCluster({ identity, seeds, server }) : createPool({ identity, seeds })).workers.channel();
+    channel = (
+      isMember ? await joinCluster({ identity, seeds, server }) : createPool({ identity, seeds })
+    ).workers.channel();
     return undefined;
   }
   const node = await joinCluster({ identity, server, tags: { role: 'worker' }, services: [echoService(echoHandler)] });

@@ -65,7 +65,9 @@ export async function timeLargeView(): Promise<void> {
   }
 }
 
-async function startWorker(nodes: number): Promise<{ worker: BenchProcess<NodeCommand>; identity: Identity; seeds: string[] }> {
+async function startWorker(
+  nodes: number,
+): Promise<{ worker: BenchProcess<NodeCommand>; identity: Identity; seeds: string[] }> {
   const { ca, node } = await createDevelopmentCertificates();
   const identity = { cert: node.cert, key: node.key, ca: ca.cert };
   const worker = new BenchProcess<NodeCommand>('workers/node');

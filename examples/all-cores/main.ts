@@ -43,7 +43,9 @@ async function measure(processes: number): Promise<void> {
   const servers = Array.from({ length: processes }, () => cluster.fork({ ROLE: 'server', CERT: cert, KEY: key }));
   const [address] = await Promise.all(servers.map(messageOf));
   // Each is a process of its own, because all clients of a process reach the same server.
-  const clients = Array.from({ length: 8 }, () => cluster.fork({ ROLE: 'client', CA: authority.cert, ADDRESS: String(address) }));
+  const clients = Array.from({ length: 8 }, () =>
+    cluster.fork({ ROLE: 'client', CA: authority.cert, ADDRESS: String(address) }),
+  );
   await Promise.all(clients.map(messageOf));
   for (const client of clients) client.send('go');
   const answers = await Promise.all(clients.map(messageOf));

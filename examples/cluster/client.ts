@@ -37,7 +37,10 @@ await runProgram(async () => {
       worker ??= await finder.find(stop);
       try {
         console.log(`📤 Sending task: ${taskId}`);
-        const { workerLabel } = await new ComputeClient(worker.connection).processTask(taskId, Buffer.from(`data of ${taskId}`));
+        const { workerLabel } = await new ComputeClient(worker.connection).processTask(
+          taskId,
+          Buffer.from(`data of ${taskId}`),
+        );
         console.log(`✅ Task ${taskId} completed by worker: ${workerLabel}`);
         return worker;
       } catch (error) {

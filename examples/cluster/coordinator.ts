@@ -18,7 +18,10 @@ await runProgram(async () => {
   await using server = new Server(await loadCertificates());
   await blaming(`COORDINATOR_ADDR=${address}`, server.listen(address));
   // Any node can be the seed; the director's address is the one that every program knows.
-  const cluster = await blaming(`DIRECTOR_ADDR=${director}`, server.enableCluster({ seeds: [director], joinTimeoutMs: 10_000 }));
+  const cluster = await blaming(
+    `DIRECTOR_ADDR=${director}`,
+    server.enableCluster({ seeds: [director], joinTimeoutMs: 10_000 }),
+  );
   const registry = new WorkerRegistry(cluster, 'leastConnections');
   await using workers = new ClusterClient(registry);
   const compute = new ComputeClient(workers.channel('role=worker'));
@@ -48,7 +51,9 @@ await runProgram(async () => {
   }
 
   function summary(): string {
-    const counts = [...completedBy].sort(([a], [b]) => a.localeCompare(b)).map(([label, count]) => `${label}: ${count}`);
+    const counts = [...completedBy]
+      .sort(([a], [b]) => a.localeCompare(b))
+      .map(([label, count]) => `${label}: ${count}`);
     const completed = [...completedBy.values()].reduce((sum, count) => sum + count, 0);
     return `${completed} of ${started} tasks completed, ${failed} failed (${counts.join(', ')})`;
   }

@@ -60,7 +60,8 @@ function reportPool(registry: WorkerRegistry, intervalMs: number): void {
   const print = (): void => {
     const workers = registry.workers();
     console.log(`📊 Worker pool status: ${workers.length} workers available`);
-    for (const { label, address, callsInFlight } of workers) console.log(`   - ${label} at ${address} (${callsInFlight} connections)`);
+    for (const { label, address, callsInFlight } of workers)
+      console.log(`   - ${label} at ${address} (${callsInFlight} connections)`);
   };
   setInterval(print, intervalMs).unref();
   registry.subscribe((event) => {

@@ -17,11 +17,15 @@ export interface Generation {
  * Answers prompts with numbered tokens, one at a time. A real worker would run a model here. When the worker shuts down, the stream ends without `done`.
  * @throws RpcError `UNAVAILABLE` when the worker fails: the client then goes on at another one.
  */
-export async function* generateTokens(prompts: AsyncIterable<PromptRequest>, generation: Generation): AsyncGenerator<InferenceEvent> {
+export async function* generateTokens(
+  prompts: AsyncIterable<PromptRequest>,
+  generation: Generation,
+): AsyncGenerator<InferenceEvent> {
   const { label, state, tokenIntervalMs, signal, closing } = generation;
   yield { kind: 'connected', workerLabel: label };
   for await (const { prompt, firstSequence, tokenCount } of prompts) {
-    if (tokenCount < 1) return yield { kind: 'error', message: `Expected tokenCount to be at least 1, got ${tokenCount}` };
+    if (tokenCount < 1)
+      return yield { kind: 'error', message: `Expected tokenCount to be at least 1, got ${tokenCount}` };
     for (let sequence = firstSequence; sequence < firstSequence + tokenCount; sequence++) {
       await sleep(tokenIntervalMs, undefined, { signal });
       if (state.isFailed) throw new RpcError('UNAVAILABLE', `${label} simulates a failure`);

@@ -34,7 +34,11 @@ export function certificateFolder(): string {
 /** Reads this node's certificate and key, and whom it trusts. The programs of the tutorial share one certificate; in production, each node has its own. */
 export function loadCertificates(): Promise<Identity> {
   const folder = certificateFolder();
-  return loadIdentity({ certPath: join(folder, 'test_cert.pem'), keyPath: join(folder, 'test_key.pem'), caPath: authorityPath() });
+  return loadIdentity({
+    certPath: join(folder, 'test_cert.pem'),
+    keyPath: join(folder, 'test_key.pem'),
+    caPath: authorityPath(),
+  });
 }
 
 /** Reads whom a client trusts. It needs no key. */

@@ -26,7 +26,11 @@ await runProgram(async () => {
   async function readTokens({ label, connection }: AssignedWorker): Promise<void> {
     try {
       console.log('📤 creating request stream');
-      const prompt = { prompt: `continue after token ${total}`, firstSequence: total + 1, tokenCount: tokenCount - total };
+      const prompt = {
+        prompt: `continue after token ${total}`,
+        firstSequence: total + 1,
+        tokenCount: tokenCount - total,
+      };
       const events = new InferenceClient(connection).generate([prompt], { signal: stop });
       console.log('🌊 stream opened successfully, starting to consume responses');
       for await (const event of events) {

@@ -74,7 +74,8 @@ export class WorkerFinder {
         if (isDirectorError(error)) {
           if (hadToAvoid) continue;
           console.log('⏳ The director has no worker for us - asking again');
-        } else if (error instanceof RpcError) console.log(`⏳ The director does not answer: ${error.message} - asking again`);
+        } else if (error instanceof RpcError)
+          console.log(`⏳ The director does not answer: ${error.message} - asking again`);
         else throw error;
         await sleep(200, undefined, { signal });
       }

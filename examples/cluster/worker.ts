@@ -37,7 +37,8 @@ await runProgram(async () => {
   );
   server.register(
     inferenceService({
-      generate: (prompts, { signal, closing }) => generateTokens(prompts, { label, state, tokenIntervalMs, signal, closing }),
+      generate: (prompts, { signal, closing }) =>
+        generateTokens(prompts, { label, state, tokenIntervalMs, signal, closing }),
     }),
   );
 

@@ -29,7 +29,8 @@ let equal = 0;
 for (const [index, text] of texts.entries()) {
   const [expected = []] = await encode([text]);
   const vector = vectors[index] ?? [];
-  if (vector.length === expected.length && vector.every((value, at) => Math.abs(value - (expected[at] ?? 0)) < 1e-5)) equal++;
+  if (vector.length === expected.length && vector.every((value, at) => Math.abs(value - (expected[at] ?? 0)) < 1e-5))
+    equal++;
 }
 console.log(`${equal} equal those of the model called directly`);
 if (equal < texts.length) process.exitCode = 1;

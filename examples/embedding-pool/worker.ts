@@ -8,7 +8,13 @@ import type { WorkerSettings } from './pool.ts';
 const [{ nodeId, identity, seeds, maxItems }] = (await once(process, 'message')) as [WorkerSettings];
 
 const service = threaded(embedding, new URL('./model.js', import.meta.url), { capacity: 64, data: { maxItems } });
-const node = await joinCluster({ nodeId, identity, seeds, tags: { role: 'worker', name: nodeId }, services: [service] });
+const node = await joinCluster({
+  nodeId,
+  identity,
+  seeds,
+  tags: { role: 'worker', name: nodeId },
+  services: [service],
+});
 
 process.on('disconnect', () => void node.close());
 for await (const status of node.server.health.watch(service.name, new AbortController().signal)) {

@@ -10,7 +10,11 @@ import { inferenceMethods } from './generated/inference/index.ts';
 
 const authority = await createDevelopmentAuthority();
 const { cert, key } = await authority.issue({ nodeId: 'gateway' });
-const node = await joinCluster({ nodeId: 'gateway', identity: { cert, key, ca: authority.cert }, closeOnSignal: false });
+const node = await joinCluster({
+  nodeId: 'gateway',
+  identity: { cert, key, ca: authority.cert },
+  closeOnSignal: false,
+});
 
 const gateway = new HttpGateway(node, { forwardHeaders: ['traceparent'] })
   .route('/inference/generate', inferenceMethods.generate, ({ headers }) => ({
@@ -22,7 +26,8 @@ const gateway = new HttpGateway(node, { forwardHeaders: ['traceparent'] })
 const web = createServer((request, response) => {
   const { method, url = '' } = request;
   if (url === '/') response.setHeader('content-type', 'text/html; charset=utf-8').end(read('page.html'));
-  else if (method === 'POST' && url.startsWith('/kill/')) response.end(String(workers.get(url.slice(6))?.kill('SIGKILL') ?? false));
+  else if (method === 'POST' && url.startsWith('/kill/'))
+    response.end(String(workers.get(url.slice(6))?.kill('SIGKILL') ?? false));
   else gateway.listener(request, response);
 });
 

@@ -8,7 +8,8 @@ export function limitCalls(max: number, callerOf: (context: CallContext) => stri
     if (context === undefined) return next(call);
     const caller = callerOf(context);
     const calls = callsByCaller.get(caller) ?? new Set();
-    if (calls.size >= max) throw new RpcError('RESOURCE_EXHAUSTED', `You have ${max} calls in flight already. Wait until one has ended`);
+    if (calls.size >= max)
+      throw new RpcError('RESOURCE_EXHAUSTED', `You have ${max} calls in flight already. Wait until one has ended`);
     callsByCaller.set(caller, calls.add(call));
     const release = (): void => {
       if (calls.delete(call) && calls.size === 0) callsByCaller.delete(caller);

@@ -19,7 +19,10 @@ export function logCalls(print: (line: string) => void): Interceptor {
 }
 
 /** Passes the items on, and logs when the stream has ended. */
-async function* logItems(items: AsyncIterable<unknown>, log: (code: string, more: string) => void): AsyncGenerator<unknown> {
+async function* logItems(
+  items: AsyncIterable<unknown>,
+  log: (code: string, more: string) => void,
+): AsyncGenerator<unknown> {
   let code = 'CANCELLED';
   let count = 0;
   try {

@@ -22,7 +22,10 @@ server.register(
 const address = await server.listen('127.0.0.1:0');
 
 // The first is the outermost: every attempt of a call shows the token as it is then.
-await using client = await Client.connect(address, { ca: ca.cert, interceptors: [retry(), sendToken(() => 'a-secret-token')] });
+await using client = await Client.connect(address, {
+  ca: ca.cert,
+  interceptors: [retry(), sendToken(() => 'a-secret-token')],
+});
 console.log(await new GreetingClient(client).greet('world', { idempotent: true }));
 
 await using stranger = await Client.connect(address, { ca: ca.cert });

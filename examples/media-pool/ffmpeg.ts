@@ -31,7 +31,8 @@ export async function* ffmpeg(folder: string, format: Format, signal: AbortSigna
     if (!line.includes('=')) complaint = line.replace(from, 'the upload');
   }
   const [code] = await closed;
-  if (code !== 0) throw new RpcError(code === null ? 'INTERNAL' : 'INVALID_ARGUMENT', `ffmpeg made no ${format}: ${complaint}`);
+  if (code !== 0)
+    throw new RpcError(code === null ? 'INTERNAL' : 'INVALID_ARGUMENT', `ffmpeg made no ${format}: ${complaint}`);
 }
 
 function toSeconds(clock: string): number {

@@ -34,7 +34,8 @@ export function jobsHandler(folder: string, media: MediaClient, pool: typeof fet
     },
     result(name) {
       const path = join(folder, basename(name));
-      if (!/^[\w-]+\.\w+$/.test(name) || !existsSync(path)) throw new RpcError('NOT_FOUND', `There is no result ${name}`);
+      if (!/^[\w-]+\.\w+$/.test(name) || !existsSync(path))
+        throw new RpcError('NOT_FOUND', `There is no result ${name}`);
       return createReadStream(path);
     },
   };

@@ -4,7 +4,10 @@ import { allowOnly } from './authorization.ts';
 const authority = await createDevelopmentAuthority();
 const operator = await authority.issue({ commonName: 'operator', hosts: ['operator.example'] });
 const guest = await authority.issue({ commonName: 'guest', hosts: ['guest.example'] });
-const impostor = await (await createDevelopmentAuthority()).issue({ commonName: 'operator', hosts: ['operator.example'] });
+const impostor = await (await createDevelopmentAuthority()).issue({
+  commonName: 'operator',
+  hosts: ['operator.example'],
+});
 
 // Only clients with a certificate of this authority get in at all; one method is for the operator alone.
 await using server = new Server({

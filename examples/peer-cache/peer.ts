@@ -15,7 +15,14 @@ const service = cacheService({
 });
 
 const seeds = SEED === undefined ? [] : [SEED];
-const node = await joinCluster({ identity: CERT_DIR, nodeId: NAME, listen: LISTEN, seeds, tags: { role: 'worker' }, services: [service] });
+const node = await joinCluster({
+  identity: CERT_DIR,
+  nodeId: NAME,
+  listen: LISTEN,
+  seeds,
+  tags: { role: 'worker' },
+  services: [service],
+});
 const cache = node.client(CacheClient);
 
 // A key that has moved is written elsewhere. If it came back later, the value here would be stale.
@@ -26,7 +33,9 @@ node.workers.onOwnersChange('CacheService', (ownerOf) => {
 const web = createServer((request, response) => {
   respond(request, response).catch((error) => response.writeHead(503).end(`${error}\n`));
 }).listen(Number(PORT), '127.0.0.1', () => {
-  console.log(`${NAME} is at http://127.0.0.1:${(web.address() as AddressInfo).port}, and a seed at ${node.server.address}`);
+  console.log(
+    `${NAME} is at http://127.0.0.1:${(web.address() as AddressInfo).port}, and a seed at ${node.server.address}`,
+  );
 });
 node.server.onClose(() => void web.close());
 
@@ -35,7 +44,9 @@ async function respond(request: IncomingMessage, response: ServerResponse): Prom
   if (request.method === 'DELETE') {
     // The keys with a prefix have many owners, so this call goes to every peer.
     const outcomes = await node.workers.broadcast(CacheClient).invalidate(key);
-    const lines = outcomes.map((outcome) => `${outcome.worker.nodeId}: ${outcome.ok ? `dropped ${outcome.value}` : outcome.error.code}\n`);
+    const lines = outcomes.map(
+      (outcome) => `${outcome.worker.nodeId}: ${outcome.ok ? `dropped ${outcome.value}` : outcome.error.code}\n`,
+    );
     return response.writeHead(outcomes.every(({ ok }) => ok) ? 200 : 503).end(lines.sort().join(''));
   }
   response.setHeader('x-owner', (await node.workers.ownerOf('CacheService', key))?.nodeId ?? '');

@@ -15,4 +15,6 @@ const node = await joinCluster({
 });
 const gateway = new HttpGateway(node).route('/orders', ordersMethods.place);
 node.server.onClose(() => gateway.close());
-console.log(`the shop is at http://${await gateway.listen(`127.0.0.1:${PORT}`)}, and its seed at ${node.server.address}`);
+console.log(
+  `the shop is at http://${await gateway.listen(`127.0.0.1:${PORT}`)}, and its seed at ${node.server.address}`,
+);

@@ -4,7 +4,15 @@
  * This is what `with-cluster.ts` gets from the library, and still less: every caller has to be told the addresses, a worker that hangs is noticed late, and callers know
  * nothing of each other's calls. It is here for those who cannot run a cluster, and to show what one does.
  */
-import { type CallOptions, type Channel, Client, createDevelopmentCertificates, HealthClient, RpcError, Server } from 'rpcnet';
+import {
+  type CallOptions,
+  type Channel,
+  Client,
+  createDevelopmentCertificates,
+  HealthClient,
+  RpcError,
+  Server,
+} from 'rpcnet';
 import { ThumbnailsClient, thumbnailsService } from '../generated/thumbnails/index.ts';
 
 interface Member {
@@ -33,7 +41,8 @@ class WorkerPool {
   /** What generated clients take. Streams work the same way, and are left out here. */
   channel(): Channel {
     return {
-      unary: (method, request, options) => this.#call(method.idempotent ?? false, (client) => client.unary(method, request, options)),
+      unary: (method, request, options) =>
+        this.#call(method.idempotent ?? false, (client) => client.unary(method, request, options)),
       stream: () => {
         throw new RpcError('UNIMPLEMENTED', 'this pool has no streams');
       },

@@ -7,7 +7,11 @@ const { ca, node } = await createDevelopmentCertificates();
 const identity = { ...node, ca: ca.cert };
 
 const gateway = await joinCluster({ identity, nodeId: 'gateway' });
-const [first, ...others] = [await startWorker('worker-1'), await startWorker('worker-2'), await startWorker('worker-3')];
+const [first, ...others] = [
+  await startWorker('worker-1'),
+  await startWorker('worker-2'),
+  await startWorker('worker-3'),
+];
 
 const thumbnails = gateway.client(ThumbnailsClient);
 console.log(await makeCalls());

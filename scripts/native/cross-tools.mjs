@@ -17,7 +17,16 @@ export const CACHE = process.env.RPCNET_BUILD_CACHE ?? join(homedir(), '.cache/r
 export function prepareCrossTools() {
   const rust = findRustWithSources();
   const tools = once(`zig-${ZIG}`, (folder) => {
-    run('python3', ['-m', 'pip', 'install', '-qq', '--target', folder, `ziglang==${ZIG}`, `cargo-zigbuild==${CARGO_ZIGBUILD}`]);
+    run('python3', [
+      '-m',
+      'pip',
+      'install',
+      '-qq',
+      '--target',
+      folder,
+      `ziglang==${ZIG}`,
+      `cargo-zigbuild==${CARGO_ZIGBUILD}`,
+    ]);
   });
   return {
     ...process.env,
@@ -31,12 +40,15 @@ export function prepareCrossTools() {
 /** The folder of a Rust that has the sources of its standard library. */
 function findRustWithSources() {
   const version = run('rustc', ['--version']).split(' ')[1];
-  if (version !== RUST) throw new Error(`Building for all platforms needs Rust ${RUST}, not ${version}: rustup default ${RUST}`);
+  if (version !== RUST)
+    throw new Error(`Building for all platforms needs Rust ${RUST}, not ${version}: rustup default ${RUST}`);
   const installed = run('rustc', ['--print', 'sysroot']).trim();
   if (existsSync(join(installed, RUST_SOURCES, 'library'))) return installed;
-  if (!existsSync('/etc/debian_version')) throw new Error('The sources of Rust are missing: rustup component add rust-src');
+  if (!existsSync('/etc/debian_version'))
+    throw new Error('The sources of Rust are missing: rustup component add rust-src');
   return once(`rust-${RUST}`, (folder) => {
-    for (const part of ['bin', 'lib']) cpSync(join(installed, part), join(folder, part), { recursive: true, verbatimSymlinks: true });
+    for (const part of ['bin', 'lib'])
+      cpSync(join(installed, part), join(folder, part), { recursive: true, verbatimSymlinks: true });
     const unpacked = join(folder, 'rust-src');
     unpackDebianPackages(unpacked, [`rust-src=${RUST}*`], { suite: 'trixie-backports' });
     mkdirSync(join(folder, RUST_SOURCES), { recursive: true });
@@ -68,7 +80,8 @@ export function unpackDebianPackages(folder, packages, { suite, architecture = '
   const options = Object.entries(settings).flatMap(([key, value]) => ['-o', `${key}=${value}`]);
   run('apt-get', [...options, 'update'], { cwd: apt });
   run('apt-get', [...options, 'download', ...packages], { cwd: apt });
-  for (const file of readdirSync(apt)) if (file.endsWith('.deb')) run('dpkg-deb', ['--extract', join(apt, file), folder]);
+  for (const file of readdirSync(apt))
+    if (file.endsWith('.deb')) run('dpkg-deb', ['--extract', join(apt, file), folder]);
   rmSync(apt, { recursive: true });
 }
 

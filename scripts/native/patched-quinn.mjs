@@ -17,14 +17,18 @@ export function fetchQuinn(options) {
     `[package]\nname = "fetch"\nedition = "2024"\n[lib]\npath = "none.rs"\n[dependencies]\n${dependency}\n`,
   );
   copyFileSync(join(NATIVE, 'Cargo.lock'), join(cwd, 'Cargo.lock'));
-  const { packages } = JSON.parse(run('cargo', ['metadata', '--format-version=1', '--quiet'], { ...options, cwd, maxBuffer: 2 ** 26 }));
+  const { packages } = JSON.parse(
+    run('cargo', ['metadata', '--format-version=1', '--quiet'], { ...options, cwd, maxBuffer: 2 ** 26 }),
+  );
   return dirname(packages.find(({ name }) => name === 'quinn-proto').manifest_path);
 }
 
 /** Puts a patched copy of the fetched package where native/Cargo.toml expects it. An up-to-date copy is left alone, so that cargo does not compile it again. */
 export function patchQuinn(published) {
   if (!readFileSync(join(TARGET, 'fetch/Cargo.lock'), 'utf8').includes(CHECKSUM))
-    throw new Error(`Expected quinn-proto ${VERSION} to have the checksum ${CHECKSUM}: check which registry cargo uses`);
+    throw new Error(
+      `Expected quinn-proto ${VERSION} to have the checksum ${CHECKSUM}: check which registry cargo uses`,
+    );
   const patch = readFileSync(join(NATIVE, 'quinn-proto.patch'), 'utf8').replaceAll('\r\n', '\n');
   const cwd = join(TARGET, 'quinn-proto');
   const applied = join(cwd, `${VERSION}.patch`);

@@ -30,7 +30,12 @@ function commandFor(name) {
     case 'linux-arm64-musl':
       return [emulator(), '-L', unpacked('arm64', ['musl']), nodeFor('musllinux_1_2_aarch64')];
     case 'linux-arm64':
-      return [emulator(), '-L', unpacked('arm64', ['libc6', 'libgcc-s1', 'libstdc++6']), nodeFor('manylinux_2_28_aarch64')];
+      return [
+        emulator(),
+        '-L',
+        unpacked('arm64', ['libc6', 'libgcc-s1', 'libstdc++6']),
+        nodeFor('manylinux_2_28_aarch64'),
+      ];
     default:
       return undefined;
   }

@@ -18,7 +18,14 @@ const guide = [
     'docs/testing',
   ]),
   group('Call it', ['docs/applications', 'docs/call-options', 'docs/retries', 'docs/server-and-client']),
-  group('Run a cluster', ['docs/workers', 'docs/microservices', 'docs/state', 'docs/routing', 'docs/membership', 'docs/failures']),
+  group('Run a cluster', [
+    'docs/workers',
+    'docs/microservices',
+    'docs/state',
+    'docs/routing',
+    'docs/membership',
+    'docs/failures',
+  ]),
   group('Serve HTTP', ['docs/http', 'docs/files', 'docs/models']),
   group('Go to production', [
     'docs/deployment',
@@ -35,13 +42,17 @@ const guide = [
 ];
 
 /** The pages in the tables of the index, in its order. */
-const listed = [...readFileSync('docs/internals/README.md', 'utf8').matchAll(/^\| \[.+?\]\((.+?)\.md\)/gm)].map(([, page]) => page);
+const listed = [...readFileSync('docs/internals/README.md', 'utf8').matchAll(/^\| \[.+?\]\((.+?)\.md\)/gm)].map(
+  ([, page]) => page,
+);
 const internals = group(
   'Internals',
   ['README', ...listed].map((page) => posix.join('docs/internals', page)),
 );
 
-const entries = ['', '/cluster', '/http', '/models', '/testing', '/admin', '/opentelemetry', '/codegen'].map((name) => `rpcnet${name}`);
+const entries = ['', '/cluster', '/http', '/models', '/testing', '/admin', '/opentelemetry', '/codegen'].map(
+  (name) => `rpcnet${name}`,
+);
 
 export default {
   title: 'RpcNet',
@@ -67,7 +78,9 @@ export default {
       provider: 'local',
       options: {
         detailedView: true,
-        miniSearch: { searchOptions: { boostDocument: (id) => (/^\/(api|CHANGELOG|docs\/internals)/.test(id) ? 0.3 : 1) } },
+        miniSearch: {
+          searchOptions: { boostDocument: (id) => (/^\/(api|CHANGELOG|docs\/internals)/.test(id) ? 0.3 : 1) },
+        },
       },
     },
     outline: [2, 3],

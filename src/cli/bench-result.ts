@@ -91,11 +91,15 @@ function shareText(share: number): string {
 /** Returns what is beyond its limit, in words. `text` is such as `p99>50ms,failed>0.1%,rate<1000`. @throws RpcError `INVALID_ARGUMENT` */
 export function readLimits(text: string): (figures: BenchFigures) => readonly string[] {
   const checks = text.split(',').map((part) => {
-    const [, name = '', sign, number, unit = ''] = /^\s*([a-z][\w.]*)\s*([<>])\s*(\d+(?:\.\d+)?)\s*([a-z%]*)\s*$/u.exec(part) ?? [];
+    const [, name = '', sign, number, unit = ''] =
+      /^\s*([a-z][\w.]*)\s*([<>])\s*(\d+(?:\.\d+)?)\s*([a-z%]*)\s*$/u.exec(part) ?? [];
     const quantity = QUANTITIES.get(name);
     const factor = quantity?.units[unit];
     if (quantity === undefined || factor === undefined)
-      throw new RpcError('INVALID_ARGUMENT', `expected limits such as p99>50ms,failed>0.1%,rate<1000, got ${JSON.stringify(part)}`);
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `expected limits such as p99>50ms,failed>0.1%,rate<1000, got ${JSON.stringify(part)}`,
+      );
     const limit = Number(number) * factor;
     return (figures: BenchFigures): readonly string[] => {
       const value = quantity.read(figures);

@@ -23,18 +23,22 @@ export function nodeRows(nodes: readonly NodeStatus[], seenBy: string): readonly
 
 /** The rows of `rpcnet cluster stat`, the head first: by method, the busiest node first. */
 export function rateRows(rates: readonly CallRate[]): readonly (readonly Cell[])[] {
-  const sorted = [...rates].sort((a, b) => a.method.localeCompare(b.method, 'en') || b.callsPerSecond - a.callsPerSecond);
-  const rows = sorted.map(({ method, nodeId, callsPerSecond, failedShare, p50Ms, p99Ms, inFlight }): readonly Cell[] => {
-    return [
-      method,
-      nodeId,
-      callsPerSecond.toFixed(1),
-      failedCell(failedShare),
-      callsPerSecond === 0 ? '-' : msText(p50Ms),
-      callsPerSecond === 0 ? '-' : msText(p99Ms),
-      String(inFlight),
-    ];
-  });
+  const sorted = [...rates].sort(
+    (a, b) => a.method.localeCompare(b.method, 'en') || b.callsPerSecond - a.callsPerSecond,
+  );
+  const rows = sorted.map(
+    ({ method, nodeId, callsPerSecond, failedShare, p50Ms, p99Ms, inFlight }): readonly Cell[] => {
+      return [
+        method,
+        nodeId,
+        callsPerSecond.toFixed(1),
+        failedCell(failedShare),
+        callsPerSecond === 0 ? '-' : msText(p50Ms),
+        callsPerSecond === 0 ? '-' : msText(p99Ms),
+        String(inFlight),
+      ];
+    },
+  );
   return [['METHOD', 'NODE', 'CALLS/S', 'FAILED', 'P50', 'P99', 'IN FLIGHT'], ...rows];
 }
 
@@ -56,7 +60,10 @@ export function serviceRows(services: readonly ServiceRate[]): readonly (readonl
     ];
   });
   const failures = hasModels ? ['FAILED RUNS', 'FAILED REQUESTS'] : [];
-  return [['SERVICE', 'WORKERS', 'SLOTS', 'WAITING', 'LONGEST WAIT', 'FIRST ITEM P50', 'P99', 'ITEMS/S', ...failures], ...rows];
+  return [
+    ['SERVICE', 'WORKERS', 'SLOTS', 'WAITING', 'LONGEST WAIT', 'FIRST ITEM P50', 'P99', 'ITEMS/S', ...failures],
+    ...rows,
+  ];
 }
 
 function failedCell(share: number | undefined): Cell {
@@ -118,11 +125,14 @@ function expiringCertificate(nodeId: string, status: ClusterStatus, now: number)
   const leftMs = certificateExpiresMs - now;
   if (leftMs > expiryNoticeMs(certificateLifeMs)) return [];
   const authority = expiringAuthority === undefined ? '' : `the authority ${JSON.stringify(expiringAuthority)} of `;
-  return [`${authority}the certificate of ${nodeId} ${leftMs < 0 ? 'has expired' : `expires in ${durationText(leftMs)}`}`];
+  return [
+    `${authority}the certificate of ${nodeId} ${leftMs < 0 ? 'has expired' : `expires in ${durationText(leftMs)}`}`,
+  ];
 }
 
 function differentStates(one: ClusterStatus, reference: ClusterStatus): readonly string[] {
-  const statesIn = ({ nodes }: ClusterStatus): ReadonlyMap<string, string> => new Map(nodes.map(({ nodeId, state }) => [nodeId, state]));
+  const statesIn = ({ nodes }: ClusterStatus): ReadonlyMap<string, string> =>
+    new Map(nodes.map(({ nodeId, state }) => [nodeId, state]));
   const [statesHere, statesThere] = [statesIn(one), statesIn(reference)];
   const nodeIds = new Set([...reference.nodes, ...one.nodes].map(({ nodeId }) => nodeId));
   return [...nodeIds].flatMap((nodeId) => {
@@ -139,7 +149,12 @@ function durationText(ms: number): string {
   return ms < 2 * 86_400_000 ? `${Math.round(ms / 3_600_000)} h` : `${Math.round(ms / 86_400_000)} days`;
 }
 
-const STATE_STYLES: Readonly<Record<NodeStatus['state'], CellStyle>> = { alive: 'good', suspect: 'warning', failed: 'bad', left: 'quiet' };
+const STATE_STYLES: Readonly<Record<NodeStatus['state'], CellStyle>> = {
+  alive: 'good',
+  suspect: 'warning',
+  failed: 'bad',
+  left: 'quiet',
+};
 
 const GONE: ReadonlySet<string> = new Set(['failed', 'left', 'unknown']);
 

@@ -21,7 +21,10 @@ export interface ConnectionFlags {
 /** Adds the options that all commands have that call a server. */
 export function withConnectionOptions(command: Command): Command {
   return command
-    .option('--ca <file>', 'authority that signed the certificate of the server (default: RPCNET_CA, else certs/ca_cert.pem)')
+    .option(
+      '--ca <file>',
+      'authority that signed the certificate of the server (default: RPCNET_CA, else certs/ca_cert.pem)',
+    )
     .option('--cert <file>', 'own certificate (default: RPCNET_CERT, else certs/test_cert.pem)')
     .option('--key <file>', 'its key (default: RPCNET_KEY, else certs/test_key.pem)')
     .option('--server-name <name>', 'DNS name in the certificate of the server (default: localhost)');
@@ -54,7 +57,11 @@ export async function connect(
     import('../transports/quic/quic-transport.ts'),
   ]);
   const connectBy = (transport: Transport): Promise<Client> =>
-    Client.connect(address, { ...identity, whenDisconnected: 'fail', transport: guardedTransport(transport, expectPeer) });
+    Client.connect(address, {
+      ...identity,
+      whenDisconnected: 'fail',
+      transport: guardedTransport(transport, expectPeer),
+    });
   try {
     return await connectBy(tlsTransport());
   } catch (error) {
@@ -93,7 +100,11 @@ async function readPem(name: string, path: string): Promise<Buffer> {
         `--${name} or RPCNET_${name.toUpperCase()}`,
         'the path of a file that exists, not the text of a key or certificate',
       );
-    throw new RpcError('NOT_FOUND', `cannot read ${path} (--${name}): ${cause instanceof Error ? cause.message : cause}`, { cause });
+    throw new RpcError(
+      'NOT_FOUND',
+      `cannot read ${path} (--${name}): ${cause instanceof Error ? cause.message : cause}`,
+      { cause },
+    );
   }
 }
 

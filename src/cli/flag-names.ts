@@ -9,7 +9,9 @@ export function withFlagNames(message: string): string {
     .replace(/\b[a-z]+(?:[A-Z][a-z]+)+\b/gu, (name) => FLAGS[name] ?? name)
     .replace(/\b[Tt]he option (\w+)/gu, (whole, name: string) => WORD_FLAGS[name] ?? whole)
     .concat(codeOnly ? ` (${codeOnly} has no flag: use startGateway or exposeServer of rpcnet/models)` : '')
-    .replace(/^Expected (\w+)(?= to be |\[)/u, (whole, name: string) => (WORD_FLAGS[name] ? `Expected ${WORD_FLAGS[name]}` : whole));
+    .replace(/^Expected (\w+)(?= to be |\[)/u, (whole, name: string) =>
+      WORD_FLAGS[name] ? `Expected ${WORD_FLAGS[name]}` : whole,
+    );
 }
 
 /** Returns a logger whose messages, errors and reasons name flags. */
@@ -25,11 +27,18 @@ export function loggerWithFlagNames(logger: Logger): Logger {
       });
     };
   const { level } = logger;
-  return { ...(level !== undefined && { level }), debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') };
+  return {
+    ...(level !== undefined && { level }),
+    debug: at('debug'),
+    info: at('info'),
+    warn: at('warn'),
+    error: at('error'),
+  };
 }
 
 /** What messages advise, and only a program can do. */
-const CODE_ONLY = /\b(?:max(?:BufferedBytes|Members|Connections\w*|Calls|ServerCalls)|serverName|connectTimeoutMs|expel\(\))/u;
+const CODE_ONLY =
+  /\b(?:max(?:BufferedBytes|Members|Connections\w*|Calls|ServerCalls)|serverName|connectTimeoutMs|expel\(\))/u;
 
 const FLAGS: Readonly<Record<string, string>> = {
   waitForWorkerMs: '--wait',

@@ -11,21 +11,34 @@ import { type ApiKey, isKey, withoutQuotes } from '../gateways/models/api-keys.t
  * after a key is its name. `logger` is warned of a valid key that looks like a mistake.
  * @throws RpcError that never quotes a key
  */
-export async function readKeys(file: string | undefined, variable: string, logger?: Pick<Logger, 'warn'>): Promise<ApiKey[]> {
+export async function readKeys(
+  file: string | undefined,
+  variable: string,
+  logger?: Pick<Logger, 'warn'>,
+): Promise<ApiKey[]> {
   const lines = file === undefined ? entriesOf(variable) : (await readText(file, variable)).split(LINE_END);
   const keys = lines.flatMap((line, index): ApiKey[] => {
     const [, key = '', name] = /^(\S*)\s*(?:\s#+\s*(.*))?$/su.exec(line.trim()) ?? [undefined, line.trim()];
     if (key === '' || key.startsWith('#')) return [];
     const place = file === undefined ? `entry ${index + 1} of ${variable}` : `${file}, line ${index + 1}`;
     if (!isKey(key))
-      throw new RpcError('INVALID_ARGUMENT', `${place}: expected a key of ASCII characters without spaces, and at most " # name" after it`);
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `${place}: expected a key of ASCII characters without spaces, and at most " # name" after it`,
+      );
     if (/^["']|["']$|,|^[A-Z][A-Z\d_]*=[^=]/u.test(withoutQuotes(key)))
-      logger?.warn('a quote, a comma or NAME= counts as part of an API key: if it is not, write only the key, one on each line', { place });
+      logger?.warn(
+        'a quote, a comma or NAME= counts as part of an API key: if it is not, write only the key, one on each line',
+        { place },
+      );
     else if (variable === 'RPCNET_API_KEYS' && SHORT_KEY.test(withoutQuotes(key)))
-      logger?.warn('an API key is so short that it may be a word of a comment: remove it, or use a longer one', { place });
+      logger?.warn('an API key is so short that it may be a word of a comment: remove it, or use a longer one', {
+        place,
+      });
     return [name ? { key, name } : key];
   });
-  if (file !== undefined && keys.length === 0) throw new RpcError('INVALID_ARGUMENT', `${file} has no API key: write one on a line`);
+  if (file !== undefined && keys.length === 0)
+    throw new RpcError('INVALID_ARGUMENT', `${file} has no API key: write one on a line`);
   return keys;
 }
 

@@ -14,7 +14,8 @@ export interface MethodText {
 export function methodText(layout: MethodLayout | undefined): MethodText {
   if (layout === undefined) return { request: 'Uint8Array', response: 'Uint8Array' };
   const types = layoutTypes(layout);
-  const text = (schema: string): string => typeText(readLayoutType(schema), { types, within: [], followed: { count: 0, characters: 0 } });
+  const text = (schema: string): string =>
+    typeText(readLayoutType(schema), { types, within: [], followed: { count: 0, characters: 0 } });
   const { request, response, error } = layout;
   return {
     request: text(request),
@@ -43,7 +44,8 @@ function typeText(type: LayoutType, context: TextContext): string {
   switch (type.kind) {
     case 'reference': {
       const found = resolveReference(type, context.types);
-      if (found === undefined || context.within.includes(type.name) || ++context.followed.count > MAX_FOLLOWED) return '…';
+      if (found === undefined || context.within.includes(type.name) || ++context.followed.count > MAX_FOLLOWED)
+        return '…';
       if (context.followed.characters > MAX_FOLLOWED_CHARACTERS) return '…';
       context.followed.characters += layoutText(found).length;
       return typeText(found, { ...context, within: [...context.within, type.name] });
@@ -58,7 +60,10 @@ function typeText(type: LayoutType, context: TextContext): string {
       return type.variants
         .map(({ tag, fields }) => {
           const discriminant: LayoutField = {
-            name: type.discriminant.length > MAX_REPEATED ? `${type.discriminant.slice(0, MAX_REPEATED)}…` : type.discriminant,
+            name:
+              type.discriminant.length > MAX_REPEATED
+                ? `${type.discriminant.slice(0, MAX_REPEATED)}…`
+                : type.discriminant,
             type: { kind: 'literals', values: [tag] },
             optional: false,
             isReserved: false,

@@ -39,12 +39,17 @@ function nameIn(cert: Pem | undefined): string | undefined {
  * client accepts no other certificate when it reconnects.
  * @throws RpcError as {@link expectNode}
  */
-export function connectAsOperator(to: string | NodeStatus, identity: ClientOptions, flags: OperatorFlags): Promise<Client> {
+export function connectAsOperator(
+  to: string | NodeStatus,
+  identity: ClientOptions,
+  flags: OperatorFlags,
+): Promise<Client> {
   const token = flags.token ?? process.env.RPCNET_JOIN_TOKEN;
   const [address, expectPeer] = typeof to === 'string' ? [to, undefined] : [to.address, expectNode(to, identity)];
   if (token === undefined) return connect(address, identity, expectPeer);
   let first: Peer | undefined;
-  const prove: Interceptor = (next) => (call) => next({ ...call, metadata: { ...call.metadata, ...(first && proofFor(first, token)) } });
+  const prove: Interceptor = (next) => (call) =>
+    next({ ...call, metadata: { ...call.metadata, ...(first && proofFor(first, token)) } });
   return connect(address, { ...identity, interceptors: [prove] }, (peer) => {
     expectPeer?.(peer);
     first ??= peer;
@@ -73,15 +78,23 @@ export async function connectToWorker(address: string, identity: ClientOptions, 
 }
 
 /** Returns the nodes with these tags as the node at `address` sees them, the least busy first. @throws RpcError `NOT_FOUND` */
-export async function findWorkers(address: string, identity: ClientOptions, tags: Tags): Promise<readonly [NodeStatus, ...NodeStatus[]]> {
+export async function findWorkers(
+  address: string,
+  identity: ClientOptions,
+  tags: Tags,
+): Promise<readonly [NodeStatus, ...NodeStatus[]]> {
   const client = await connectAsOperator(address, identity, {});
   try {
     const { nodes, seenBy } = await client.unary(viewMethod, '', operatorOptions(identity, {}).looking);
-    const workers = nodes.filter((node) => node.state === 'alive' && hasTags(node.tags, tags)).sort((a, b) => a.load - b.load);
+    const workers = nodes
+      .filter((node) => node.state === 'alive' && hasTags(node.tags, tags))
+      .sort((a, b) => a.load - b.load);
     const [first, ...others] = workers;
     if (first !== undefined) return [first, ...others];
     const isCut = nodes.some((node) => node.state === 'alive' && '…' in node.tags);
-    const advice = isCut ? 'some tags were too large to send, so choose by role' : `rpcnet cluster nodes ${address} lists them all`;
+    const advice = isCut
+      ? 'some tags were too large to send, so choose by role'
+      : `rpcnet cluster nodes ${address} lists them all`;
     throw new RpcError('NOT_FOUND', `${seenBy} sees no node alive with ${tagsText(tags)}; ${advice}`);
   } finally {
     await client.close();

@@ -30,7 +30,10 @@ export function withCallOptions(command: Command): Command {
 }
 
 export function callOptions({ header, timeout }: PreparedCallFlags): CallOptions {
-  return { ...(header === undefined ? {} : { metadata: header }), ...(timeout === undefined ? {} : { timeoutMs: timeout }) };
+  return {
+    ...(header === undefined ? {} : { metadata: header }),
+    ...(timeout === undefined ? {} : { timeoutMs: timeout }),
+  };
 }
 
 /** Asks a server how a method is called. @throws RpcError `UNIMPLEMENTED`, with the methods that there are. */
@@ -38,19 +41,33 @@ export async function findMethod(client: Client, name: string): Promise<ServedLa
   const served = await client.unary(layoutMethod, name);
   if (served !== undefined) return served;
   const names = (await client.methods()).map((method) => method.name).filter((one) => !one.startsWith('rpcnet.'));
-  const shown = names.length === 0 ? 'no methods' : `${names.slice(0, MAX_NAMES).join(', ')}${names.length > MAX_NAMES ? ', …' : ''}`;
+  const shown =
+    names.length === 0
+      ? 'no methods'
+      : `${names.slice(0, MAX_NAMES).join(', ')}${names.length > MAX_NAMES ? ', …' : ''}`;
   throw new RpcError('UNIMPLEMENTED', printable(`${client.address} has no ${name}; it has ${shown}`));
 }
 
 /** Turns the arguments after a method into its request. */
-export function readArguments(args: readonly string[], { layout }: ServedLayout, { file: files = [] }: PreparedCallFlags): unknown {
+export function readArguments(
+  args: readonly string[],
+  { layout }: ServedLayout,
+  { file: files = [] }: PreparedCallFlags,
+): unknown {
   const warn = (message: string): void => console.error(printable(`warning: ${message}`));
   // Node.js has replaced the bytes already, but the character may also be meant.
   if (args.some((arg) => arg.includes('\uFFFD')))
-    warn('an argument has U+FFFD, which stands for bytes that are not UTF-8: check the encoding of your terminal or script');
+    warn(
+      'an argument has U+FFFD, which stands for bytes that are not UTF-8: check the encoding of your terminal or script',
+    );
   const [first = ''] = args;
   if (layout !== undefined)
-    return readRequest(first === '-' ? [decodeFile(readFileSync(0), 'standard input')] : args, layout, { files, readFile, isFile, warn });
+    return readRequest(first === '-' ? [decodeFile(readFileSync(0), 'standard input')] : args, layout, {
+      files,
+      readFile,
+      isFile,
+      warn,
+    });
   if (files.length > 0) throw new RpcError('INVALID_ARGUMENT', 'a raw method has no fields for --file: write @path');
   if (first === '-') return readFileSync(0);
   return first.startsWith('@') ? readFile(first.slice(1)) : Buffer.from(first);

@@ -22,7 +22,8 @@ export function readRequest(args: readonly string[], layout: MethodLayout, sourc
   const [first] = args;
   const { files } = sources;
   if (args.length === 1 && /^\s*[{["]/u.test(first ?? '')) {
-    if (files.length > 0) throw new RpcError('INVALID_ARGUMENT', '--file cannot add to JSON: write the other fields as name=value');
+    if (files.length > 0)
+      throw new RpcError('INVALID_ARGUMENT', '--file cannot add to JSON: write the other fields as name=value');
     return parseJson(first ?? '');
   }
   if (args.length <= 1 && files.length === 0) {
@@ -31,7 +32,10 @@ export function readRequest(args: readonly string[], layout: MethodLayout, sourc
   }
   const given = args
     .map((arg) =>
-      splitField(arg, `name=value or one JSON object${arg.startsWith('@') ? ` (for a file of JSON: - < ${arg.slice(1)})` : ''}`),
+      splitField(
+        arg,
+        `name=value or one JSON object${arg.startsWith('@') ? ` (for a file of JSON: - < ${arg.slice(1)})` : ''}`,
+      ),
     )
     .map(([name, text]) => [name, argumentValue(name, text, sources)] as const);
   const fromFiles = files
@@ -42,7 +46,8 @@ export function readRequest(args: readonly string[], layout: MethodLayout, sourc
 
 function splitField(arg: string, expected: string): [name: string, text: string] {
   const equals = arg.indexOf('=');
-  if (equals < 1) throw new RpcError('INVALID_ARGUMENT', `expected ${expected}, got ${shorten(arg.trim()) || 'nothing'}`);
+  if (equals < 1)
+    throw new RpcError('INVALID_ARGUMENT', `expected ${expected}, got ${shorten(arg.trim()) || 'nothing'}`);
   return [arg.slice(0, equals), arg.slice(equals + 1)];
 }
 
@@ -53,7 +58,10 @@ function argumentValue(name: string | undefined, text: string, { readFile, isFil
   const asText = (): string => {
     const asFile = `for the content of the file, write ${name === undefined ? `- < ${path}` : `--file ${name}=${path}`}`;
     if (isFile(path))
-      throw new RpcError('INVALID_ARGUMENT', `${text} could be a text or a file: ${asFile}; for the text itself, give the request as JSON`);
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `${text} could be a text or a file: ${asFile}; for the text itself, give the request as JSON`,
+      );
     if (/\.\w{1,4}$/u.test(path)) warn(`${text} is sent as that text; ${asFile}`);
     return text;
   };

@@ -37,7 +37,10 @@ export function uploadLayoutOf(layout: MethodLayout): UploadLayout | undefined {
  * Finds the stream among the values of `--file`: a server does not tell its name, so it is the one that names no parameter.
  * @throws RpcError `INVALID_ARGUMENT` if there are several
  */
-export function splitFiles(files: readonly string[], { names }: UploadLayout): { path: string | undefined; others: readonly string[] } {
+export function splitFiles(
+  files: readonly string[],
+  { names }: UploadLayout,
+): { path: string | undefined; others: readonly string[] } {
   const others = files.filter((file) => !file.includes('=') || names.includes(file.split(/[.=]/u)[0] as string));
   const [stream, ...more] = files.filter((file) => !others.includes(file));
   if (more.length > 0)

@@ -15,7 +15,11 @@ export interface CommandOutput {
  * Runs a command and returns its exit code: 0 if it did its work, 2 if it could not, for instance because the command line is wrong or a file cannot be
  * written. (1 is for problems that a command looks for, such as errors in definitions.)
  */
-export async function runCommand(command: Command, args: readonly string[], { print, printError }: CommandOutput): Promise<number> {
+export async function runCommand(
+  command: Command,
+  args: readonly string[],
+  { print, printError }: CommandOutput,
+): Promise<number> {
   const output: CommandOutput = { print, printError: (line) => printError(withoutKeys(line, args)) };
   const usageError = (text: string): void =>
     output.printError(`${withoutValue(text).trim().replaceAll('\n', ' ')}; see ${command.name()} --help`);
@@ -62,5 +66,7 @@ function withSubcommands(command: Command): Command[] {
 
 /** Why a command could not do its work. An unexpected error is a bug: then its stack matters as well. */
 export function failureText({ code, message, cause }: RpcError): string {
-  return code === 'INTERNAL' && cause instanceof Error ? `internal error: ${cause.stack ?? message}` : `error: ${message}`;
+  return code === 'INTERNAL' && cause instanceof Error
+    ? `internal error: ${cause.stack ?? message}`
+    : `error: ${message}`;
 }

@@ -31,7 +31,9 @@ export function tableLines(
 ): string[] {
   const texts = rows.map((row) => row.map((cell) => lineText(typeof cell === 'string' ? cell : cell.text)));
   const [head = []] = texts;
-  const widths = head.map((_, column) => texts.reduce((most, row) => Math.max(most, Math.min(MAX_WIDTH, row[column]?.length ?? 0)), 0));
+  const widths = head.map((_, column) =>
+    texts.reduce((most, row) => Math.max(most, Math.min(MAX_WIDTH, row[column]?.length ?? 0)), 0),
+  );
   const isNumeric = head.map((_, column) =>
     texts.slice(1).every((row) => /^(?:[\d.,]*(?: (?:ms|s|%|of \d+))?|-)$/u.test(row[column] ?? '')),
   );
@@ -59,7 +61,10 @@ export function paintForOutput(text: string, style: CellStyle): string {
 }
 
 /** Whether output may have colors: only on a terminal that can show them, and not if `NO_COLOR` is set (https://no-color.org). */
-export function wantsColor(stream: { readonly isTTY?: boolean }, env: Readonly<Record<string, string | undefined>>): boolean {
+export function wantsColor(
+  stream: { readonly isTTY?: boolean },
+  env: Readonly<Record<string, string | undefined>>,
+): boolean {
   return stream.isTTY === true && (env.NO_COLOR ?? '') === '' && env.TERM !== 'dumb';
 }
 

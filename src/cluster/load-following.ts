@@ -31,7 +31,8 @@ export class LoadFollowing {
 
   /** Calls `listener` with every report. Returns a function that unsubscribes it. */
   listen(listener: (report: LoadReport) => void): () => void {
-    if (typeof listener !== 'function') throw invalidArgument('listener', 'a function that takes the load of a node', listener);
+    if (typeof listener !== 'function')
+      throw invalidArgument('listener', 'a function that takes the load of a node', listener);
     this.#listeners.add(listener);
     return () => {
       this.#listeners.delete(listener);

@@ -15,13 +15,20 @@ interface OwnHostOptions {
  * The IP address at which other nodes reach this machine: the one from which it reaches the seeds. Without seeds, and while they cannot be looked up, the one from
  * which it reaches other networks. Undefined when there is none.
  */
-export async function findOwnHost(seeds: readonly Seed[], { network, runtime, isIpv4 }: OwnHostOptions): Promise<string | undefined> {
+export async function findOwnHost(
+  seeds: readonly Seed[],
+  { network, runtime, isIpv4 }: OwnHostOptions,
+): Promise<string | undefined> {
   const { clock, random } = runtime;
   const resolver = new SeedResolver({ clock, random, names: network.names });
   const found = await Promise.all(seeds.map((seed) => resolver.find(seed)));
-  const targets = found.flatMap(({ tiers }) => tiers.flat()).map(({ host, address }) => ({ host, ip: parseAddress(address)?.host ?? '' }));
+  const targets = found
+    .flatMap(({ tiers }) => tiers.flat())
+    .map(({ host, address }) => ({ host, ip: parseAddress(address)?.host ?? '' }));
   const reachable = targets.filter(({ ip }) => !isIpv4 || !ip.includes(':')).slice(0, MAX_ASKED);
-  const own = (await Promise.all(reachable.map(({ ip }) => network.hostSeenFrom?.(ip)))).filter((ip) => ip !== undefined);
+  const own = (await Promise.all(reachable.map(({ ip }) => network.hostSeenFrom?.(ip)))).filter(
+    (ip) => ip !== undefined,
+  );
   const isLocalCluster = !reachable.some(({ host, ip }) => isOwnNameOnLoopback(host, ip, network));
   return (
     own.find((ip) => !LOOPBACK.test(ip)) ??

@@ -50,7 +50,10 @@ export class ReadOnlyMode {
     if (!isWanted || this.#isFrozen) return;
     if (this.#start !== 'over' && (!joiner.expectsOthers || swim.nodes().length > 1)) this.#start = 'over';
     if (this.#start !== 'over') this.#set(ALONE);
-    else this.#set(swim.partition.isPartitioned && !swim.partition.hasQuorum(server.runtime.clock.now()) ? MINORITY : undefined);
+    else
+      this.#set(
+        swim.partition.isPartitioned && !swim.partition.hasQuorum(server.runtime.clock.now()) ? MINORITY : undefined,
+      );
   }
 
   /** Keeps the present mode until `close`: a node that is leaving no longer judges its cluster. */

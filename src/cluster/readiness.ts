@@ -46,7 +46,8 @@ export class Readiness {
     const unsubscribe = hub.subscribe(check, { coalesceMs: 0 });
     this.#waiting.add(ready);
     try {
-      if ((await waitFor(ready.promise, { clock, ms: timeoutMs })) === 'timeout') throw this.#timeoutError(minNodes, timeoutMs);
+      if ((await waitFor(ready.promise, { clock, ms: timeoutMs })) === 'timeout')
+        throw this.#timeoutError(minNodes, timeoutMs);
     } finally {
       this.#waiting.delete(ready);
       unsubscribe();

@@ -36,7 +36,11 @@ export class DefinitionFile {
       this.isValid = false;
       this.comments = [];
       const range = rangeOf(this, { start: tooDeep, end: tooDeep + 1 });
-      diagnostics.report(range, `more than ${MAX_BRACKETS} brackets are open here`, 'declare parts of the type by name');
+      diagnostics.report(
+        range,
+        `more than ${MAX_BRACKETS} brackets are open here`,
+        'declare parts of the type by name',
+      );
       return;
     }
     const lang = this.isAmbient ? 'dts' : source.path.endsWith('.tsx') ? 'tsx' : 'ts';
@@ -70,7 +74,9 @@ export class DefinitionFile {
 /** Where too many brackets are open at once: the parser would overflow its stack and end the process. */
 function deepBracket(text: string): number | undefined {
   let open = 0;
-  for (const { 0: token, index } of text.matchAll(/\/\*[\s\S]*?\*\/|\/\/.*|'[^'\n]*'|"[^"\n]*"|=>|\s[<>]=?\s|[([{<)\]}>]/gu)) {
+  for (const { 0: token, index } of text.matchAll(
+    /\/\*[\s\S]*?\*\/|\/\/.*|'[^'\n]*'|"[^"\n]*"|=>|\s[<>]=?\s|[([{<)\]}>]/gu,
+  )) {
     if (token.length > 1) continue;
     open = '([{<'.includes(token) ? open + 1 : Math.max(0, open - 1);
     if (open > MAX_BRACKETS) return index;
@@ -105,7 +111,11 @@ export class Scope {
   /** The names of the namespaces around, joined. */
   readonly #prefix: string;
 
-  constructor(file: DefinitionFile, diagnostics: Diagnostics, namespace?: { readonly parent: Scope; readonly name: string }) {
+  constructor(
+    file: DefinitionFile,
+    diagnostics: Diagnostics,
+    namespace?: { readonly parent: Scope; readonly name: string },
+  ) {
     this.file = file;
     this.#diagnostics = diagnostics;
     this.parent = namespace?.parent;
@@ -140,20 +150,27 @@ export class Scope {
 
   #addImport(statement: ImportDeclaration): void {
     for (const specifier of statement.specifiers) {
-      const isType = statement.importKind === 'type' || (specifier.type === 'ImportSpecifier' && specifier.importKind === 'type');
-      if (!isType && this.file.isInput) this.#report(specifier, 'a definition can only import types', "write 'import type { … }'");
+      const isType =
+        statement.importKind === 'type' || (specifier.type === 'ImportSpecifier' && specifier.importKind === 'type');
+      if (!isType && this.file.isInput)
+        this.#report(specifier, 'a definition can only import types', "write 'import type { … }'");
       const whole = specifier.type === 'ImportDefaultSpecifier' ? 'default' : undefined;
       const name = specifier.type === 'ImportSpecifier' ? nameOf(specifier.imported) : whole;
       this.imports.set(specifier.local.name, { name, specifier: statement.source.value });
     }
     if (statement.specifiers.length === 0 && this.file.isInput) {
-      this.#report(statement, 'a definition can only import types', 'remove this import: definitions are never executed');
+      this.#report(
+        statement,
+        'a definition can only import types',
+        'remove this import: definitions are never executed',
+      );
     }
   }
 
   #addExport({ declaration, source, specifiers, start }: ExportNamedDeclaration): void {
     if (declaration !== null) this.add(declaration, start);
-    for (const { exported, local } of specifiers) this.reexports.set(nameOf(exported), { name: nameOf(local), specifier: source?.value });
+    for (const { exported, local } of specifiers)
+      this.reexports.set(nameOf(exported), { name: nameOf(local), specifier: source?.value });
   }
 
   #addExportAll({ exported, source }: ExportAllDeclaration): void {
@@ -173,8 +190,18 @@ export class Scope {
     const { name } = node.id;
     const earlier = this.declarations.get(name);
     if (earlier === undefined) {
-      this.declarations.set(name, { name: `${this.#prefix}${name}`, file: this.file, scope: this, node, statementStart });
-    } else if (!this.file.isInput && earlier.node.type === 'TSInterfaceDeclaration' && node.type === 'TSInterfaceDeclaration') {
+      this.declarations.set(name, {
+        name: `${this.#prefix}${name}`,
+        file: this.file,
+        scope: this,
+        node,
+        statementStart,
+      });
+    } else if (
+      !this.file.isInput &&
+      earlier.node.type === 'TSInterfaceDeclaration' &&
+      node.type === 'TSInterfaceDeclaration'
+    ) {
       this.declarations.set(name, { ...earlier, node: mergeInterfaces(earlier.node, node) });
     } else {
       this.#report(node.id, `duplicate declaration of '${name}'`, 'merge the declarations, or rename one of them');
@@ -182,7 +209,8 @@ export class Scope {
   }
 
   #addModule(specifier: string, statements: readonly Statement[]): void {
-    const scope = this.declaredModules.get(specifier) ?? new Scope(this.file, this.#diagnostics, { parent: this, name: '' });
+    const scope =
+      this.declaredModules.get(specifier) ?? new Scope(this.file, this.#diagnostics, { parent: this, name: '' });
     this.declaredModules.set(specifier, scope);
     for (const statement of statements) scope.add(statement);
   }
@@ -209,11 +237,19 @@ export class Scope {
     if (statement.type === 'ExportDefaultDeclaration') this.#addDefault(statement);
     if (statement.type === 'TSExportAssignment' && statement.expression.type === 'Identifier')
       this.reexports.set('=', { name: statement.expression.name, specifier: undefined });
-    if (statement.type === 'TSImportEqualsDeclaration' && statement.moduleReference.type === 'TSExternalModuleReference')
+    if (
+      statement.type === 'TSImportEqualsDeclaration' &&
+      statement.moduleReference.type === 'TSExternalModuleReference'
+    )
       this.imports.set(statement.id.name, { name: undefined, specifier: statement.moduleReference.expression.value });
     if (!this.file.isInput) return;
     if (isClass) this.#report(statement, 'classes are not supported', CLASS_HINT);
-    else this.#report(statement, 'a definition can only contain types, constants and type imports', 'move this to another file');
+    else
+      this.#report(
+        statement,
+        'a definition can only contain types, constants and type imports',
+        'move this to another file',
+      );
   }
 
   #report(node: Spanned, message: string, hint: string): void {
@@ -275,7 +311,8 @@ export function rangeOf(file: DefinitionFile, { start, end }: Spanned): SourceRa
 export function namePath(node: { readonly type: string }): readonly string[] | undefined {
   const { type, name, left, right, object, property, computed } = node as NameSyntax;
   if (type === 'Identifier') return [name];
-  const [outer, last] = type === 'TSQualifiedName' ? [left, right] : type === 'MemberExpression' && !computed ? [object, property] : [];
+  const [outer, last] =
+    type === 'TSQualifiedName' ? [left, right] : type === 'MemberExpression' && !computed ? [object, property] : [];
   const path = outer && namePath(outer);
   return path && last && [...path, last.name];
 }
@@ -286,7 +323,8 @@ type NameSyntax = { readonly type: string; readonly name: string; readonly compu
 
 /** A property that both declare has the same type in both. */
 function mergeInterfaces(first: TSInterfaceDeclaration, second: TSInterfaceDeclaration): TSInterfaceDeclaration {
-  const keyOf = (member: TSSignature): unknown => ('key' in member && !member.computed ? nameOf(member.key as Named) : member);
+  const keyOf = (member: TSSignature): unknown =>
+    'key' in member && !member.computed ? nameOf(member.key as Named) : member;
   const keys = new Set(first.body.body.map(keyOf));
   const body = [...first.body.body, ...second.body.body.filter((member) => !keys.has(keyOf(member)))];
   return { ...first, extends: [...first.extends, ...second.extends], body: { ...first.body, body } };
@@ -299,7 +337,8 @@ function declaredNames(statement: Statement): readonly string[] {
 
 /** The names that an identifier or a destructuring pattern declares. */
 function boundNames(node: Node | null): readonly string[] {
-  if (node?.type === 'ObjectPattern') return node.properties.flatMap((one) => boundNames(one.type === 'Property' ? one.value : one));
+  if (node?.type === 'ObjectPattern')
+    return node.properties.flatMap((one) => boundNames(one.type === 'Property' ? one.value : one));
   if (node?.type === 'ArrayPattern') return node.elements.flatMap(boundNames);
   if (node?.type === 'RestElement') return boundNames(node.argument);
   if (node?.type === 'AssignmentPattern') return boundNames(node.left);

@@ -29,7 +29,9 @@ export function docCommentBefore(file: DefinitionFile, offset: number): DocComme
  * comment.
  */
 export function strayTags({ file, node, statementStart }: Declaration): readonly DocTag[] {
-  const used = new Set([statementStart, ...memberStarts(node)].flatMap((at) => docCommentBefore(file, at).tags.map(({ start }) => start)));
+  const used = new Set(
+    [statementStart, ...memberStarts(node)].flatMap((at) => docCommentBefore(file, at).tags.map(({ start }) => start)),
+  );
   const first = commentsBefore(file, statementStart).at(-1)?.start ?? statementStart;
   return file.comments
     .slice(countUpTo(file.comments, first), countUpTo(file.comments, node.end))
@@ -87,7 +89,9 @@ function beginsWithTag({ value }: Comment): boolean {
 }
 
 function linesOf(value: string): string[] {
-  const lines = value.split(/\r?\n/u).map((line, index) => (index === 0 ? line.trim() : line.replace(/^\s*\* ?/u, '').trimEnd()));
+  const lines = value
+    .split(/\r?\n/u)
+    .map((line, index) => (index === 0 ? line.trim() : line.replace(/^\s*\* ?/u, '').trimEnd()));
   while (lines[0] === '') lines.shift();
   while (lines.at(-1) === '') lines.pop();
   return lines;
@@ -95,18 +99,20 @@ function linesOf(value: string): string[] {
 
 function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
   const isInLineComment = comment.type === 'Line';
-  return [...source.text.slice(comment.start, isInLineComment ? comment.end : comment.end - 2).matchAll(TAG)].map((match) => {
-    const start = comment.start + match.index;
-    const { name = 'pattern', pattern, text = '' } = match.groups as Readonly<Record<string, string | undefined>>;
-    return {
-      name,
-      text: (pattern ?? text).trim(),
-      commentStart: comment.start,
-      isInLineComment,
-      start,
-      end: start + match[0].trimEnd().length,
-    };
-  });
+  return [...source.text.slice(comment.start, isInLineComment ? comment.end : comment.end - 2).matchAll(TAG)].map(
+    (match) => {
+      const start = comment.start + match.index;
+      const { name = 'pattern', pattern, text = '' } = match.groups as Readonly<Record<string, string | undefined>>;
+      return {
+        name,
+        text: (pattern ?? text).trim(),
+        commentStart: comment.start,
+        isInLineComment,
+        start,
+        end: start + match[0].trimEnd().length,
+      };
+    },
+  );
 }
 
 /**

@@ -18,7 +18,8 @@ export type PatternRisk = 'polynomial' | 'exponential' | 'unknown';
  */
 export function riskOfPattern(pattern: string): PatternRisk | undefined {
   // Ten rounds of `(\w+\s?){1,10}` are as bad as endless ones.
-  const risk = riskOf(new Automaton(pattern, 'groupLoops')) === 'exponential' ? 'exponential' : riskOf(new Automaton(pattern));
+  const risk =
+    riskOf(new Automaton(pattern, 'groupLoops')) === 'exponential' ? 'exponential' : riskOf(new Automaton(pattern));
   return risk === 'unknown' && !/(?<!\\)\)(?:[*+]|\{\d+,)/u.test(pattern) ? undefined : risk;
 }
 
@@ -92,7 +93,9 @@ class Automaton {
   risk(): PatternRisk | undefined {
     const loops = this.#build();
     if (this.#isExponential(loops)) return 'exponential';
-    return loops.some((from) => loops.some((to) => from !== to && this.#sharesText(from, to))) ? 'polynomial' : undefined;
+    return loops.some((from) => loops.some((to) => from !== to && this.#sharesText(from, to)))
+      ? 'polynomial'
+      : undefined;
   }
 
   /** The most loops in a row that a text can be split between. */
@@ -116,7 +119,10 @@ class Automaton {
   }
 
   #isExponential(loops: readonly number[]): boolean {
-    return this.#doubled.some(([from, to]) => this.#next[from]?.has(to) === true) || loops.some((loop) => this.#hasTwoWays(loop));
+    return (
+      this.#doubled.some(([from, to]) => this.#next[from]?.has(to) === true) ||
+      loops.some((loop) => this.#hasTwoWays(loop))
+    );
   }
 
   /** Reads the pattern, and returns the states that are in loops. */
@@ -125,7 +131,10 @@ class Automaton {
     const start = this.#state(ANY | START);
     const whole = this.#alternatives();
     if (whole.isNullable && !this.#canFailLate) return [];
-    this.#connect({ first: [start], last: [start], isNullable: false }, { first: [start, ...whole.first], last: [], isNullable: false });
+    this.#connect(
+      { first: [start], last: [start], isNullable: false },
+      { first: [start, ...whole.first], last: [], isNullable: false },
+    );
     if (this.#canFailLate) return this.#loops();
     // Once the end of the pattern is reached, nothing can fail anymore.
     for (const next of this.#next) for (const end of whole.last) next.delete(end);
@@ -149,7 +158,11 @@ class Automaton {
 
   #sequence(): Part {
     let whole = NOTHING;
-    for (let token = this.#tokens[this.#at]; token !== undefined && token !== '|' && token !== ')'; token = this.#tokens[this.#at]) {
+    for (
+      let token = this.#tokens[this.#at];
+      token !== undefined && token !== '|' && token !== ')';
+      token = this.#tokens[this.#at]
+    ) {
       const from = this.#next.length;
       const part = this.#atom(token);
       whole = this.#join(whole, this.#repeat(part, from));
@@ -177,11 +190,17 @@ class Automaton {
 
   /** Applies the quantifier that follows a part, whose states begin at `from`. */
   #repeat(part: Part, from: number): Part {
-    const [, sign, least = '', comma, most = ''] = /^(?:([*+?])|\{(\d+)(,?)(\d*)\})\??$/u.exec(this.#tokens[this.#at] ?? '') ?? [];
+    const [, sign, least = '', comma, most = ''] =
+      /^(?:([*+?])|\{(\d+)(,?)(\d*)\})\??$/u.exec(this.#tokens[this.#at] ?? '') ?? [];
     if (sign === undefined && least === '') return part;
     this.#at++;
     const isOptional = part.isNullable || sign === '*' || sign === '?' || (sign === undefined && Number(least) === 0);
-    const max = sign === '?' ? 1 : sign !== undefined || (comma !== '' && most === '') ? Infinity : Number(comma === '' ? least : most);
+    const max =
+      sign === '?'
+        ? 1
+        : sign !== undefined || (comma !== '' && most === '')
+          ? Infinity
+          : Number(comma === '' ? least : most);
     if (max === 0) return NOTHING;
     if (max === 1) return { ...part, isNullable: isOptional };
     const isSingle = this.#next.length === from + 1 && !part.isNullable;
@@ -236,7 +255,10 @@ class Automaton {
   /** A bit for each sample that a character, an escape or a class matches. */
   #charactersOf(token: string): bigint {
     const expression = new RegExp(`^${token}$`, 'u');
-    return this.#samples.reduce((bits, sample, index) => (expression.test(sample) ? bits | (FIRST_SAMPLE << BigInt(index)) : bits), 0n);
+    return this.#samples.reduce(
+      (bits, sample, index) => (expression.test(sample) ? bits | (FIRST_SAMPLE << BigInt(index)) : bits),
+      0n,
+    );
   }
 
   /** The states that can be reached again from themselves. */

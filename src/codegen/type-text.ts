@@ -42,7 +42,9 @@ export function typeText(type: TypeModel, names: TypeNames): string {
     case 'limited':
       return text(type.inner);
     case 'alias':
-      return (type.written && names.written?.(type.written)) ?? namedText(type, names) ?? text(type.target as TypeModel);
+      return (
+        (type.written && names.written?.(type.written)) ?? namedText(type, names) ?? text(type.target as TypeModel)
+      );
     case 'shape':
       return namedText(type.shape, names) ?? bodyText(type.shape, names);
   }
@@ -69,7 +71,9 @@ export function bodyText({ body }: Shape, names: TypeNames): string {
 
 /** An inline object type; `first` comes before the fields. */
 export function structText(fields: readonly Field[], names: TypeNames, first?: string): string {
-  const members = fields.map((field) => `${propertyKey(field.name)}${field.optional ? '?' : ''}: ${fieldText(field, names)}`);
+  const members = fields.map(
+    (field) => `${propertyKey(field.name)}${field.optional ? '?' : ''}: ${fieldText(field, names)}`,
+  );
   if (first !== undefined) members.unshift(first);
   return members.length === 0 ? 'Record<string, never>' : `{ ${members.join('; ')} }`;
 }

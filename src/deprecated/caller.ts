@@ -3,7 +3,11 @@ import type { AnyMethod, MethodDescriptor } from '../rpc/wire/method.ts';
 
 /** Makes calls, with a method for each kind of call. @deprecated Use `Channel`, and generate the clients again. */
 export interface Caller extends CallerMethods {
-  unary<TRequest, TResponse>(method: MethodDescriptor<TRequest, TResponse>, request: TRequest, options?: CallOptions): Promise<TResponse>;
+  unary<TRequest, TResponse>(
+    method: MethodDescriptor<TRequest, TResponse>,
+    request: TRequest,
+    options?: CallOptions,
+  ): Promise<TResponse>;
 }
 
 /** What a `Caller` has and a `Channel` lacks. @deprecated Use `Channel`. */
@@ -43,11 +47,14 @@ export const CALLER_METHODS: CallerMethods & ThisType<Channel> = {
 
 /** Returns a channel for a `Caller` that a program wrote itself, and anything else as it is. @internal */
 export function toChannel(given: Channel | Caller): Channel {
-  if (typeof given !== 'object' || given === null || 'stream' in given || !('serverStreaming' in given)) return given as Channel;
+  if (typeof given !== 'object' || given === null || 'stream' in given || !('serverStreaming' in given))
+    return given as Channel;
   return {
     unary: (method: AnyMethod, request: never, options?: CallOptions) =>
       method.kind === 'unary' ? given.unary(method, request, options) : given.clientStreaming(method, request, options),
     stream: (method: AnyMethod, request: never, options?: CallOptions) =>
-      method.kind === 'bidirectional' ? given.bidirectional(method, request, options) : given.serverStreaming(method, request, options),
+      method.kind === 'bidirectional'
+        ? given.bidirectional(method, request, options)
+        : given.serverStreaming(method, request, options),
   } as Channel;
 }

@@ -1,6 +1,11 @@
 import type { CallOptions, Channel } from '../rpc/channel.ts';
 import { expectChannel } from '../rpc/client-source.ts';
-import { type InterceptedCall, type Interceptor, intercept as interceptChannel, type Next } from '../rpc/interceptors.ts';
+import {
+  type InterceptedCall,
+  type Interceptor,
+  intercept as interceptChannel,
+  type Next,
+} from '../rpc/interceptors.ts';
 import type { CallContext } from '../rpc/service.ts';
 import type { Metadata } from '../rpc/wire/metadata.ts';
 import type { AnyMethod } from '../rpc/wire/method.ts';
@@ -21,7 +26,10 @@ export interface ServerInterceptor {
 /** A call as a `ClientInterceptor` sees it. @deprecated Use `InterceptedCall`. */
 export type OutgoingCall = { readonly method: AnyMethod; readonly options: CallOptions } & (
   | { readonly kind: 'unary' | 'serverStreaming'; readonly request: unknown }
-  | { readonly kind: 'clientStreaming' | 'bidirectional'; readonly requests: AsyncIterable<unknown> | Iterable<unknown> }
+  | {
+      readonly kind: 'clientStreaming' | 'bidirectional';
+      readonly requests: AsyncIterable<unknown> | Iterable<unknown>;
+    }
 );
 
 /** A call as a `ServerInterceptor` sees it. @deprecated Use `InterceptedCall`. */
@@ -43,9 +51,18 @@ export function withMetadata<TCall extends OutgoingCall>(call: TCall, metadata: 
  */
 export function intercept(channel: Channel, interceptors: readonly Interceptor[]): Channel;
 /** @deprecated Pass a `Channel` and functions of the type `Interceptor`. */
-export function intercept(caller: Caller | Channel, interceptors: readonly (ClientInterceptor | Interceptor)[]): Caller & Channel;
-export function intercept(given: Caller | Channel, interceptors: readonly (ClientInterceptor | Interceptor)[]): Channel {
-  return Object.assign(interceptChannel(expectChannel(toChannel(given)), toInterceptors(interceptors, CLIENT_SIDE)), CALLER_METHODS);
+export function intercept(
+  caller: Caller | Channel,
+  interceptors: readonly (ClientInterceptor | Interceptor)[],
+): Caller & Channel;
+export function intercept(
+  given: Caller | Channel,
+  interceptors: readonly (ClientInterceptor | Interceptor)[],
+): Channel {
+  return Object.assign(
+    interceptChannel(expectChannel(toChannel(given)), toInterceptors(interceptors, CLIENT_SIDE)),
+    CALLER_METHODS,
+  );
 }
 
 // The bundler renames it, because the core has the same name.
@@ -55,7 +72,9 @@ Object.defineProperty(intercept, 'name', { value: 'intercept' });
 export function toInterceptors<TCall>(list: readonly unknown[], side: Side<TCall>): readonly Interceptor[] {
   if (!Array.isArray(list)) return list as readonly Interceptor[];
   return list.map((item) =>
-    typeof item === 'object' && item !== null && ('unary' in item || 'stream' in item) ? toInterceptor(item, side) : item,
+    typeof item === 'object' && item !== null && ('unary' in item || 'stream' in item)
+      ? toInterceptor(item, side)
+      : item,
   );
 }
 
@@ -114,7 +133,9 @@ export const SERVER_SIDE: Side<ReceivedCall> = {
 
 function inputOf(method: AnyMethod, request: unknown): object {
   const { kind } = method;
-  return kind === 'unary' || kind === 'serverStreaming' ? { kind, method, request } : { kind, method, requests: request };
+  return kind === 'unary' || kind === 'serverStreaming'
+    ? { kind, method, request }
+    : { kind, method, requests: request };
 }
 
 function requestOf(call: OutgoingCall | ReceivedCall): unknown {

@@ -156,7 +156,12 @@ declare module '../cluster/cluster-membership.ts' {
   }
 }
 
-type KeyedCall = [method: string, request: Uint8Array, filter: TagFilterInput | undefined, options: CallOptions & { readonly key: string }];
+type KeyedCall = [
+  method: string,
+  request: Uint8Array,
+  filter: TagFilterInput | undefined,
+  options: CallOptions & { readonly key: string },
+];
 
 declare module '../cluster/pool/cluster-client.ts' {
   interface ClusterClient {

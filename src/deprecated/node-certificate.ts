@@ -14,7 +14,8 @@ export function withSharedCertificate(options: ClusterOptions, cert: Pem): Clust
   if (own === undefined) return options;
   return {
     ...options,
-    authorize: ({ nodeId, certificate }) => certificate !== undefined && (own.equals(certificate.raw) || namesNode(certificate, nodeId)),
+    authorize: ({ nodeId, certificate }) =>
+      certificate !== undefined && (own.equals(certificate.raw) || namesNode(certificate, nodeId)),
   };
 }
 

@@ -70,7 +70,9 @@ export function toSwimSettings<T extends object>(settings: T): T {
 }
 
 /** For each earlier name, a function that returns the current options for its value. */
-type Spellings = Readonly<Record<string, (value: never) => { readonly tuning?: object; readonly [name: string]: unknown }>>;
+type Spellings = Readonly<
+  Record<string, (value: never) => { readonly tuning?: object; readonly [name: string]: unknown }>
+>;
 
 /** Returns the same object if it has none of the earlier names. */
 function respell<T>(options: T, spellings: Spellings): T {
@@ -89,13 +91,16 @@ function respell<T>(options: T, spellings: Spellings): T {
 }
 
 function fillIn(options: Record<string, unknown>, others: object): object {
-  for (const [name, value] of Object.entries(others)) if (value !== undefined && options[name] === undefined) options[name] = value;
+  for (const [name, value] of Object.entries(others))
+    if (value !== undefined && options[name] === undefined) options[name] = value;
   return options;
 }
 
 function withInterceptors<T extends ClientOptions | ServerOptions, TCall>(options: T, side: Side<TCall>): T {
   const list = options?.interceptors;
-  return Array.isArray(list) && list.some(isObject) ? { ...options, interceptors: toInterceptors(list, side) } : options;
+  return Array.isArray(list) && list.some(isObject)
+    ? { ...options, interceptors: toInterceptors(list, side) }
+    : options;
 }
 
 function isObject(value: unknown): value is object {
@@ -125,7 +130,10 @@ const CLIENT_SPELLINGS: Spellings = {
   shareConnection: () => ({}),
 };
 
-const SERVER_SPELLINGS: Spellings = { ...CONNECTION_SPELLINGS, ...underTuning('helloTimeoutMs', 'overloadRetryAfterMs') };
+const SERVER_SPELLINGS: Spellings = {
+  ...CONNECTION_SPELLINGS,
+  ...underTuning('helloTimeoutMs', 'overloadRetryAfterMs'),
+};
 
 const CLUSTER_SPELLINGS: Spellings = {
   ...underTuning('phi', 'eventCoalesceMs'),
@@ -137,7 +145,8 @@ const CLUSTER_SPELLINGS: Spellings = {
   gossip(gossip: GossipOptions) {
     expectNames('gossip', gossip, { bind: true, advertiseAddress: true, key: true, keys: true, rotateEveryMs: true });
     const { bind, advertiseAddress, key, keys, rotateEveryMs } = gossip;
-    if (key !== undefined && keys !== undefined) throw invalidArgument('gossip.key', 'left out when gossip.keys is given', 'both');
+    if (key !== undefined && keys !== undefined)
+      throw invalidArgument('gossip.key', 'left out when gossip.keys is given', 'both');
     const tuning = { keyRotationIntervalMs: rotateEveryMs };
     return { gossipAddress: bind, gossipAdvertiseAddress: advertiseAddress, gossipKey: keys ?? key, tuning };
   },

@@ -25,14 +25,18 @@ const { enableCluster, updateCertificate } = Server.prototype;
 
 addMembers(Server.prototype, {
   async enableCluster(options = {}): Promise<ClusterMembership> {
-    const cluster = await enableCluster.call(this, withSharedCertificate(toClusterOptions(options), (this as Server).settings.cert));
+    const cluster = await enableCluster.call(
+      this,
+      withSharedCertificate(toClusterOptions(options), (this as Server).settings.cert),
+    );
     // A program can have a cluster without importing `rpcnet/cluster`.
     if (!('acceptSize' in cluster)) addMembers(Object.getPrototypeOf(cluster), MEMBERSHIP_METHODS);
     return cluster;
   },
 
   updateCertificate(update: ListenerIdentity & { readonly graceMs?: number }): Promise<void> {
-    if (typeof update !== 'object' || update === null || !('graceMs' in update)) return updateCertificate.call(this, update);
+    if (typeof update !== 'object' || update === null || !('graceMs' in update))
+      return updateCertificate.call(this, update);
     // Open connections outlive a change of the certificate, so there is nothing to wait for.
     const { graceMs: _, ...identity } = update;
     return updateCertificate.call(this, identity);

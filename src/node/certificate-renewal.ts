@@ -64,7 +64,8 @@ function isIssuedByCa({ cert = '', ca = '' }: Partial<ListenerIdentity>): boolea
   try {
     const chain = parseCertificates(cert, 'cert');
     const trusted = [...parseCertificates(ca, 'ca')];
-    for (const link of chain.toReversed()) if (trusted.some(({ publicKey }) => link.verify(publicKey))) trusted.push(link);
+    for (const link of chain.toReversed())
+      if (trusted.some(({ publicKey }) => link.verify(publicKey))) trusted.push(link);
     return trusted.includes(chain[0]);
   } catch {
     // One of them is missing or not a certificate.

@@ -18,7 +18,8 @@ export class ExpiryWarning {
     const leftMs = end.expiresMs - this.#runtime.clock.wallNow();
     if (leftMs > expiryNoticeMs(end.lifeMs)) return;
     const what = end.isAuthority ? 'the authority of this certificate' : 'this certificate';
-    const when = leftMs < 0 ? 'has expired, so new connections fail' : 'expires soon, and new connections will then fail';
+    const when =
+      leftMs < 0 ? 'has expired, so new connections fail' : 'expires soon, and new connections will then fail';
     const message = `${what} ${when}: ${end.isAuthority ? 'renew or replace the authority' : 'renew it'}`;
     if (!this.#throttle.allows(`${end.expiresMs} ${message}`)) return;
     this.#runtime.logger.warn(message, { subject: end.subject, expires: new Date(end.expiresMs).toISOString() });

@@ -42,7 +42,11 @@ export class OutsideDialer {
     this.#connection = withoutUndefined(connection);
     this.#inner = inner;
     this.#expiry = new ExpiryWarning(runtime);
-    this.transport = { name: inner.name, listen: (options) => inner.listen(options), connect: this.#connect.bind(this) };
+    this.transport = {
+      name: inner.name,
+      listen: (options) => inner.listen(options),
+      connect: this.#connect.bind(this),
+    };
   }
 
   /** Reads the identity again, and warns if it expires soon. @throws RpcError if there is no usable one. */
@@ -121,7 +125,9 @@ export class OutsideDialer {
 
 /** @throws RpcError `INVALID_ARGUMENT` */
 function expectComplete(identity: Partial<ListenerIdentity>): void {
-  const missing = (['cert', 'key', 'ca'] as const).find((name) => !identity[name] && (name !== 'ca' || !findSelfSigned(identity.cert)));
+  const missing = (['cert', 'key', 'ca'] as const).find(
+    (name) => !identity[name] && (name !== 'ca' || !findSelfSigned(identity.cert)),
+  );
   if (missing === undefined) return;
   const advice =
     "createPool needs a client's certificate, its key and the cluster's authority as PEM text. If they come from environment variables, check that those are set";

@@ -25,7 +25,8 @@ export function listenOnOwnPort(server: Server, address: string): Promise<string
 
 /** Joins under a name that no live node has. @throws RpcError as `Server.enableCluster` */
 export function joinUnderOwnName(server: Server, options: ClusterOptions): Promise<ClusterMembership> {
-  const advice = 'cannot share a nodeId or gossipAddress: leave the option out, or give it another value in each process';
+  const advice =
+    'cannot share a nodeId or gossipAddress: leave the option out, or give it another value in each process';
   return waitWhileInUse(server, () => server.enableCluster(options), advice);
 }
 
@@ -58,7 +59,11 @@ export async function openOwnAdminPort(server: Server, address: string): Promise
 }
 
 /** In a worker of `node:cluster`, repeats `attempt` for {@link WAIT_MS} while it fails with `ALREADY_EXISTS`. */
-async function waitWhileInUse<T>({ runtime: { clock, logger } }: Server, attempt: () => Promise<T>, advice: string): Promise<T> {
+async function waitWhileInUse<T>(
+  { runtime: { clock, logger } }: Server,
+  attempt: () => Promise<T>,
+  advice: string,
+): Promise<T> {
   const endsAt = clock.now() + WAIT_MS;
   for (let isFirst = true; ; isFirst = false) {
     try {

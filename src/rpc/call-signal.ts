@@ -10,7 +10,8 @@ import { type CallOptions, NO_OPTIONS } from './channel.ts';
 /** Returns the signal that ends a call. Code on the path of every call reads it here, and not from `options.signal`. */
 export function signalOf(options: GetterOptions): AnySignal | undefined {
   if (options.lazySignal !== undefined) return options.lazySignal;
-  const hasGetter = options[SOURCE] !== undefined && Object.getOwnPropertyDescriptor(options, 'signal')?.get === SIGNAL_GETTER.get;
+  const hasGetter =
+    options[SOURCE] !== undefined && Object.getOwnPropertyDescriptor(options, 'signal')?.get === SIGNAL_GETTER.get;
   return hasGetter ? options[SOURCE] : options.signal || undefined;
 }
 
@@ -23,7 +24,8 @@ export function withSignal(
   const copy: Record<string | symbol, unknown> = {};
   if (options[SOURCE] !== undefined) {
     for (const name in options) if (name !== 'signal') copy[name] = options[name as keyof CallOptions];
-    for (const name of Object.getOwnPropertySymbols(options)) if (name !== SOURCE) copy[name] = Reflect.get(options, name);
+    for (const name of Object.getOwnPropertySymbols(options))
+      if (name !== SOURCE) copy[name] = Reflect.get(options, name);
   } else if (options !== NO_OPTIONS) Object.assign(copy, options);
   if (signal instanceof LazySignal) copy.lazySignal = signal;
   else if (signal !== undefined) copy.signal = signal;
@@ -31,7 +33,10 @@ export function withSignal(
 }
 
 /** Gives the options a `signal` that is created when it is read. It is their own property, so that `{ ...options }` has it. */
-export function addSignalGetter(options: CallOptions, source: LazySignal): CallOptions & { readonly signal: AbortSignal } {
+export function addSignalGetter(
+  options: CallOptions,
+  source: LazySignal,
+): CallOptions & { readonly signal: AbortSignal } {
   Object.defineProperty(options, SOURCE, { value: source });
   return Object.defineProperty(options, 'signal', SIGNAL_GETTER) as CallOptions & { readonly signal: AbortSignal };
 }

@@ -13,7 +13,11 @@ export function createClient<TClient>(name: string, source: ClientSource<TClient
   const client = isConstructor(source) ? new source(channel) : undefined;
   // A generated `xService` can be constructed too, and returns a registration.
   if (client !== undefined && Object(client).methods?.[0]?.handle === undefined) return client;
-  throw invalidArgument(`the first argument of ${name}`, 'a generated client class, or a service of defineService', source);
+  throw invalidArgument(
+    `the first argument of ${name}`,
+    'a generated client class, or a service of defineService',
+    source,
+  );
 }
 
 function isConstructor<TClient>(source: ClientSource<TClient>): source is new (channel: Channel) => TClient {
@@ -45,8 +49,16 @@ export function expectChannel(channel: Channel): ClientChannel {
   const isChannel = (): boolean => typeof (given.unary ?? given.stream) === 'function';
   const checked = (): Channel => {
     if (isChannel()) return channel;
-    throw invalidArgument('the channel of a client', 'a Client or workers.channel() (a node or pool makes clients with client())', channel);
+    throw invalidArgument(
+      'the channel of a client',
+      'a Client or workers.channel() (a node or pool makes clients with client())',
+      channel,
+    );
   };
-  if (isChannel() || typeof channel === 'string' || ['workers', 'registry', 'then'].some((name) => name in given)) return checked();
-  return { unary: async (...args) => checked().unary(...args), stream: (...args) => checked().stream(...args) } as Channel;
+  if (isChannel() || typeof channel === 'string' || ['workers', 'registry', 'then'].some((name) => name in given))
+    return checked();
+  return {
+    unary: async (...args) => checked().unary(...args),
+    stream: (...args) => checked().stream(...args),
+  } as Channel;
 }

@@ -16,18 +16,36 @@ export function warnOnce(logger: Log, message: string, key: string = message): v
 }
 
 /** Warns of each of these options that has a value of another type. Their keys are the names that the warning shows. */
-export function warnOfWrongTypes(logger: Log, type: keyof typeof TYPES, options: Readonly<Record<string, unknown>>): void {
+export function warnOfWrongTypes(
+  logger: Log,
+  type: keyof typeof TYPES,
+  options: Readonly<Record<string, unknown>>,
+): void {
   for (const [name, value] of Object.entries(options)) {
-    if (value === undefined || value === null || (typeof value === type && (type !== 'object' || !(Symbol.iterator in Object(value)))))
+    if (
+      value === undefined ||
+      value === null ||
+      (typeof value === type && (type !== 'object' || !(Symbol.iterator in Object(value))))
+    )
       continue;
     warnOnce(logger, `the option ${name} is ${describe(value)}, which has the wrong type: write ${TYPES[type]}`, name);
   }
 }
 
 /** Checks the options of a call that nothing else checks. Allocates nothing for right ones. */
-export function warnOfWrongCall(logger: Log, method: AnyMethod, { idempotent = false, tenant = '', metadata }: CallOptions): void {
-  if (typeof metadata === 'string' || Array.isArray(metadata) || metadata instanceof Map) warnOfWrongTypes(logger, 'object', { metadata });
-  if (typeof idempotent === 'boolean' && typeof tenant === 'string' && typeof (method.idempotent ?? false) === 'boolean') return;
+export function warnOfWrongCall(
+  logger: Log,
+  method: AnyMethod,
+  { idempotent = false, tenant = '', metadata }: CallOptions,
+): void {
+  if (typeof metadata === 'string' || Array.isArray(metadata) || metadata instanceof Map)
+    warnOfWrongTypes(logger, 'object', { metadata });
+  if (
+    typeof idempotent === 'boolean' &&
+    typeof tenant === 'string' &&
+    typeof (method.idempotent ?? false) === 'boolean'
+  )
+    return;
   warnOfWrongTypes(logger, 'boolean', { idempotent });
   warnOfWrongTypes(logger, 'string', { tenant });
   warnOfWrongMethod(logger, method);
@@ -40,9 +58,14 @@ export function warnOfWrongMethod(logger: Log, { name, idempotent, safe, maxAtte
 }
 
 /** Warns if `service` is a near miss of a `known` one. `usedIn` is the function that got the name. */
-export function warnOfMisnamed(logger: Log, { usedIn, service }: { usedIn: string; service: string }, known: readonly string[]): void {
+export function warnOfMisnamed(
+  logger: Log,
+  { usedIn, service }: { usedIn: string; service: string },
+  known: readonly string[],
+): void {
   const similar = findSimilarService(service, known);
-  if (similar !== undefined) warnOnce(logger, `${usedIn} got the name "${service}", which no service has: write "${similar}"`);
+  if (similar !== undefined)
+    warnOnce(logger, `${usedIn} got the name "${service}", which no service has: write "${similar}"`);
 }
 
 /** For a name that is not `known`, returns one that differs only by case, by separators, or by the suffix `Service` or `Client`. */

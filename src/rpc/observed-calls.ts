@@ -94,7 +94,11 @@ export class ObservedUnaryCall extends UnaryCall {
 
   override onSettled(error: RpcError | undefined): void {
     // A look at the clock is most of what counting costs, and the connection knows when the response came.
-    this.#observation.end(error, undefined, error === undefined ? this.owner?.connection.liveness.lastInputAt : undefined);
+    this.#observation.end(
+      error,
+      undefined,
+      error === undefined ? this.owner?.connection.liveness.lastInputAt : undefined,
+    );
   }
 }
 

@@ -63,7 +63,8 @@ export function reflectionService(slots: () => readonly MethodSlot[]): ServiceRe
   // Any client may ask, hundreds of times at once, so the response is made only when the methods have changed.
   const handle = (): readonly ServiceDescription[] => {
     const methods = slots().map(({ method }) => method);
-    if (methods.length !== described.length || methods.some((method, at) => method !== described[at])) services = describeServices(methods);
+    if (methods.length !== described.length || methods.some((method, at) => method !== described[at]))
+      services = describeServices(methods);
     described = methods;
     return services;
   };
@@ -103,7 +104,11 @@ function describeMethod({ name, kind, fingerprint, idempotent, safe, timeoutMs, 
 }
 
 function readService(json: unknown): ServiceDescription {
-  return { name: jsonText(json, 'name'), methods: jsonList(json, 'methods', readMethod), types: readNamed(jsonProperty(json, 'types')) };
+  return {
+    name: jsonText(json, 'name'),
+    methods: jsonList(json, 'methods', readMethod),
+    types: readNamed(jsonProperty(json, 'types')),
+  };
 }
 
 function readMethod(json: unknown): MethodDescription {
@@ -123,7 +128,8 @@ function readMethod(json: unknown): MethodDescription {
 
 function readKind(kind: string): MethodKind {
   const known = KINDS.find((one) => one === kind);
-  if (known === undefined) throw new TypeError(`expected kind to be one of ${KINDS.join(', ')}, got ${JSON.stringify(kind)}`);
+  if (known === undefined)
+    throw new TypeError(`expected kind to be one of ${KINDS.join(', ')}, got ${JSON.stringify(kind)}`);
   return known;
 }
 
@@ -134,11 +140,16 @@ function readTypes(json: unknown): Pick<MethodTypes, 'request' | 'response' | 'e
 
 function readNamed(json: unknown): Record<string, string> {
   if (json === undefined) return {};
-  if (typeof json !== 'object' || json === null) throw new TypeError(`expected types to be an object, got ${typeof json}`);
+  if (typeof json !== 'object' || json === null)
+    throw new TypeError(`expected types to be an object, got ${typeof json}`);
   return Object.fromEntries(Object.keys(json).map((name) => [name, jsonText(json, name)]));
 }
 
-function methodTypes(request: string, response: string, error: string | undefined): Pick<MethodTypes, 'request' | 'response' | 'error'> {
+function methodTypes(
+  request: string,
+  response: string,
+  error: string | undefined,
+): Pick<MethodTypes, 'request' | 'response' | 'error'> {
   return { request, response, ...(error === undefined ? {} : { error }) };
 }
 
@@ -183,5 +194,8 @@ export async function dynamicMethod(
 ): Promise<MethodDescriptor<unknown, unknown>> {
   const served = await expectChannel(channel).unary(layoutMethod, name, options);
   if (served !== undefined) return toDynamicMethod(served);
-  throw new RpcError('UNIMPLEMENTED', `The server has no method ${name}: check its name, and that its service is registered`);
+  throw new RpcError(
+    'UNIMPLEMENTED',
+    `The server has no method ${name}: check its name, and that its service is registered`,
+  );
 }

@@ -15,7 +15,11 @@ export class ThrottledLog {
   }
 
   /** `message` is fixed text, and `key` says what counts as the same. `fields` is called only when a line is written. */
-  note(level: 'warn' | 'error', message: string, { key, fields }: { readonly key: string; readonly fields: () => LogFields }): void {
+  note(
+    level: 'warn' | 'error',
+    message: string,
+    { key, fields }: { readonly key: string; readonly fields: () => LogFields },
+  ): void {
     const { clock, logger } = this.#runtime;
     const throttle = this.#byMessage.get(message) ?? new LogThrottle(clock, LOG_INTERVAL_MS);
     this.#byMessage.set(message, throttle);
@@ -55,7 +59,8 @@ export class LogThrottle {
       return undefined;
     }
     if (this.#lines.size >= MAX_KEYS && isRecent(this.#lines.values().next().value)) return undefined;
-    const ofSource = source === undefined ? [] : [...this.#lines.values()].filter((line) => line.source === source && isRecent(line));
+    const ofSource =
+      source === undefined ? [] : [...this.#lines.values()].filter((line) => line.source === source && isRecent(line));
     if (ofSource.length >= MAX_KEYS_PER_SOURCE) return undefined;
     keepRecent(this.#lines, { key: id, value: { loggedAt: now, source, suppressed: 0 }, limit: MAX_KEYS });
     return known?.suppressed ?? 0;

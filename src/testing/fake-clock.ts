@@ -83,7 +83,8 @@ export class FakeClock implements Clock {
    * A task that throws stops it there: the error comes out and the rest still waits.
    */
   advance(ms: number): void {
-    if (!(ms >= 0 && ms < Number.POSITIVE_INFINITY)) throw new RangeError(`Expected ms to be a number of at least 0, got ${ms}`);
+    if (!(ms >= 0 && ms < Number.POSITIVE_INFINITY))
+      throw new RangeError(`Expected ms to be a number of at least 0, got ${ms}`);
     if (this.#advancing) throw new Error('advance() was called from a task that it runs; set a timer instead');
     const target = this.#now + ms;
     this.#advancing = true;
@@ -105,7 +106,8 @@ export class FakeClock implements Clock {
     const next = this.#timers.at(-1);
     const hasTimer = next !== undefined && next.dueAt <= target;
     if (!hasTimer && this.#afterInput.length === 0) return false;
-    if (hasTimer && (this.#afterInput.length === 0 || next.dueAt <= this.#now)) this.#runTimers(Math.max(this.#now, next.dueAt));
+    if (hasTimer && (this.#afterInput.length === 0 || next.dueAt <= this.#now))
+      this.#runTimers(Math.max(this.#now, next.dueAt));
     this.#runAfterInput();
     return true;
   }
@@ -152,7 +154,11 @@ class FakeTimer implements ScheduledTask {
   readonly unref: boolean;
   readonly #onCancel: (timer: FakeTimer) => void;
 
-  constructor(dueAt: number, task: () => void, rest: { sequence: number; unref: boolean; onCancel: (timer: FakeTimer) => void }) {
+  constructor(
+    dueAt: number,
+    task: () => void,
+    rest: { sequence: number; unref: boolean; onCancel: (timer: FakeTimer) => void },
+  ) {
     this.dueAt = dueAt;
     this.task = task;
     this.sequence = rest.sequence;

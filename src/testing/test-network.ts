@@ -87,7 +87,8 @@ export class TestNetwork {
     promise.then(onSettled, onSettled);
     const end = this.clock.now() + limitMs;
     for (await settle(); !isSettled; await settle()) {
-      if (this.clock.now() >= end) throw new Error(`The promise is still pending after ${limitMs} ms on the test network's clock`);
+      if (this.clock.now() >= end)
+        throw new Error(`The promise is still pending after ${limitMs} ms on the test network's clock`);
       this.#step(end);
     }
     return promise;
@@ -212,10 +213,15 @@ export class TestHost implements Runtime {
     this.logger = createConsoleLogger({ level: 'info', clock, write: (line) => !this.#isKilled && parts.log(line) });
     this.transport = {
       ...transport,
-      listen: (options) => this.#orNever(() => transport.listen({ ...options, address: onHost(host, options.address) })),
-      connect: (address, options, signal) => this.#orNever(() => transport.connect(onHost(host, address), options, signal)),
+      listen: (options) =>
+        this.#orNever(() => transport.listen({ ...options, address: onHost(host, options.address) })),
+      connect: (address, options, signal) =>
+        this.#orNever(() => transport.connect(onHost(host, address), options, signal)),
     };
-    this.datagrams = { ...datagrams, bind: (address, onMessage) => this.#orNever(() => datagrams.bind(onHost(host, address), onMessage)) };
+    this.datagrams = {
+      ...datagrams,
+      bind: (address, onMessage) => this.#orNever(() => datagrams.bind(onHost(host, address), onMessage)),
+    };
   }
 
   /** @internal */

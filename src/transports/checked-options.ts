@@ -28,12 +28,23 @@ export interface CheckedListenOptions {
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function checkListenOptions(options: Omit<ListenOptions, 'address' | 'onConnection'>): CheckedListenOptions {
-  const { cert, key, ca, clientAuth = 'none', maxConnections = DEFAULT_MAX_CONNECTIONS, idleTimeoutMs = DEFAULT_IDLE_TIMEOUT_MS } = options;
+  const {
+    cert,
+    key,
+    ca,
+    clientAuth = 'none',
+    maxConnections = DEFAULT_MAX_CONNECTIONS,
+    idleTimeoutMs = DEFAULT_IDLE_TIMEOUT_MS,
+  } = options;
   expectText('alpn', options.alpn);
   expectInteger('maxConnections', maxConnections, 1);
   expectInteger('idleTimeoutMs', idleTimeoutMs, 1);
   if (cert === undefined)
-    throw invalidArgument('cert', 'a PEM certificate (TLS is always on; make one with: npx rpcnet certs --out certs)', cert);
+    throw invalidArgument(
+      'cert',
+      'a PEM certificate (TLS is always on; make one with: npx rpcnet certs --out certs)',
+      cert,
+    );
   if (key === undefined) throw invalidArgument('key', 'the PEM private key of the certificate', key);
   checkKeyPair({ cert, key, certName: 'cert', keyName: 'key' });
   const checked = {

@@ -1,7 +1,10 @@
 import type { ListenOptions } from '../base/interfaces/transport.ts';
 
 /** Whether other processes may listen on the port of a listener with these options. */
-export async function isPortShared({ exclusive, reusePort }: Pick<ListenOptions, 'exclusive' | 'reusePort'>): Promise<boolean> {
+export async function isPortShared({
+  exclusive,
+  reusePort,
+}: Pick<ListenOptions, 'exclusive' | 'reusePort'>): Promise<boolean> {
   return exclusive !== true && (reusePort === true || (await isClusterWorker()));
 }
 

@@ -49,7 +49,8 @@ export async function connectToHost<T extends Connection>(dial: HostDial<T>): Pr
   abort.abort();
   // It may have connected in the same moment.
   connection?.then((late) => late.close(0, 'the client gave up connecting'), ignore);
-  if (outcome === 'aborted') throw new RpcError('CANCELLED', `Connecting to ${address} was aborted`, { notTaken: true });
+  if (outcome === 'aborted')
+    throw new RpcError('CANCELLED', `Connecting to ${address} was aborted`, { notTaken: true });
   const message = isResolved
     ? `Nothing answered at ${address} within ${timeoutMs} ms; ${hint}`
     : `Looking up ${host} took more than ${timeoutMs} ms; check this machine's name servers, or raise connectTimeoutMs`;
@@ -193,7 +194,10 @@ class Race<T> {
 
 /** For example an address that the system accepts and the QUIC engine does not. */
 function unknownFailure(cause: unknown): RpcError {
-  return new RpcError('UNAVAILABLE', `An attempt to connect failed: ${RpcError.from(cause).message}`, { notTaken: true, cause });
+  return new RpcError('UNAVAILABLE', `An attempt to connect failed: ${RpcError.from(cause).message}`, {
+    notTaken: true,
+    cause,
+  });
 }
 
 function mostTelling(errors: readonly RpcError[]): RpcError {

@@ -95,7 +95,10 @@ export async function resolveHost(host: string): Promise<readonly [string, ...st
   return [...found.filter((ip) => isIP(ip) === 4), ...found.filter((ip) => isIP(ip) === 6)] as [string, ...string[]];
 }
 
-async function findAddresses(host: string, find: (host: string) => Promise<readonly string[]>): Promise<readonly string[]> {
+async function findAddresses(
+  host: string,
+  find: (host: string) => Promise<readonly string[]>,
+): Promise<readonly string[]> {
   try {
     const found = await find(host);
     if (found.length === 0) throw noRecord(host, 'address', undefined);
@@ -122,19 +125,27 @@ function nameError(name: string, record: keyof typeof CHECKS, cause: unknown): R
   const code = codeOf(cause);
   if (code !== undefined && NO_RECORD.has(code)) return noRecord(name, record, cause);
   const reason = code ?? (isError(cause) ? cause.message : String(cause));
-  return new RpcError('UNAVAILABLE', `${name} could not be looked up (${reason}): check the name servers of this machine`, {
-    notTaken: true,
-    cause,
-  });
+  return new RpcError(
+    'UNAVAILABLE',
+    `${name} could not be looked up (${reason}): check the name servers of this machine`,
+    {
+      notTaken: true,
+      cause,
+    },
+  );
 }
 
 function noRecord(name: string, record: keyof typeof CHECKS, cause: unknown): RpcError {
   const code = codeOf(cause);
   const reason = code === undefined ? '' : ` (${code})`;
-  return new RpcError('UNAVAILABLE', `${name} has no ${record}${record === 'SRV' ? ' record' : ''}${reason}: ${CHECKS[record]}`, {
-    notTaken: true,
-    ...(cause === undefined ? {} : { cause }),
-  });
+  return new RpcError(
+    'UNAVAILABLE',
+    `${name} has no ${record}${record === 'SRV' ? ' record' : ''}${reason}: ${CHECKS[record]}`,
+    {
+      notTaken: true,
+      ...(cause === undefined ? {} : { cause }),
+    },
+  );
 }
 
 function codeOf(cause: unknown): string | undefined {

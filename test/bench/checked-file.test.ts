@@ -10,7 +10,10 @@ describe('the file of the stream benchmarks', () => {
   it('is accepted in pieces of any size', async () => {
     const file = await buffer(fileChunks(BYTES));
     assert.equal(await readChecked(fileChunks(BYTES)), BYTES);
-    assert.equal(await readChecked(Readable.from([file.subarray(0, 1), file.subarray(1, 200_000), file.subarray(200_000)])), BYTES);
+    assert.equal(
+      await readChecked(Readable.from([file.subarray(0, 1), file.subarray(1, 200_000), file.subarray(200_000)])),
+      BYTES,
+    );
   });
 
   it('is refused when one byte differs', async () => {

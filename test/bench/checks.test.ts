@@ -20,7 +20,8 @@ test('an honest contender passes every check', async () => {
   const subject = subjectOf({});
   await checkAnswers(subject);
   await holdStreams(subject, 3);
-  for (const shape of ['unary', 'stream', 'bulk'] as const) assert.ok((await measureOnce(subject, shape)).operations >= 1);
+  for (const shape of ['unary', 'stream', 'bulk'] as const)
+    assert.ok((await measureOnce(subject, shape)).operations >= 1);
 });
 
 test('an answer with another content is refused before anything is measured', async () => {
@@ -29,7 +30,8 @@ test('an answer with another content is refused before anything is measured', as
 });
 
 test('a bulk answer with another content is refused before anything is measured', async () => {
-  const bulk: NonNullable<ContenderClient['bulk']> = async (payload, onPiece) => onPiece(String(payload).replaceAll('t', 'x'));
+  const bulk: NonNullable<ContenderClient['bulk']> = async (payload, onPiece) =>
+    onPiece(String(payload).replaceAll('t', 'x'));
   await assert.rejects(checkAnswers(subjectOf({ bulk })), /bulk answer/);
 });
 

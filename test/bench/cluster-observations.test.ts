@@ -56,7 +56,10 @@ describe('observations', () => {
     observations.note(event('nodeFailed', 'gone'));
     observations.expectDeparture('gone');
     assert.equal(observations.departure('gone').knownBy, 0);
-    assert.throws(() => observations.departure('other'), /Expected the name of a node that was announced to go, got other/);
+    assert.throws(
+      () => observations.departure('other'),
+      /Expected the name of a node that was announced to go, got other/,
+    );
   });
 });
 

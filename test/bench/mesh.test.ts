@@ -13,7 +13,10 @@ describe('the check of a response in the mesh', () => {
   });
 
   it('refuses the response to another order', async () => {
-    await assert.rejects(placeChecked({ place: async (order) => confirm({ ...order, orderId: 8 }) }, 7), /Expected the confirmation/);
+    await assert.rejects(
+      placeChecked({ place: async (order) => confirm({ ...order, orderId: 8 }) }, 7),
+      /Expected the confirmation/,
+    );
   });
 
   for (const field of ['reservation', 'quantity', 'receipt', 'cents']) {
@@ -33,7 +36,9 @@ describe('the ratio of two meshes', () => {
   });
 
   it('is the median of the ratios within each round, with their spread', () => {
-    const table = formatRatios([{ inFlight: 8, rpcnet: [50, 10, 80, 30, 400].map(at), moleculer: [10, 10, 20, 10, 200].map(at) }]);
+    const table = formatRatios([
+      { inFlight: 8, rpcnet: [50, 10, 80, 30, 400].map(at), moleculer: [10, 10, 20, 10, 200].map(at) },
+    ]);
     assert.match(table, /\| 8 +\| 3\.00 +\| 2\.00 to 4\.00 +\| 1\.00 to 5\.00 \|/);
   });
 });

@@ -67,5 +67,12 @@ function play(users: Turn[][], routing: Routing, modes: Partial<Modes> = {}): Pr
 }
 
 function turn(...ids: number[]): Turn {
-  return { api: CHAT, prompt: ids.map((id) => ({ id, tokens: 100 })), written: [], outputTokens: 2, pauseMs: 1_000, toBody: () => ({}) };
+  return {
+    api: CHAT,
+    prompt: ids.map((id) => ({ id, tokens: 100 })),
+    written: [],
+    outputTokens: 2,
+    pauseMs: 1_000,
+    toBody: () => ({}),
+  };
 }

@@ -37,7 +37,10 @@ describe('a program with bad input', { concurrency: 2 }, () => {
 
   for (const file of ['director.ts', 'worker.ts', 'client.ts', 'streaming-client.ts']) {
     test(`${file} without certificates says how to make them`, async () => {
-      await assertRefused(file, { CERT_DIR: join(tutorial.folder, 'nowhere') }, [/File not found: .*test_cert\.pem/, /npx rpcnet certs/]);
+      await assertRefused(file, { CERT_DIR: join(tutorial.folder, 'nowhere') }, [
+        /File not found: .*test_cert\.pem/,
+        /npx rpcnet certs/,
+      ]);
     });
   }
 
@@ -49,7 +52,11 @@ describe('a program with bad input', { concurrency: 2 }, () => {
   });
 
   test('a director whose port is in use names the setting', async () => {
-    await assertRefused('director.ts', { DIRECTOR_ADDR: occupiedAddress }, [/DIRECTOR_ADDR/, /is in use/, /another port/]);
+    await assertRefused('director.ts', { DIRECTOR_ADDR: occupiedAddress }, [
+      /DIRECTOR_ADDR/,
+      /is in use/,
+      /another port/,
+    ]);
   });
 
   test('a worker whose port is in use names the setting', async () => {
@@ -57,7 +64,11 @@ describe('a program with bad input', { concurrency: 2 }, () => {
   });
 
   test('a director with an address that is none says what one looks like', async () => {
-    await assertRefused('director.ts', { DIRECTOR_ADDR: 'banana' }, [/DIRECTOR_ADDR/, /"banana"/, /127\.0\.0\.1:61000/]);
+    await assertRefused('director.ts', { DIRECTOR_ADDR: 'banana' }, [
+      /DIRECTOR_ADDR/,
+      /"banana"/,
+      /127\.0\.0\.1:61000/,
+    ]);
   });
 
   test('a worker with an address that is none says what one looks like', async () => {
@@ -77,7 +88,11 @@ describe('a program with bad input', { concurrency: 2 }, () => {
   });
 
   test('a flag that is neither true nor false is refused with its name', async () => {
-    await assertRefused('worker.ts', { WORKER_FAILURE_ENABLED: 'sometimes' }, [/WORKER_FAILURE_ENABLED/, /true or false/, /"sometimes"/]);
+    await assertRefused('worker.ts', { WORKER_FAILURE_ENABLED: 'sometimes' }, [
+      /WORKER_FAILURE_ENABLED/,
+      /true or false/,
+      /"sometimes"/,
+    ]);
   });
 
   test('a worker whose seed does not answer says so', async () => {
@@ -103,7 +118,11 @@ describe('a program with bad input', { concurrency: 2 }, () => {
     assert.equal(worker.hasEnded, false, 'the first one stays');
   });
 
-  async function assertRefused(file: string, environment: Readonly<Record<string, string>>, patterns: readonly RegExp[]): Promise<void> {
+  async function assertRefused(
+    file: string,
+    environment: Readonly<Record<string, string>>,
+    patterns: readonly RegExp[],
+  ): Promise<void> {
     const program = tutorial.start(file, environment);
     const outcome = await endOf(program);
     const errors = textsOf(program, 'stderr');
@@ -140,7 +159,12 @@ describe('a client program', () => {
   });
 
   test('that calls a method nobody has is told the name and what to check', async () => {
-    await assertRefused('unknownMethod', server, [/^❌ UNIMPLEMENTED/, /Shop\.sell/, /check its name/, /registered on this server/]);
+    await assertRefused('unknownMethod', server, [
+      /^❌ UNIMPLEMENTED/,
+      /Shop\.sell/,
+      /check its name/,
+      /registered on this server/,
+    ]);
   });
 
   test('that sends too much is told both sizes and what to do', async () => {
@@ -173,7 +197,11 @@ describe('a client program', () => {
     ]);
   });
 
-  async function assertRefused(mistake: MistakenClientInput['mistake'], by: Server, patterns: readonly RegExp[]): Promise<void> {
+  async function assertRefused(
+    mistake: MistakenClientInput['mistake'],
+    by: Server,
+    patterns: readonly RegExp[],
+  ): Promise<void> {
     const input: MistakenClientInput = { mistake, address: by.address ?? '', ca };
     const { code, stderr } = await startScenario('mistaken-client.ts', input).exit();
     const lines = stderr.trim().split('\n');

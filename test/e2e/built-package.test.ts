@@ -8,12 +8,25 @@ import { REPOSITORY } from '../unit/docs/markdown.ts';
 const DIST = join(REPOSITORY, 'dist');
 
 describe('the built package', () => {
-  for (const entry of ['', '/cluster', '/http', '/models', '/admin', '/opentelemetry', '/codegen', '/testing', '/generated']) {
+  for (const entry of [
+    '',
+    '/cluster',
+    '/http',
+    '/models',
+    '/admin',
+    '/opentelemetry',
+    '/codegen',
+    '/testing',
+    '/generated',
+  ]) {
     it(`loads rpcnet${entry} as the first import, and its classes and functions have their names`, () => {
       const program = `
         const exported = Object.entries(await import('rpcnet${entry}'));
         console.log(exported.filter(([name, value]) => typeof value === 'function' && value.name !== name).map(([name]) => name).join());`;
-      assert.equal(execFileSync(process.execPath, ['--input-type=module', '-e', program], { cwd: REPOSITORY, encoding: 'utf8' }), '\n');
+      assert.equal(
+        execFileSync(process.execPath, ['--input-type=module', '-e', program], { cwd: REPOSITORY, encoding: 'utf8' }),
+        '\n',
+      );
     });
   }
 
@@ -38,7 +51,9 @@ describe('the built package', () => {
   });
 
   it('loads few files, since each costs a script more time than its code', () => {
-    const counts = ['index.js', 'cluster.js'].map((entry) => importsOf(entry).filter((name) => name.startsWith(DIST)).length);
+    const counts = ['index.js', 'cluster.js'].map(
+      (entry) => importsOf(entry).filter((name) => name.startsWith(DIST)).length,
+    );
     assert.ok(Math.max(...counts) <= 20, `rpcnet and rpcnet/cluster load ${counts.join(' and ')} files`);
   });
 
@@ -99,7 +114,9 @@ function importsOf(entry: string): string[] {
   const found = new Set([join(DIST, entry)]);
   for (const file of found) {
     if (!file.startsWith(DIST)) continue;
-    for (const [, name = ''] of readFileSync(file, 'utf8').matchAll(/^(?:import|import .* from|\} from) ['"](.+)['"];$/gm))
+    for (const [, name = ''] of readFileSync(file, 'utf8').matchAll(
+      /^(?:import|import .* from|\} from) ['"](.+)['"];$/gm,
+    ))
       found.add(name.startsWith('.') ? join(dirname(file), name) : name);
   }
   return [...found];

@@ -42,5 +42,7 @@ async function waitForProgress(coordinator: ProgramProcess, label: string): Prom
   const count = (): number => Number(new RegExp(`${label}: (\\d+)`).exec(textsOf(coordinator).at(-1) ?? '')?.[1] ?? 0);
   const from = count();
   const isEnough = (): true | undefined => (count() >= from + 100 ? true : undefined);
-  await coordinator.waitFor(`100 more tasks by ${label}`, isEnough).catch((error) => assert.fail(`${error}\n${transcript(coordinator)}`));
+  await coordinator
+    .waitFor(`100 more tasks by ${label}`, isEnough)
+    .catch((error) => assert.fail(`${error}\n${transcript(coordinator)}`));
 }

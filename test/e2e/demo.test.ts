@@ -66,9 +66,17 @@ describe('the proofs of the demo', () => {
   });
 
   test('all hold on a slow machine, whose times are printed', () => {
-    const slow = { killToNextTaskMs: 20_000.4, killToReportMs: 40_000, restartToPoolMs: 60_000, poolSizes: [1, 2, 1, 0, 1, 2, 1, 0] };
+    const slow = {
+      killToNextTaskMs: 20_000.4,
+      killToReportMs: 40_000,
+      restartToPoolMs: 60_000,
+      poolSizes: [1, 2, 1, 0, 1, 2, 1, 0],
+    };
     assert.deepEqual(brokenBy(slow), []);
-    assert.match(formatTimes({ ...good, ...slow }), /20000 ms .*next completed task\n +40000 ms .*removal.*\n +60000 ms .*return/);
+    assert.match(
+      formatTimes({ ...good, ...slow }),
+      /20000 ms .*next completed task\n +40000 ms .*removal.*\n +60000 ms .*return/,
+    );
   });
 
   const cases: readonly [string, Partial<Observations>, readonly string[]][] = [
@@ -83,10 +91,18 @@ describe('the proofs of the demo', () => {
       ['tasks completed'],
     ],
     ['a client that hardly worked', { taskLines: tasks(12, (number) => `worker-${number % 2}`) }, ['tasks sent']],
-    ['a client that never changed its worker', { taskLines: tasks(40, () => 'worker-a') }, ['workers that completed tasks']],
+    [
+      'a client that never changed its worker',
+      { taskLines: tasks(40, () => 'worker-a') },
+      ['workers that completed tasks'],
+    ],
     ['a worker that never returned', { poolSizes: [1, 2, 1, 0] }, ['sizes of the pool']],
     ['a pool that never shrank', { poolSizes: [1, 2] }, ['sizes of the pool']],
-    ['a failed call after SIGINT', { failuresAfterInterrupt: ['⚠️  Worker failed'] }, ['failed calls while the other worker shut down']],
+    [
+      'a failed call after SIGINT',
+      { failuresAfterInterrupt: ['⚠️  Worker failed'] },
+      ['failed calls while the other worker shut down'],
+    ],
     ['a worker that SIGINT killed', { interruptedExit: 'SIGINT' }, ['exit code of the worker that shut down']],
     ['a worker that did not say goodbye', { interruptedLeft: false }, ['what the director reported about it']],
     ['a token left out', { tokenLines: [...tokens(1, 15), ...tokens(17, 30)] }, ['streamed tokens']],
@@ -154,11 +170,16 @@ function lines(...texts: readonly string[]): Observations['taskLines'] {
 function tasks(count: number, workerOf: (number: number) => string): Observations['taskLines'] {
   const numbers = Array.from({ length: count }, (_, index) => index + 1);
   return lines(
-    ...numbers.flatMap((number) => [`📤 Sending task: task-${number}`, `✅ Task task-${number} completed by worker: ${workerOf(number)}`]),
+    ...numbers.flatMap((number) => [
+      `📤 Sending task: task-${number}`,
+      `✅ Task task-${number} completed by worker: ${workerOf(number)}`,
+    ]),
   );
 }
 
 function tokens(first: number, last: number): Observations['tokenLines'] {
   const numbers = Array.from({ length: last - first + 1 }, (_, index) => first + index);
-  return lines(...numbers.map((number) => `📦 received token (sequence=${number}, text="token-${number}", total=${number})`));
+  return lines(
+    ...numbers.map((number) => `📦 received token (sequence=${number}, text="token-${number}", total=${number})`),
+  );
 }

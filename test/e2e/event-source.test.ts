@@ -72,7 +72,9 @@ describe("a browser's EventSource", { skip: existsSync(CHROMIUM) ? false : `ther
   ): Promise<string> {
     const gateway = new HttpGateway(news.implement({ home: () => 'News', watch }), { logger });
     gateways.push(gateway);
-    gateway.route('/', news.methods.home).route('/watch', news.methods.watch, () => ({ resume: (_, last) => ({ from: last + 1 }) }));
+    gateway
+      .route('/', news.methods.home)
+      .route('/watch', news.methods.watch, () => ({ resume: (_, last) => ({ from: last + 1 }) }));
     // Without `resume`, with which the gateway would retry by itself.
     return gateway.route('/once', news.methods.watch).listen(address);
   }

@@ -17,7 +17,11 @@ describe('a worker that simulates failures', () => {
     tutorial = await Tutorial.create();
     director = await tutorial.startDirector();
     const pace = { TOKEN_INTERVAL_MS: '50', TASK_DURATION_MS: '20' };
-    failing = await tutorial.startWorker('worker-a', { ...pace, WORKER_FAILURE_ENABLED: 'true', WORKER_FAILURE_CYCLE_MS: '12000' });
+    failing = await tutorial.startWorker('worker-a', {
+      ...pace,
+      WORKER_FAILURE_ENABLED: 'true',
+      WORKER_FAILURE_CYCLE_MS: '12000',
+    });
     moved = tutorial.start('streaming-client.ts');
     await moved.waitForLine(TOKEN);
     await tutorial.startWorker('worker-b', pace);
@@ -52,7 +56,9 @@ describe('a worker that simulates failures', () => {
       textsOf(director)
         .flatMap((text) => /status: (\d) workers/.exec(text)?.[1] ?? [])
         .join('');
-    await director.waitFor('a pool that shrinks from 2 to 1 and grows again', () => (/2+1+2/.test(sizes()) ? true : undefined));
+    await director.waitFor('a pool that shrinks from 2 to 1 and grows again', () =>
+      /2+1+2/.test(sizes()) ? true : undefined,
+    );
   });
 
   test('hands its stream over without a gap or a repetition', () => {

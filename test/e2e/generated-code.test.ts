@@ -14,6 +14,9 @@ for (const example of ['cluster', 'greeting', 'inference-gateway', 'media-pool',
       cwd: EXAMPLES,
       check: true,
     });
-    assert.deepEqual({ diagnostics, stale, missing, orphaned }, { diagnostics: [], stale: [], missing: [], orphaned: [] });
+    assert.deepEqual(
+      { diagnostics, stale, missing, orphaned },
+      { diagnostics: [], stale: [], missing: [], orphaned: [] },
+    );
   });
 }

@@ -28,7 +28,8 @@ describe('the programs of docs/getting-started.md and docs/server-and-client.md'
 
   before(async () => {
     const [first, second] = await freePorts(2);
-    onFreePorts = (text) => text.replaceAll('127.0.0.1:4000', `127.0.0.1:${first}`).replaceAll('127.0.0.1:4001', `127.0.0.1:${second}`);
+    onFreePorts = (text) =>
+      text.replaceAll('127.0.0.1:4000', `127.0.0.1:${first}`).replaceAll('127.0.0.1:4001', `127.0.0.1:${second}`);
     // A reader installs the tarball with npm, which needs the network; the project has it installed in the same way.
     await project.run('npm init -y && npm pkg set type=module');
     for (const [path, text] of Object.entries(files)) await project.write(path, onFreePorts(text));

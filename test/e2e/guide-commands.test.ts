@@ -21,11 +21,18 @@ describe('the commands of the guide for operators, beside a cluster under load',
     const generating = { label: 'worker-1', state: { isFailed: false }, tokenIntervalMs: 1 };
     const services = [
       greetingService({ greet: (name) => `Hello, ${name}!` }),
-      inferenceService({ generate: (prompts, { signal, closing }) => generateTokens(prompts, { ...generating, signal, closing }) }),
+      inferenceService({
+        generate: (prompts, { signal, closing }) => generateTokens(prompts, { ...generating, signal, closing }),
+      }),
     ];
     const options = { identity: `${project.folder}/certs`, services, closeOnSignal: false } as const;
     gateway = await joinCluster({ ...options, nodeId: 'gateway-1' });
-    worker = await joinCluster({ ...options, nodeId: 'gpu-2', seeds: [gateway.server.address as string], tags: { role: 'worker' } });
+    worker = await joinCluster({
+      ...options,
+      nodeId: 'gpu-2',
+      seeds: [gateway.server.address as string],
+      tags: { role: 'worker' },
+    });
     load = setInterval(() => void gateway.client(GreetingClient).greet('Ada'), 50);
   });
 
@@ -42,7 +49,9 @@ describe('the commands of the guide for operators, beside a cluster under load',
         .replace(/(--rate \d+)|--seconds 10/, '$1 --seconds 1'),
     );
 
-  const shown = printedCommands(operating + readDocument('docs/troubleshooting.md')).filter(({ command }) => command.includes('rpcnet '));
+  const shown = printedCommands(operating + readDocument('docs/troubleshooting.md')).filter(({ command }) =>
+    command.includes('rpcnet '),
+  );
   for (const { command, output } of shown) {
     it(`${command} begins as shown`, async () => {
       const program = start(command);

@@ -24,7 +24,8 @@ describe('a reader who follows a page word by word sees what it shows', { concur
     ['docs/interceptors.md', GENERATE],
     ['docs/limits.md', GENERATE],
   ] as const) {
-    const skip = program !== undefined && spawnSync(program, ['--help']).error !== undefined && `${program} is not installed`;
+    const skip =
+      program !== undefined && spawnSync(program, ['--help']).error !== undefined && `${program} is not installed`;
     it(program ? `${page}, with ${program}` : page, { skip }, async (context) => {
       const project = await ReadmeProject.create();
       context.after(() => project.close());
@@ -57,7 +58,10 @@ class Reader {
     const [first = ''] = lines;
     if (first.startsWith('$ ')) {
       const command = first.slice(2).replace(/(?<=^kill -9 )\d+/, (shown) => String(this.#processes.get(shown)));
-      this.#terminals.set(name, { program: this.#project.start(name === undefined ? command : `exec env ${command}`), seen: 0 });
+      this.#terminals.set(name, {
+        program: this.#project.start(name === undefined ? command : `exec env ${command}`),
+        seen: 0,
+      });
     }
     const terminal = this.#terminals.get(name);
     assert.ok(terminal, `nothing runs in terminal ${name}`);
@@ -65,9 +69,11 @@ class Reader {
     if (first === '^C') program.interrupt();
     for (const line of lines.filter((line) => !/^(\$ |\^C|…)/.test(line))) {
       const shown = /process (\d+)/.exec(line)?.[1];
-      for (const part of `${line}\n`.split(/(?<=task-|process )\d+/)) terminal.seen = await program.waitFor(part, terminal.seen);
+      for (const part of `${line}\n`.split(/(?<=task-|process )\d+/))
+        terminal.seen = await program.waitFor(part, terminal.seen);
       // Under npx, the process that prints is not the one that was started.
-      if (shown !== undefined) this.#processes.set(shown, /.*process (\d+)/s.exec(program.stdout.slice(0, terminal.seen))?.[1]);
+      if (shown !== undefined)
+        this.#processes.set(shown, /.*process (\d+)/s.exec(program.stdout.slice(0, terminal.seen))?.[1]);
     }
     if (name === undefined || first === '^C') assert.equal(await program.ended, 0, program.printed);
   }
@@ -76,5 +82,7 @@ class Reader {
 async function withFreePorts(texts: readonly string[]): Promise<string[]> {
   const shown = [...new Set(texts.join().match(/127\.0\.0\.1:\d+/g))];
   const ports = await freePorts(shown.length);
-  return texts.map((text) => text.replace(/127\.0\.0\.1:[1-9]\d*/g, (address) => `127.0.0.1:${ports[shown.indexOf(address)]}`));
+  return texts.map((text) =>
+    text.replace(/127\.0\.0\.1:[1-9]\d*/g, (address) => `127.0.0.1:${ports[shown.indexOf(address)]}`),
+  );
 }

@@ -44,7 +44,12 @@ describe('the retry example', () => {
   const busy = new RpcError('UNAVAILABLE', 'busy');
 
   test('gives a stream no timeout', async () => {
-    const call = { method: rawMethod('T.feed', 'serverStreaming'), request: undefined, metadata: {}, signal: undefined };
+    const call = {
+      method: rawMethod('T.feed', 'serverStreaming'),
+      request: undefined,
+      metadata: {},
+      signal: undefined,
+    };
     assert.equal(await retry()(async ({ options }) => options?.timeoutMs)(call), undefined);
   });
 
@@ -74,7 +79,13 @@ describe('the retry example', () => {
   /** How often a call is made whose attempts fail with what `outcome` gives. */
   async function attempts(options: CallOptions, outcome: () => RpcError | undefined): Promise<number> {
     let count = 0;
-    const call: InterceptedCall = { method: rawMethod('T.call'), request: Buffer.alloc(0), metadata: {}, signal: undefined, options };
+    const call: InterceptedCall = {
+      method: rawMethod('T.call'),
+      request: Buffer.alloc(0),
+      metadata: {},
+      signal: undefined,
+      options,
+    };
     const next = (): Promise<unknown> => {
       count++;
       const error = outcome();
@@ -88,7 +99,12 @@ describe('the retry example', () => {
 test('the logging example tells how streams ended', async () => {
   const lines: string[] = [];
   const logged = logCalls((line) => void lines.push(line.replace(/\d+ ms/, '')));
-  const call: InterceptedCall = { method: rawMethod('T.feed', 'serverStreaming'), request: undefined, metadata: {}, signal: undefined };
+  const call: InterceptedCall = {
+    method: rawMethod('T.feed', 'serverStreaming'),
+    request: undefined,
+    metadata: {},
+    signal: undefined,
+  };
   const stream = async (response: AsyncIterable<number>): Promise<AsyncIterable<number>> =>
     (await logged(() => Promise.resolve(response))(call)) as AsyncIterable<number>;
   async function* items(failure?: Error): AsyncGenerator<number> {

@@ -22,7 +22,9 @@ describe('the live page of a cluster', { skip: existsSync(CHROMIUM) ? false : `t
     ]);
     browser = started;
     const labels = ['worker-a', 'worker-b'];
-    workers = new Map(await Promise.all(labels.map(async (label) => [label, await tutorial.startWorker(label)] as const)));
+    workers = new Map(
+      await Promise.all(labels.map(async (label) => [label, await tutorial.startWorker(label)] as const)),
+    );
     tutorial.start('client.ts', { TASK_INTERVAL_MS: '50' });
     page = await browser.newPage();
     page.setDefaultTimeout(15_000);
@@ -52,7 +54,9 @@ describe('the live page of a cluster', { skip: existsSync(CHROMIUM) ? false : `t
     await row(`${other} alive [1-9]`).waitFor();
     for (const colorScheme of ['light', 'dark'] as const) {
       await page.emulateMedia({ colorScheme });
-      const color = await page.evaluate<string>("getComputedStyle(document.querySelector('.node.failed')).borderTopColor");
+      const color = await page.evaluate<string>(
+        "getComputedStyle(document.querySelector('.node.failed')).borderTopColor",
+      );
       const [red = 0, green = 0] = (color.match(/\d+/g) ?? []).map(Number);
       assert.ok(red > 2 * green, `${color} in ${colorScheme} mode`);
     }

@@ -37,16 +37,24 @@ describe('the live page of a mesh', { skip: existsSync(CHROMIUM) ? false : `ther
     const gateway = tutorial.start('../shop/gateway.ts', { SEED: '127.0.0.1:0', PORT: '0', RPCNET_ADMIN });
     const [, url = '', SEED = ''] = await gateway.waitForLine(/^the shop is at (\S+), and its seed at (\S+)$/);
     await Promise.all(
-      ['orders', 'inventory', 'payments'].map((name) => tutorial.start(`../shop/${name}.ts`, { SEED }).waitForLine(/is ready$/)),
+      ['orders', 'inventory', 'payments'].map((name) =>
+        tutorial.start(`../shop/${name}.ts`, { SEED }).waitForLine(/is ready$/),
+      ),
     );
     const load = new SteadyLoad(1, async (index) => {
       const body = JSON.stringify({ cart: { item: 'tea', quantity: 2 }, card: index % 3 === 0 ? 'expired' : '4242' });
-      await (await fetch(`${url}/orders`, { method: 'POST', headers: { 'content-type': 'application/json' }, body })).text();
+      await (
+        await fetch(`${url}/orders`, { method: 'POST', headers: { 'content-type': 'application/json' }, body })
+      ).text();
     });
     t.after(() => load.stop());
     await page.goto(`http://${RPCNET_ADMIN}`);
     await page.getByRole('row', { name: /^payments-\d+ alive \S+ [1-9]/ }).waitFor();
-    await shows(columns, [['gateway'], ['OrdersService (worker)'], ['InventoryService (worker)', 'PaymentsService (worker)']]);
+    await shows(columns, [
+      ['gateway'],
+      ['OrdersService (worker)'],
+      ['InventoryService (worker)', 'PaymentsService (worker)'],
+    ]);
     await shows(texts('[role=status]'), ['4 nodes, all alive']);
     await shows(texts('.outside, .bad'), []);
     await saveScreenshot('page-shop.png');
@@ -85,13 +93,19 @@ describe('the live page of a mesh', { skip: existsSync(CHROMIUM) ? false : `ther
       await page.getByRole('status').getByText(`${culprit} failing`).waitFor();
       await shows(texts('.node.failing b'), [culprit]);
       await shows(texts('tr:nth-child(-n + 2) td.state'), ['failing', 'affected']);
-      assert.equal(await page.evaluate("getComputedStyle(document.querySelector('.node.failing')).borderTopColor"), 'rgb(224, 49, 49)');
+      assert.equal(
+        await page.evaluate("getComputedStyle(document.querySelector('.node.failing')).borderTopColor"),
+        'rgb(224, 49, 49)',
+      );
       await saveScreenshot('page-40.png');
     });
 
     it('cuts a long name in the middle', async () => {
       const name = page.locator('.node.failing b');
-      assert.ok(await name.locator('.cut').evaluate((start) => start.scrollWidth > start.clientWidth), 'the start is not cut');
+      assert.ok(
+        await name.locator('.cut').evaluate((start) => start.scrollWidth > start.clientWidth),
+        'the start is not cut',
+      );
       assert.ok(await name.evaluate((whole) => whole.scrollWidth <= whole.clientWidth), 'the end is hidden');
     });
 

@@ -12,14 +12,20 @@ describe('the installed package', () => {
   it('takes at most 40 MB on disk with its dependencies', () => {
     const own = shipped.map(({ size }) => size);
     const dependencies = installedDependencies().flatMap(sizesIn);
-    assert.ok(own.length > 100 && dependencies.length > 100, `${own.length} files of its own, ${dependencies.length} of its dependencies`);
+    assert.ok(
+      own.length > 100 && dependencies.length > 100,
+      `${own.length} files of its own, ${dependencies.length} of its dependencies`,
+    );
     const [ownBytes, bytes] = [onDisk(own), onDisk([...own, ...dependencies])];
     assert.ok(bytes <= 40 * MB, `it takes ${toMb(bytes)} MB, of which ${toMb(ownBytes)} are its own`);
   });
 
   it('has everything that its documents link to', () => {
     const paths = new Set(shipped.flatMap(({ path }) => [path, dirname(path)]));
-    const look = { exists: (path: string) => paths.has(path), anchorsOf: (path: string) => anchorsIn(readDocument(path)) };
+    const look = {
+      exists: (path: string) => paths.has(path),
+      anchorsOf: (path: string) => anchorsIn(readDocument(path)),
+    };
     const documents = [...paths].filter((path) => path.endsWith('.md'));
     assert.ok(documents.includes('README.md') && documents.includes('docs/tutorial.md'));
     assert.deepEqual(
@@ -30,9 +36,16 @@ describe('the installed package', () => {
 
   it('has the license notices of the crates and compilers that its binaries were built with', async () => {
     assert.ok(shipped.some(({ path }) => path === 'THIRD-PARTY-NOTICES.txt'));
-    const { hashOfLockFile } = (await import(join(REPOSITORY, 'scripts/native/sources.mjs'))) as { hashOfLockFile: () => string };
-    const builds = JSON.parse(readDocument('native/prebuilds/prebuilds.json')) as Record<string, { rustc: string; zig?: string }>;
-    const tools = Object.values(builds).flatMap(({ rustc, zig }) => (zig === undefined ? [] : [`Rust ${rustc}, zig ${zig}`]));
+    const { hashOfLockFile } = (await import(join(REPOSITORY, 'scripts/native/sources.mjs'))) as {
+      hashOfLockFile: () => string;
+    };
+    const builds = JSON.parse(readDocument('native/prebuilds/prebuilds.json')) as Record<
+      string,
+      { rustc: string; zig?: string }
+    >;
+    const tools = Object.values(builds).flatMap(({ rustc, zig }) =>
+      zig === undefined ? [] : [`Rust ${rustc}, zig ${zig}`],
+    );
     const notices = readDocument('THIRD-PARTY-NOTICES.txt');
     const missing = [hashOfLockFile(), ...tools].filter((text) => !notices.includes(text));
     assert.deepEqual(missing, [], 'run: npm run build:notices');
@@ -44,7 +57,10 @@ describe('the installed package', () => {
 });
 
 function shippedFiles(): readonly ShippedFile[] {
-  const output = execFileSync('npm', ['pack', '--dry-run', '--json', '--ignore-scripts'], { cwd: REPOSITORY, encoding: 'utf8' });
+  const output = execFileSync('npm', ['pack', '--dry-run', '--json', '--ignore-scripts'], {
+    cwd: REPOSITORY,
+    encoding: 'utf8',
+  });
   // npm 12 prints an object, and earlier versions a list.
   const [contents] = Object.values(JSON.parse(output)) as [{ readonly files: readonly ShippedFile[] }];
   return contents.files;

@@ -80,7 +80,11 @@ describe('the peer cache example', () => {
   });
 
   async function start(name: string, seed?: Peer): Promise<Peer> {
-    const program = tutorial.start('../peer-cache/peer.ts', { NAME: name, PORT: '0', ...(seed && { SEED: seed.address }) });
+    const program = tutorial.start('../peer-cache/peer.ts', {
+      NAME: name,
+      PORT: '0',
+      ...(seed && { SEED: seed.address }),
+    });
     const [, url = '', address = ''] = await program.waitForLine(/ is at (\S+), and a seed at (\S+)$/);
     return { program, url, address };
   }
@@ -97,7 +101,8 @@ async function agreedOwners(peers: readonly Peer[]): Promise<readonly string[]> 
 }
 
 async function fill({ url }: Peer, version: string): Promise<void> {
-  for (const key of KEYS) assert.equal((await fetch(`${url}/${key}`, { method: 'PUT', body: `${version} ${key}` })).status, 204);
+  for (const key of KEYS)
+    assert.equal((await fetch(`${url}/${key}`, { method: 'PUT', body: `${version} ${key}` })).status, 204);
 }
 
 async function valuesAt(peer: Peer): Promise<readonly (string | undefined)[]> {

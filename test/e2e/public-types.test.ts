@@ -71,7 +71,9 @@ describe('the types of a defined service', () => {
 
 describe('optional options', () => {
   it('accept undefined at every entry, and in generated code', () => {
-    const entries = 'index cluster http models testing admin opentelemetry codegen'.split(' ').map((name) => `dist/${name}.d.ts`);
+    const entries = 'index cluster http models testing admin opentelemetry codegen'
+      .split(' ')
+      .map((name) => `dist/${name}.d.ts`);
     const strict = strictOptions(REPOSITORY, [...entries, 'examples/shop/generated/orders/index.ts']);
     // A program that implements one of these must not get a wider type.
     const isImplemented =

@@ -143,7 +143,8 @@ export class RunningProgram {
         clearTimeout(timer);
         outcome();
       };
-      const fail = (why: string): void => settle(() => reject(new Error(`${this.command} ${why} "${text}"; it printed:\n${this.printed}`)));
+      const fail = (why: string): void =>
+        settle(() => reject(new Error(`${this.command} ${why} "${text}"; it printed:\n${this.printed}`)));
       const check = (): void => {
         const at = this.stdout.indexOf(text, from);
         if (at !== -1) settle(() => resolve(at + text.length));

@@ -17,14 +17,21 @@ describe('the frozen programs of released commits', () => {
   for (const commit of readdirSync(RELEASED).filter((name) => /^[\da-f]+$/.test(name))) {
     it(`${commit} runs to its end`, () => {
       const args = ['--import', './test/support/load-typescript.mjs', join(RELEASED, commit, 'main.ts')];
-      const { status, stdout, stderr } = spawnSync(process.execPath, args, { cwd: ROOT, encoding: 'utf8', timeout: 60_000 });
+      const { status, stdout, stderr } = spawnSync(process.execPath, args, {
+        cwd: ROOT,
+        encoding: 'utf8',
+        timeout: 60_000,
+      });
       assert.deepEqual({ status, stdout }, { status: 0, stdout: 'done\n' }, stderr);
     });
 
     it(`${commit} has a lock file that the generator reads and leaves as it is`, async () => {
       const read = (folder: string, name: string): string => readFileSync(join(folder, name), 'utf8');
       const lock = read(join(RELEASED, commit), 'shop.rpc.lock.json');
-      const project = generatorProject({ 'shop.rpc.ts': read(join(RELEASED, commit), 'shop.rpc.ts'), 'shop.rpc.lock.json': lock });
+      const project = generatorProject({
+        'shop.rpc.ts': read(join(RELEASED, commit), 'shop.rpc.ts'),
+        'shop.rpc.lock.json': lock,
+      });
       const { status, stderr } = await rpcnetGen(project, '--input', 'shop.rpc.ts', '--output', 'generated');
       assert.equal(status, 0, stderr);
       assert.equal(read(project, 'shop.rpc.lock.json'), lock);

@@ -76,11 +76,16 @@ describe('the shop example', () => {
       const orders = new Set(tracesOf('OrdersService.place'));
       assert.equal(orders.size, receipts.length + 2);
       assert.deepEqual(tracesOf('InventoryService.quote'), [...orders]);
-      assert.equal(tracesOf('PaymentsService.charge').filter((traceId) => orders.has(traceId)).length, receipts.length + 1);
+      assert.equal(
+        tracesOf('PaymentsService.charge').filter((traceId) => orders.has(traceId)).length,
+        receipts.length + 1,
+      );
     });
 
     it('has errors only in the traces of the two refused orders', () => {
-      const refused = new Set(spans().flatMap(({ error, traceId }) => (error?.startsWith('OrdersService failed: ') ? [traceId] : [])));
+      const refused = new Set(
+        spans().flatMap(({ error, traceId }) => (error?.startsWith('OrdersService failed: ') ? [traceId] : [])),
+      );
       assert.equal(refused.size, 2);
       assert.deepEqual(
         spans().filter(({ error, traceId }) => error !== undefined && !refused.has(traceId)),
@@ -99,7 +104,11 @@ describe('the shop example', () => {
 
   async function order(changes: object): Promise<{ readonly status: number; readonly body: Record<string, unknown> }> {
     const body = JSON.stringify({ cart: { item: 'tea', quantity: 2 }, card: '4242', ...changes });
-    const response = await fetch(`${url}/orders`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
+    const response = await fetch(`${url}/orders`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body,
+    });
     return { status: response.status, body: (await response.json()) as Record<string, unknown> };
   }
 

@@ -10,7 +10,9 @@ import { type ClusterProcess, type Stall, startClusterProcesses } from '../suppo
 const isLong = process.env.RPCNET_LONG_STALLS === '1';
 
 const STALLS: readonly Stall[] = isLong
-  ? (['io', 'immediate', 'timer', 'microtask'] as const).flatMap((phase) => [900, 2_000, 3_500].map((ms) => ({ phase, ms })))
+  ? (['io', 'immediate', 'timer', 'microtask'] as const).flatMap((phase) =>
+      [900, 2_000, 3_500].map((ms) => ({ phase, ms })),
+    )
   : [
       { phase: 'io', ms: 3_500 },
       { phase: 'immediate', ms: 2_000 },
@@ -100,7 +102,9 @@ async function assertComesBack(scene: {
   const filter = `label=${victim.nodeId}`;
   await client.callWorker('W.wait', Buffer.from('0'), filter);
   const resumed = victim.stall({ phase: 'io', ms: stallMs });
-  const calls = Array.from({ length: 20 }, () => client.callWorker('W.wait', Buffer.from('1500'), filter, { timeoutMs: 120_000 }));
+  const calls = Array.from({ length: 20 }, () =>
+    client.callWorker('W.wait', Buffer.from('1500'), filter, { timeoutMs: 120_000 }),
+  );
   const answers = Promise.all(calls.map((call) => call.then(String)));
   const others = processes.filter((process) => process !== victim);
   const isFailed = (): boolean =>
@@ -114,13 +118,20 @@ async function assertComesBack(scene: {
   );
   const { fromMs } = await resumed;
   const isBack = (): boolean =>
-    own.includes('nodeRecovered') && others.every((other) => other.eventsAbout(victim.nodeId).includes('nodeRecovered'));
+    own.includes('nodeRecovered') &&
+    others.every((other) => other.eventsAbout(victim.nodeId).includes('nodeRecovered'));
   await eventually('the return to be known', isBack);
   for (const about of [own, ...others.map((other) => other.eventsAbout(victim.nodeId))])
-    assert.deepEqual(about.slice(about.indexOf('nodeFailed')), ['nodeFailed', 'nodeRecovered'], 'it recovers once, and never joins again');
+    assert.deepEqual(
+      about.slice(about.indexOf('nodeFailed')),
+      ['nodeFailed', 'nodeRecovered'],
+      'it recovers once, and never joins again',
+    );
   assert.equal(cluster.node(victim.nodeId)?.state, 'alive');
   assert.ok((cluster.node(victim.nodeId)?.incarnation ?? 0) > before, 'it has objected');
-  const backMs = others.flatMap((other) => other.told('event').flatMap(({ event, atMs }) => (event === 'nodeRecovered' ? [atMs] : [])));
+  const backMs = others.flatMap((other) =>
+    other.told('event').flatMap(({ event, atMs }) => (event === 'nodeRecovered' ? [atMs] : [])),
+  );
   context.diagnostic(`known to be back ${Math.max(...backMs) - fromMs - stallMs} ms after it went on`);
   await client.close();
 }
@@ -145,7 +156,11 @@ async function assertNameIsTaken(processes: readonly ClusterProcess[]): Promise<
     );
 }
 
-async function joinAs(nodeId: string, processes: readonly ClusterProcess[], options: ClusterOptions = {}): Promise<Observer> {
+async function joinAs(
+  nodeId: string,
+  processes: readonly ClusterProcess[],
+  options: ClusterOptions = {},
+): Promise<Observer> {
   const server = new Server(trust);
   try {
     await server.listen('127.0.0.1:0');

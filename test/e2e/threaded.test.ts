@@ -7,7 +7,8 @@ import { after, before, describe, it } from 'node:test';
 import { promisify } from 'node:util';
 import { REPOSITORY } from '../unit/docs/markdown.ts';
 
-const RAW_SERVICE = "(handle) => ({ name: 'Echo', methods: [{ kind: 'unary', method: rawMethod('Echo.text'), handle }] })";
+const RAW_SERVICE =
+  "(handle) => ({ name: 'Echo', methods: [{ kind: 'unary', method: rawMethod('Echo.text'), handle }] })";
 const CALL_ECHO = `createDevelopmentCertificates().then(async ({ ca, node }) => {
   const server = new Server({ cert: node.cert, key: node.key }).register(threaded(${RAW_SERVICE}, MODULE));
   const client = await Client.connect(await server.listen('127.0.0.1:0'), { ca: ca.cert });
@@ -52,9 +53,11 @@ describe('a program with a threaded service runs and ends', () => {
   before(() => {
     folder = mkdtempSync(join(tmpdir(), 'rpcnet-threaded-'));
     const installed = join(folder, 'node_modules/rpcnet');
-    for (const name of ['dist', 'package.json']) cpSync(join(REPOSITORY, name), join(installed, name), { recursive: true });
+    for (const name of ['dist', 'package.json'])
+      cpSync(join(REPOSITORY, name), join(installed, name), { recursive: true });
     symlinkSync(join(REPOSITORY, 'native'), join(installed, 'native'), 'junction');
-    for (const name of ['node_modules/tsx', 'node_modules/@peculiar']) symlinkSync(join(REPOSITORY, name), join(folder, name), 'junction');
+    for (const name of ['node_modules/tsx', 'node_modules/@peculiar'])
+      symlinkSync(join(REPOSITORY, name), join(folder, name), 'junction');
     cpSync(join(REPOSITORY, 'examples/generated/calculator'), join(folder, 'calculator'), { recursive: true });
     mkdirSync(join(folder, 'commonjs'));
     for (const [name, text] of Object.entries(FILES)) writeFileSync(join(folder, name), text);
@@ -63,7 +66,10 @@ describe('a program with a threaded service runs and ends', () => {
   after(() => rmSync(folder, { recursive: true }));
 
   async function run(...args: string[]): Promise<string> {
-    const { stdout, stderr } = await promisify(execFile)(process.execPath, ['--no-warnings', ...args], { cwd: folder, timeout: 60_000 });
+    const { stdout, stderr } = await promisify(execFile)(process.execPath, ['--no-warnings', ...args], {
+      cwd: folder,
+      timeout: 60_000,
+    });
     return stdout + stderr;
   }
 
@@ -80,7 +86,9 @@ describe('a program with a threaded service runs and ends', () => {
     assert.equal(await run('node_modules/tsx/dist/cli.mjs', 'commonjs/main.ts'), 'hello\n');
   });
 
-  it('with type stripping', { skip: !process.allowedNodeEnvironmentFlags.has('--experimental-strip-types') }, async () => {
+  it('with type stripping', {
+    skip: !process.allowedNodeEnvironmentFlags.has('--experimental-strip-types'),
+  }, async () => {
     assert.equal(await run('--experimental-strip-types', 'main.ts'), '2 divisionByZero\n');
   });
 });

@@ -85,7 +85,8 @@ describe('the programs of the cluster tutorial', () => {
       [],
       'the client with a worker does not notice that the director is gone',
     );
-    for (const program of [director, worker, second, client, stream, again]) assert.deepEqual(textsOf(program, 'stderr'), []);
+    for (const program of [director, worker, second, client, stream, again])
+      assert.deepEqual(textsOf(program, 'stderr'), []);
   });
 });
 
@@ -93,7 +94,9 @@ describe('the programs of the cluster tutorial', () => {
 function assertInOrder(lines: readonly string[], expected: readonly (string | RegExp)[]): void {
   let from = 0;
   for (const line of expected) {
-    const index = lines.findIndex((text, at) => at >= from && (typeof line === 'string' ? text === line : line.test(text)));
+    const index = lines.findIndex(
+      (text, at) => at >= from && (typeof line === 'string' ? text === line : line.test(text)),
+    );
     assert.notEqual(index, -1, `no line ${line} from line ${from} on in:\n${lines.join('\n')}`);
     from = index + 1;
   }

@@ -66,7 +66,9 @@ export async function endOf(program: ProgramProcess): Promise<number | string> {
 
 /** What every program printed, merged in the order of time: for the message of a test that failed. */
 export function transcript(...programs: readonly ProgramProcess[]): string {
-  const all = programs.flatMap(({ name, lines }) => lines.map(({ atMs, text }) => ({ atMs, text: `${name}: ${text}` })));
+  const all = programs.flatMap(({ name, lines }) =>
+    lines.map(({ atMs, text }) => ({ atMs, text: `${name}: ${text}` })),
+  );
   const ordered = all.sort((a, b) => a.atMs - b.atMs);
   return ordered.map(({ atMs, text }) => `${Math.round(atMs - (ordered[0]?.atMs ?? 0))} ms ${text}`).join('\n');
 }

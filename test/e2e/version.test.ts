@@ -18,7 +18,9 @@ function repository(changelog: string) {
   const cwd = generatorProject({ ...files, 'CHANGELOG.md': changelog });
   const env = { ...process.env, GIT_CONFIG_GLOBAL: '/dev/null' };
   const run = (command: string) => spawnSync(command, { cwd, env, shell: true, encoding: 'utf8' });
-  run('git init && git config user.name Test && git config user.email test@example.com && git add . && git commit -m Test');
+  run(
+    'git init && git config user.name Test && git config user.email test@example.com && git add . && git commit -m Test',
+  );
   return run;
 }
 

@@ -14,13 +14,16 @@ type Scenes = Readonly<Record<string, Series>>;
 const alerts = readDocument('templates/shared/deploy/alerts.yml');
 const DAY = 86_400;
 const nodes = (state: string, node = 'a'): string => `rpcnet_cluster_nodes{node="${node}",state="${state}"}`;
-const calls = (error: string): string => `rpc_client_call_duration_seconds_count{rpc_method="A.b",error_type="${error}"}`;
+const calls = (error: string): string =>
+  `rpc_client_call_duration_seconds_count{rpc_method="A.b",error_type="${error}"}`;
 /** A server gives `error_type` only to its own faults. */
 const served = (status: CallStatus, node = 'a', method = 'A.b'): string =>
   `rpc_server_call_duration_seconds_count{node="${node}",rpc_method="${method}",rpc_status_code="${status}",error_type="${SERVER_FAULTS.has(status) ? status : ''}"}`;
 const waiting = (service: string): string => `rpcnet_service_waiting_calls{rpc_service="${service}"}`;
-const server = (state: string, host = 'a'): string => `rpcnet_model_servers{server_address="${host}:8000",state="${state}"}`;
-const runs = (error: string, host = 'a'): string => `rpcnet_model_runs_total{server_address="${host}:8000",error_type="${error}"}`;
+const server = (state: string, host = 'a'): string =>
+  `rpcnet_model_servers{server_address="${host}:8000",state="${state}"}`;
+const runs = (error: string, host = 'a'): string =>
+  `rpcnet_model_runs_total{server_address="${host}:8000",error_type="${error}"}`;
 const certificate = (daysLeft: number, days: number): Series => ({
   rpcnet_certificate_time_left_seconds: `${daysLeft * DAY}-60x20`,
   rpcnet_certificate_lifetime_seconds: `${days * DAY}x20`,
@@ -34,12 +37,25 @@ const CASES: Readonly<Record<string, { readonly fires: Scenes; readonly quiet: S
   RpcNetCallsFail: {
     fires: {
       'a tenth of the calls fail': { [calls('')]: '0+90x20', [calls('UNAVAILABLE')]: '0+10x20' },
-      'the calls of an outside caller begin to fail': { [served('OK')]: '0+100x15 1500x4', [served('INTERNAL')]: '_x16 100+100x4' },
-      'a worker and its caller count the same failures': { [calls('INTERNAL')]: '_x16 100+100x4', [served('INTERNAL')]: '_x16 100+100x4' },
+      'the calls of an outside caller begin to fail': {
+        [served('OK')]: '0+100x15 1500x4',
+        [served('INTERNAL')]: '_x16 100+100x4',
+      },
+      'a worker and its caller count the same failures': {
+        [calls('INTERNAL')]: '_x16 100+100x4',
+        [served('INTERNAL')]: '_x16 100+100x4',
+      },
     },
     quiet: {
-      'callers make mistakes': { [calls('')]: '0+90x20', [calls('INVALID_ARGUMENT')]: '0+50x20', [calls('INTERNAL')]: '0+1x20' },
-      'a shutdown ends the streams of a worker': { [served('UNAVAILABLE')]: '_x5 1 500 stale', [served('OK', 'b')]: '0+10x20' },
+      'callers make mistakes': {
+        [calls('')]: '0+90x20',
+        [calls('INVALID_ARGUMENT')]: '0+50x20',
+        [calls('INTERNAL')]: '0+1x20',
+      },
+      'a shutdown ends the streams of a worker': {
+        [served('UNAVAILABLE')]: '_x5 1 500 stale',
+        [served('OK', 'b')]: '0+10x20',
+      },
     },
   },
   RpcNetWorkerFails: {
@@ -50,8 +66,16 @@ const CASES: Readonly<Record<string, { readonly fires: Scenes; readonly quiet: S
           { ...BUSY_WORKER, [served('OK')]: '0+600x2 1200x17', [served(code)]: '_x3 5+1x17' },
         ]),
       ),
-      'a worker fails a tenth of its calls': { ...BUSY_WORKER, [served('OK')]: '0+90x20', [served('INTERNAL')]: '0+10x20' },
-      'a worker fails only one method': { ...BUSY_WORKER, [served('OK', 'a', 'A.c')]: '0+600x20', [served('INTERNAL')]: '0+1x20' },
+      'a worker fails a tenth of its calls': {
+        ...BUSY_WORKER,
+        [served('OK')]: '0+90x20',
+        [served('INTERNAL')]: '0+10x20',
+      },
+      'a worker fails only one method': {
+        ...BUSY_WORKER,
+        [served('OK', 'a', 'A.c')]: '0+600x20',
+        [served('INTERNAL')]: '0+1x20',
+      },
     },
     quiet: {
       'calls end with any other code': Object.fromEntries(OTHER_CODES.map((code) => [served(code), '0+100x20'])),
@@ -79,12 +103,19 @@ const CASES: Readonly<Record<string, { readonly fires: Scenes; readonly quiet: S
     },
   },
   RpcNetPartition: {
-    fires: { 'one side sees a split': { 'rpcnet_cluster_partitioned{node="a"}': '0x20', 'rpcnet_cluster_partitioned{node="b"}': '1x20' } },
+    fires: {
+      'one side sees a split': {
+        'rpcnet_cluster_partitioned{node="a"}': '0x20',
+        'rpcnet_cluster_partitioned{node="b"}': '1x20',
+      },
+    },
     quiet: { 'a split heals at once': { rpcnet_cluster_partitioned: '0x5 1 0x14' } },
   },
   RpcNetViewsDiffer: {
     fires: { 'nodes keep disagreeing': { [nodes('alive', 'b')]: '2x20', [nodes('left')]: '3x20' } },
-    quiet: { 'a long update rolls': { [nodes('alive')]: '5x20', [nodes('alive', 'b')]: '6x20', [nodes('left')]: '0+1x20' } },
+    quiet: {
+      'a long update rolls': { [nodes('alive')]: '5x20', [nodes('alive', 'b')]: '6x20', [nodes('left')]: '0+1x20' },
+    },
   },
   RpcNetNodeUnhealthy: {
     fires: { 'a score stays high': { rpcnet_cluster_health_score: '4x20' } },
@@ -97,9 +128,14 @@ const CASES: Readonly<Record<string, { readonly fires: Scenes; readonly quiet: S
   RpcNetModelNotReady: {
     fires: {
       'one of two servers stays down': { [server('not_ready')]: '_x14 1x6', [server('ready', 'b')]: '1x20' },
-      'a server freezes and then dies': { [server('not_responding')]: '_x14 1x2 stale', [server('not_ready')]: '_x17 1x3' },
+      'a server freezes and then dies': {
+        [server('not_responding')]: '_x14 1x2 stale',
+        [server('not_ready')]: '_x17 1x3',
+      },
     },
-    quiet: { 'servers restart in turn': { [server('not_ready')]: '1x3 stale', [server('not_ready', 'b')]: '_x4 1x3 stale' } },
+    quiet: {
+      'servers restart in turn': { [server('not_ready')]: '1x3 stale', [server('not_ready', 'b')]: '_x4 1x3 stale' },
+    },
   },
   RpcNetModelFails: {
     fires: { 'an avoided server fails each trial': { [runs('500')]: '5+1x20', [runs('', 'b')]: '0+600x20' } },
@@ -107,7 +143,10 @@ const CASES: Readonly<Record<string, { readonly fires: Scenes; readonly quiet: S
   },
   RpcNetCertExpires: {
     fires: { 'a renewal is overdue': certificate(0.5, 3), 'a certificate has expired': certificate(-1, 365) },
-    quiet: { 'a short-lived certificate is due for renewal': certificate(1, 3), 'two months are left': certificate(60, 365) },
+    quiet: {
+      'a short-lived certificate is due for renewal': certificate(1, 3),
+      'two months are left': certificate(60, 365),
+    },
   },
 };
 
@@ -145,6 +184,9 @@ function expectFired(given: Series, names: readonly string[]): void {
 
 function testRules(given: Series, checks: object): void {
   const input = Object.entries({ [nodes('alive')]: '1x20', ...given }).map(([series, values]) => ({ series, values }));
-  const file = JSON.stringify({ rule_files: ['alerts.yml'], tests: [{ interval: '1m', input_series: input, ...checks }] });
+  const file = JSON.stringify({
+    rule_files: ['alerts.yml'],
+    tests: [{ interval: '1m', input_series: input, ...checks }],
+  });
   shell('promtool test rules cases.yml', generatorProject({ 'alerts.yml': alerts, 'cases.yml': file }));
 }

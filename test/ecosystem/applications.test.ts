@@ -28,12 +28,19 @@ const NEXT_FILES = {
   'package.json': '{}',
   'next.config.mjs': "export default { output: 'standalone' };",
   'tsconfig.json': JSON.stringify({
-    compilerOptions: { strict: true, target: 'es2017', module: 'esnext', moduleResolution: 'bundler', paths: { '@/*': ['./*'] } },
+    compilerOptions: {
+      strict: true,
+      target: 'es2017',
+      module: 'esnext',
+      moduleResolution: 'bundler',
+      paths: { '@/*': ['./*'] },
+    },
   }),
   'app/layout.js': 'export default ({ children }) => <html><body>{children}</body></html>;',
   'app/all/entries.js': `${ENTRIES.map((name, index) => `import * as entry${index} from '${name}';`).join('\n')}
     export const count = () => [${ENTRIES.map((_, index) => `entry${index}`)}].filter((entry) => Object.values(entry).length > 0).length;`,
-  'app/all/action.js': "'use server'; import { count } from './entries'; export async function act() { return count(); }",
+  'app/all/action.js':
+    "'use server'; import { count } from './entries'; export async function act() { return count(); }",
   'app/all/page.js': `import { act } from './action'; import { count } from './entries';
     export const dynamic = 'force-dynamic';
     export default () => <form action={act}>{count() + ' entries'}</form>;`,
@@ -73,9 +80,15 @@ describe('the applications of the manual', () => {
   it('a batch answers in order, and reports progress and bad inputs', async () => {
     const [batch] = printedCommands(section('A batch script'));
     const names = Array.from({ length: 2_498 }, (_, index) => String(index));
-    await project.write('names.jsonl', ['{', '{"name":7}', ...names.map((name) => JSON.stringify({ name }))].join('\n'));
+    await project.write(
+      'names.jsonl',
+      ['{', '{"name":7}', ...names.map((name) => JSON.stringify({ name }))].join('\n'),
+    );
     // npx of npm 12 prints notices of its own.
-    assert.deepEqual(await project.try(`npm_config_loglevel=error ${batch?.command}`), { status: 2, printed: batch?.output });
+    assert.deepEqual(await project.try(`npm_config_loglevel=error ${batch?.command}`), {
+      status: 2,
+      printed: batch?.output,
+    });
     const lines = readFileSync(`${project.folder}/answers.jsonl`, 'utf8').trim().split('\n');
     assert.deepEqual(
       lines.map((line) => JSON.parse(line).answer),
@@ -132,30 +145,37 @@ describe('the applications of the manual', () => {
     await program.ended;
   });
 
-  it('Next.js shows the answer of an action, and a whole stream although its worker is killed', needs('chromium'), async (context) => {
-    const { program, url } = await serve(`node ${deployed}/server.js`);
-    const browser = await chromium.launch({ executablePath: shell('command -v chromium').trim() });
-    context.after(() => browser.close());
-    const page = await browser.newPage();
-    page.setDefaultTimeout(PATIENCE_MS);
-    await page.goto(url);
-    const output = page.locator('output');
-    // A click does nothing before the page is hydrated.
-    await page.waitForFunction("Object.keys(document.querySelector('output')).some((key) => key.startsWith('__react'))");
-    await page.getByText('Greet').click();
-    await output.getByText('Hello, Ada!').waitFor();
+  it(
+    'Next.js shows the answer of an action, and a whole stream although its worker is killed',
+    needs('chromium'),
+    async (context) => {
+      const { program, url } = await serve(`node ${deployed}/server.js`);
+      const browser = await chromium.launch({ executablePath: shell('command -v chromium').trim() });
+      context.after(() => browser.close());
+      const page = await browser.newPage();
+      page.setDefaultTimeout(PATIENCE_MS);
+      await page.goto(url);
+      const output = page.locator('output');
+      // A click does nothing before the page is hydrated.
+      await page.waitForFunction(
+        "Object.keys(document.querySelector('output')).some((key) => key.startsWith('__react'))",
+      );
+      await page.getByText('Greet').click();
+      await output.getByText('Hello, Ada!').waitFor();
 
-    const seen = workers.map(({ printed }) => printed.length);
-    const generating = (): RunningProgram[] => workers.filter(({ printed }, index) => printed.includes(' answers]', seen[index]));
-    await page.locator('input').fill(`${PROMPT} ${PROMPT} end`);
-    await page.getByText('Stream').click();
-    await output.getByText('You asked').waitFor();
-    await until(async () => generating().length > 0, program);
-    generating()[0]?.kill();
-    await output.getByText(/end|failed/).waitFor();
-    assert.equal(await output.textContent(), `You asked: ${PROMPT} ${PROMPT} end`);
-    assert.equal(generating().length, 2);
-  });
+      const seen = workers.map(({ printed }) => printed.length);
+      const generating = (): RunningProgram[] =>
+        workers.filter(({ printed }, index) => printed.includes(' answers]', seen[index]));
+      await page.locator('input').fill(`${PROMPT} ${PROMPT} end`);
+      await page.getByText('Stream').click();
+      await output.getByText('You asked').waitFor();
+      await until(async () => generating().length > 0, program);
+      generating()[0]?.kill();
+      await output.getByText(/end|failed/).waitFor();
+      assert.equal(await output.textContent(), `You asked: ${PROMPT} ${PROMPT} end`);
+      assert.equal(generating().length, 2);
+    },
+  );
 });
 
 async function writeProject(): Promise<void> {
@@ -168,7 +188,8 @@ async function writeProject(): Promise<void> {
       const { cluster } = await joinCluster({ listen: '127.0.0.1:4001' });
       setInterval(() => console.log(cluster.nodes().length + ' nodes'), 200);`,
   };
-  for (const [path, code] of Object.entries(files)) writeIn(project.folder, path, code.replaceAll(':4001', `:${seedPort}`));
+  for (const [path, code] of Object.entries(files))
+    writeIn(project.folder, path, code.replaceAll(':4001', `:${seedPort}`));
   const [certify, ...variables] = String(codeBlocks(section('Certificates from the environment'), 'sh')[0])
     .trim()
     .split('\n');
@@ -181,16 +202,21 @@ async function writeProject(): Promise<void> {
 async function buildNext(): Promise<string> {
   const web = generatorProject(NEXT_FILES);
   // Turbopack follows no symbolic link out of the project. Hard links are quick, but need the same disk.
-  const copy = (from: string, to: string): Promise<string> => project.run(`cp -al ${from} ${to} || cp -a ${from} ${to}`);
+  const copy = (from: string, to: string): Promise<string> =>
+    project.run(`cp -al ${from} ${to} || cp -a ${from} ${to}`);
   await copy(TOOLS, web);
   await copy('node_modules/rpcnet', `${web}/node_modules`);
   await copy(`${REPOSITORY}/node_modules`, `${web}/node_modules/rpcnet`);
-  await project.run(`cp -r app pool.ts *.rpc.* certs ${web} && cp -P node_modules/.bin/rpcnet-gen ${web}/node_modules/.bin`);
+  await project.run(
+    `cp -r app pool.ts *.rpc.* certs ${web} && cp -P node_modules/.bin/rpcnet-gen ${web}/node_modules/.bin`,
+  );
   const { status, printed } = await project.try(
     `set -e; cd ${web}; export NEXT_TELEMETRY_DISABLED=1; ${codeBlocks(section('Next.js'), 'sh')[0]}`,
   );
   assert.equal(status, 0, printed);
-  await project.run(`cp -a ${web}/.next/standalone/. ${deployed} && cp -r ${web}/.next/static ${deployed}/.next && rm -r ${web}`);
+  await project.run(
+    `cp -a ${web}/.next/standalone/. ${deployed} && cp -r ${web}/.next/static ${deployed}/.next && rm -r ${web}`,
+  );
   return printed;
 }
 
@@ -214,5 +240,6 @@ function isListening(port: number): Promise<boolean> {
 
 async function until(holds: () => Promise<boolean>, program: RunningProgram): Promise<void> {
   const signal = AbortSignal.timeout(PATIENCE_MS);
-  for (; !(await holds()); await sleep(50)) assert.ok(!signal.aborted, `${holds} never held; the program printed:\n${program.printed}`);
+  for (; !(await holds()); await sleep(50))
+    assert.ok(!signal.aborted, `${holds} never held; the program printed:\n${program.printed}`);
 }

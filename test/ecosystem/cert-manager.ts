@@ -46,16 +46,30 @@ interface Contents {
 }
 
 function toFlags(contents: Contents): string {
-  const { commonName, dnsNames = [], uris = [], usages = DEFAULT_USAGES, duration = '2160h', isCA = false, ...unknown } = contents;
+  const {
+    commonName,
+    dnsNames = [],
+    uris = [],
+    usages = DEFAULT_USAGES,
+    duration = '2160h',
+    isCA = false,
+    ...unknown
+  } = contents;
   assert.deepEqual(unknown, {});
   const used = usages.map((usage) => usage.replace(/ (.)/, (_, letter: string) => letter.toUpperCase()));
   const extensions = {
     basicConstraints: ['critical', `CA:${isCA}`],
     keyUsage: ['critical', ...used.filter((usage) => !usage.endsWith('Auth')), ...(isCA ? ['keyCertSign'] : [])],
     extendedKeyUsage: used.filter((usage) => usage.endsWith('Auth')),
-    subjectAltName: [...(commonName ? [] : ['critical']), ...dnsNames.map((name) => `DNS:${name}`), ...uris.map((uri) => `URI:${uri}`)],
+    subjectAltName: [
+      ...(commonName ? [] : ['critical']),
+      ...dnsNames.map((name) => `DNS:${name}`),
+      ...uris.map((uri) => `URI:${uri}`),
+    ],
   };
-  const added = Object.entries(extensions).flatMap(([name, values]) => (values.length > 0 ? `-addext '${name}=${values}'` : []));
+  const added = Object.entries(extensions).flatMap(([name, values]) =>
+    values.length > 0 ? `-addext '${name}=${values}'` : [],
+  );
   return `-subj /${commonName ? `CN=${commonName}` : ''} -days ${Number.parseInt(duration, 10) / 24} ${added.join(' ')}`;
 }
 

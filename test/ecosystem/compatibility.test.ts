@@ -39,7 +39,9 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
   'CommonJS and TypeScript 5'() {
     greets('node commonjs/main.js');
     run('npx rpcnet-gen --input src --import-extension js');
-    run(`cp -r src commonjs && cd commonjs && ${TSC_5} --noEmit --module node16 && ${TSC_5} --noEmit --module preserve`);
+    run(
+      `cp -r src commonjs && cd commonjs && ${TSC_5} --noEmit --module node16 && ${TSC_5} --noEmit --module preserve`,
+    );
   },
   'TypeScript 6 and 7'() {
     const entries = ['', '/cluster', '/http', '/models', '/admin', '/testing', '/generated'];
@@ -67,7 +69,10 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
     assert.match(run(`${TOOLS}/.bin/vitest run --globals fake-timers.spec`), /8 passed/);
   },
   esbuild: () =>
-    bundles((folder) => `${REPOSITORY}/node_modules/.bin/esbuild src/main.ts --bundle --minify --platform=node --outdir=${folder}`),
+    bundles(
+      (folder) =>
+        `${REPOSITORY}/node_modules/.bin/esbuild src/main.ts --bundle --minify --platform=node --outdir=${folder}`,
+    ),
   webpack: () =>
     bundles((path) => {
       const config = JSON.stringify({ mode: 'production', target: 'node', entry: './dist/main.js', output: { path } });
@@ -117,7 +122,10 @@ const ROWS: Readonly<Record<string, (context: TestContext) => void>> = {
 describe('a project that the packed package has made does what docs/compatibility.md says', () => {
   before(() => {
     packInto(home);
-    shell('mkdir first && cd first && npm init -y && npm install --no-audit ../rpcnet-*.tgz && npx rpcnet init ../npm', home);
+    shell(
+      'mkdir first && cd first && npm init -y && npm install --no-audit ../rpcnet-*.tgz && npx rpcnet init ../npm',
+      home,
+    );
     writeIn(project, 'src/pool.ts', POOL);
     writeIn(project, 'src/main.ts', "import { greet } from './pool.js';\ngreet().then(console.log);");
     writeIn(project, 'src/auto.ts', "import { greet } from './pool.js';\ngreet({}).then(console.log);");
@@ -125,7 +133,9 @@ describe('a project that the packed package has made does what docs/compatibilit
     writeIn(project, 'commonjs/fake-timers.spec.cjs', readDocument('test/ecosystem/fake-timers.spec.cjs'));
     run('npm run build');
     // TypeScript 5.4 cannot compile imports that end in .ts.
-    run(`npx rpcnet-gen --input src --import-extension js && ${TSC_5} --module commonjs --outDir commonjs && cp -r certs commonjs`);
+    run(
+      `npx rpcnet-gen --input src --import-extension js && ${TSC_5} --module commonjs --outDir commonjs && cp -r certs commonjs`,
+    );
   });
 
   const names = tableRows(sectionOf(readDocument('docs/compatibility.md'), 'Tools')).map(([name = '']) => name);
@@ -144,7 +154,9 @@ function installs(manager: string, flags: string): void {
 /** The bundle uses QUIC in a folder without any package. */
 function bundles(commandFor: (folder: string) => string): void {
   const folder = generatorProject({});
-  run(`${commandFor(folder)} && cp -r certs node_modules/rpcnet/native/prebuilds/${process.platform}-${process.arch}*.node ${folder}`);
+  run(
+    `${commandFor(folder)} && cp -r certs node_modules/rpcnet/native/prebuilds/${process.platform}-${process.arch}*.node ${folder}`,
+  );
   run('mv node_modules away');
   try {
     greets('node main.js', folder);
@@ -161,6 +173,10 @@ function snippetOf(page: string, heading: string): string {
 }
 
 function runSnippet(code: string): string {
-  writeIn(project, 'snippet.ts', `import { createRequire } from 'node:module';\nconst tool = createRequire('${TOOLS}');\n${code}`);
+  writeIn(
+    project,
+    'snippet.ts',
+    `import { createRequire } from 'node:module';\nconst tool = createRequire('${TOOLS}');\n${code}`,
+  );
   return run(`${REPOSITORY}/node_modules/.bin/tsx snippet.ts`);
 }

@@ -82,11 +82,24 @@ const versionIn = (folder) => JSON.parse(readFileSync(`${REPOSITORY}/${folder}/p
 describe('database models', () => {
   it('come from PGlite through Drizzle, in a fresh checkout of a pnpm workspace', () => {
     const home = generatorProject({});
-    const folders = ['node_modules/typescript', 'node_modules/@types/node', tool('drizzle-orm'), tool('@electric-sql/pglite')];
+    const folders = [
+      'node_modules/typescript',
+      'node_modules/@types/node',
+      tool('drizzle-orm'),
+      tool('@electric-sql/pglite'),
+    ];
     const shared = Object.fromEntries(folders.map((folder) => [folder.split('node_modules/')[1], versionIn(folder)]));
-    const compilerOptions = { strict: true, module: 'nodenext', types: ['node'], skipLibCheck: true, declaration: true };
+    const compilerOptions = {
+      strict: true,
+      module: 'nodenext',
+      types: ['node'],
+      skipLibCheck: true,
+      declaration: true,
+    };
     const member = (name, build, more) => ({
-      [`${name}/tsconfig.json`]: JSON.stringify({ compilerOptions: { ...compilerOptions, rootDir: 'src', outDir: 'dist' } }),
+      [`${name}/tsconfig.json`]: JSON.stringify({
+        compilerOptions: { ...compilerOptions, rootDir: 'src', outDir: 'dist' },
+      }),
       [`${name}/package.json`]: JSON.stringify({
         name: `@shop/${name}`,
         type: 'module',
@@ -98,17 +111,25 @@ describe('database models', () => {
     const workspace = generatorProject({
       'pnpm-workspace.yaml': 'packages: [db, app]',
       ...member('db', 'tsc'),
-      ...member('app', 'rpcnet-gen --input src && tsc', { '@shop/db': 'workspace:*', rpcnet: `file:${packInto(home)}` }),
+      ...member('app', 'rpcnet-gen --input src && tsc', {
+        '@shop/db': 'workspace:*',
+        rpcnet: `file:${packInto(home)}`,
+      }),
       'db/src/schema.ts': SCHEMA,
       'app/src/schema.ts': "export * from '@shop/db';",
-      'app/src/user.rpc.ts': codeBlocks(readDocument('docs/types.md'), 'ts').find((text) => text.includes('$inferSelect')),
+      'app/src/user.rpc.ts': codeBlocks(readDocument('docs/types.md'), 'ts').find((text) =>
+        text.includes('$inferSelect'),
+      ),
       'app/src/blog.rpc.ts': DEFINITION,
       'app/src/worker.ts': WORKER,
       'app/src/caller.ts': CALLER,
     });
     shell(`${TOOLS}/.bin/pnpm install --no-frozen-lockfile --store-dir ${home}/store`, workspace);
     assert.doesNotMatch(shell(`${TOOLS}/.bin/pnpm --recursive build`, workspace), /warning/u);
-    const printed = shell('npx rpcnet-gen --input src --check && npx rpcnet certs && node dist/caller.js', `${workspace}/app`);
+    const printed = shell(
+      'npx rpcnet-gen --input src --check && npx rpcnet certs && node dist/caller.js',
+      `${workspace}/app`,
+    );
     assert.match(printed, /^\{ id: 1, name: 'Ada' \}$/mu);
   });
 
@@ -126,7 +147,9 @@ describe('database models', () => {
     for (const typescript of [tool('typescript-5'), 'node_modules/typescript-6', 'node_modules/typescript']) {
       const project = modelProject({ packages: { ...packages, typescript } });
       assert.deepEqual(await project.problems(model), [], typescript);
-      results.push(['src/shop.rpc.lock.json', 'src/generated/shop/codec.ts', 'openapi.json'].map(project.read).join(''));
+      results.push(
+        ['src/shop.rpc.lock.json', 'src/generated/shop/codec.ts', 'openapi.json'].map(project.read).join(''),
+      );
     }
     assert.match(results[0], /The full name\./u);
     for (const result of results) assert.equal(result, results[0]);

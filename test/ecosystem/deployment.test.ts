@@ -13,8 +13,14 @@ import { loadTool, shell } from './shell.ts';
 const RPCNET = `node ${REPOSITORY}/dist/cli/rpcnet.js`;
 const ANSWER = 'You said: hello. A model would think. This one counts: 1 2 3';
 const recipe = readDocument('templates/shared/deploy/kubernetes.yaml');
-const deployments = specsOf<{ readonly replicas: number; readonly template: { readonly spec: PodSpec } }>(recipe, 'Deployment');
-const services = specsOf<{ readonly clusterIP?: string; readonly ports: readonly [{ readonly targetPort: number }] }>(recipe, 'Service');
+const deployments = specsOf<{ readonly replicas: number; readonly template: { readonly spec: PodSpec } }>(
+  recipe,
+  'Deployment',
+);
+const services = specsOf<{ readonly clusterIP?: string; readonly ports: readonly [{ readonly targetPort: number }] }>(
+  recipe,
+  'Service',
+);
 const project = generatorProject({});
 let secrets: string;
 let pods: Pods;
@@ -25,7 +31,9 @@ describe('the image of a new project', { skip: process.env.CI === undefined && (
     shell(`${RPCNET} init . --template stream --no-install && chmod 600 package.json`, project);
     shell('npm install --package-lock-only --no-audit --prefer-offline', project);
     const ofCallers = codeBlocks(readDocument('docs/deployment.md'), 'yaml');
-    secrets = issueSecrets([recipe, ...ofCallers, namedCertificate('worker-1'), namedCertificate('door')].join('\n---\n'));
+    secrets = issueSecrets(
+      [recipe, ...ofCallers, namedCertificate('worker-1'), namedCertificate('door')].join('\n---\n'),
+    );
     const [headless = ''] = [...services].find(([, { clusterIP }]) => clusterIP === 'None') ?? [];
     pods = new Pods(buildImage(project), secrets, headless);
   });
@@ -94,7 +102,10 @@ describe('the image of a new project', { skip: process.env.CI === undefined && (
     ] as const)
       it(`refuses ${secret} as the node ${nodeId}`, async () => {
         const { program } = pods.start('other', specOf('worker', { secret, args: ['dist/worker.js', nodeId] }));
-        await assert.rejects(program.waitFor('is ready'), new RegExp(`ended.*authorize refused it as "${nodeId}"`, 's'));
+        await assert.rejects(
+          program.waitFor('is ready'),
+          new RegExp(`ended.*authorize refused it as "${nodeId}"`, 's'),
+        );
       });
 
     for (const secret of ['worker-certs', 'gateway-certs', 'web-certs'])
@@ -103,7 +114,10 @@ describe('the image of a new project', { skip: process.env.CI === undefined && (
       });
 
     it('refuses web-certs as a node', async () => {
-      await assert.rejects(operate('web-certs', 'nodes cluster:4001 --as worker-x'), /authorize refused it as "worker-x"/);
+      await assert.rejects(
+        operate('web-certs', 'nodes cluster:4001 --as worker-x'),
+        /authorize refused it as "worker-x"/,
+      );
     });
 
     it('serves a caller of createPool', async () => {
@@ -130,7 +144,10 @@ describe('the image of a new project', { skip: process.env.CI === undefined && (
     });
 
     it('refuses a pod with another CLUSTER_NAME than the namespace', async () => {
-      const { program } = pods.start('worker-x', specOf('worker', { env: [{ name: 'CLUSTER_NAME', value: 'staging' }] }));
+      const { program } = pods.start(
+        'worker-x',
+        specOf('worker', { env: [{ name: 'CLUSTER_NAME', value: 'staging' }] }),
+      );
       await assert.rejects(program.waitFor('is ready'), /ended without.*FAILED_PRECONDITION/s);
       assert.match(program.printed, /shop/);
     });
@@ -161,7 +178,10 @@ describe('the image of a new project', { skip: process.env.CI === undefined && (
     copyAsCompose(`${secrets}/volume`);
     assert.deepEqual(readdirSync(`${secrets}/volume`), ['ca_cert.pem', 'test_cert.pem', 'test_key.pem']);
     const env = [ALONE, { name: 'ADVERTISE', value: '127.0.0.7:4001' }];
-    const { ip, program } = pods.start('c0ffee', { ...specOf('worker', { secret: 'volume', env }), securityContext: {} });
+    const { ip, program } = pods.start('c0ffee', {
+      ...specOf('worker', { secret: 'volume', env }),
+      securityContext: {},
+    });
     await program.waitFor('is ready');
     assert.match(readFileSync(`/proc/${program.pid}/status`, 'utf8'), /^Uid:\s1000\s/m);
     assert.match(await run('volume', [INSTALLED, 'cluster', 'nodes', `${ip}:4001`]), /c0ffee.*127\.0\.0\.7:4001/);
@@ -175,14 +195,21 @@ interface Answer {
 }
 
 async function ask(gateway: Pod | undefined): Promise<Answer> {
-  const curl = pods.request(`http://${gateway?.ip}:${services.get('gateway')?.ports[0].targetPort}/complete?prompt=hello`);
+  const curl = pods.request(
+    `http://${gateway?.ip}:${services.get('gateway')?.ports[0].targetPort}/complete?prompt=hello`,
+  );
   if ((await curl.ended) !== 0 || /^event: .*error/im.test(curl.stdout)) return { text: curl.printed, workers: [] };
-  const tokens = (curl.stdout.match(/\{"text".*/g) ?? []).map((json) => JSON.parse(json) as { text: string; worker: string });
+  const tokens = (curl.stdout.match(/\{"text".*/g) ?? []).map(
+    (json) => JSON.parse(json) as { text: string; worker: string },
+  );
   return { text: tokens.map(({ text }) => text).join(''), workers: [...new Set(tokens.map(({ worker }) => worker))] };
 }
 
 /** The pod of a deployment, with changes. */
-function specOf(role: string, { secret, ...changes }: Partial<PodSpec['containers'][0]> & { readonly secret?: string }): PodSpec {
+function specOf(
+  role: string,
+  { secret, ...changes }: Partial<PodSpec['containers'][0]> & { readonly secret?: string },
+): PodSpec {
   const spec = deployments.get(role)?.template.spec ?? assert.fail(`there is no deployment ${role}`);
   const volumes: PodSpec['volumes'] = secret === undefined ? spec.volumes : [{ secret: { secretName: secret } }];
   return { ...spec, volumes, containers: [{ ...spec.containers[0], ...changes }] };
@@ -196,7 +223,10 @@ async function run(secret: string, args: readonly string[]): Promise<string> {
 }
 
 function operate(secret: string, command: string): Promise<string> {
-  return run(secret, `${INSTALLED} cluster ${command} --cert certs/tls.crt --key certs/tls.key --ca certs/ca.crt`.split(' '));
+  return run(
+    secret,
+    `${INSTALLED} cluster ${command} --cert certs/tls.crt --key certs/tls.key --ca certs/ca.crt`.split(' '),
+  );
 }
 
 /** A `Certificate` with only the fields that the manual gives. */
@@ -209,14 +239,23 @@ function namedCertificate(name: string): string {
 /** Runs the service `certs` in a folder that stands for its `/`. */
 function copyAsCompose(volume: string): void {
   type Compose = {
-    services: { certs: { entrypoint: [string, string, string]; volumes: (string | { source: string; target: string })[] } };
+    services: {
+      certs: { entrypoint: [string, string, string]; volumes: (string | { source: string; target: string })[] };
+    };
   };
-  const compose = loadTool<{ parse(text: string): Compose }>('yaml').parse(readDocument('templates/shared/compose.yaml'));
+  const compose = loadTool<{ parse(text: string): Compose }>('yaml').parse(
+    readDocument('templates/shared/compose.yaml'),
+  );
   const { entrypoint, volumes } = compose.services.certs;
   const root = generatorProject({});
   shell(`mkdir ${volume}`);
-  for (const [source = '', target] of volumes.map((entry) => (typeof entry === 'string' ? entry.split(':') : [entry.source, entry.target])))
-    shell(`mkdir -p $(dirname .${target}) && ln -s ${source.startsWith('.') ? `${project}/${source}` : volume} .${target}`, root);
+  for (const [source = '', target] of volumes.map((entry) =>
+    typeof entry === 'string' ? entry.split(':') : [entry.source, entry.target],
+  ))
+    shell(
+      `mkdir -p $(dirname .${target}) && ln -s ${source.startsWith('.') ? `${project}/${source}` : volume} .${target}`,
+      root,
+    );
   shell(entrypoint[2].replaceAll(' /', ' ./'), root);
 }
 

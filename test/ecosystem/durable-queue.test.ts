@@ -36,7 +36,11 @@ async function buildProject(): Promise<string> {
     'worker.ts': WORKER,
   });
   mkdirSync(join(cwd, 'node_modules'));
-  const links = { rpcnet: REPOSITORY, bullmq: join(TOOLS, 'bullmq'), '@types': join(REPOSITORY, 'node_modules/@types') };
+  const links = {
+    rpcnet: REPOSITORY,
+    bullmq: join(TOOLS, 'bullmq'),
+    '@types': join(REPOSITORY, 'node_modules/@types'),
+  };
   for (const [name, target] of Object.entries(links)) symlinkSync(target, join(cwd, 'node_modules', name));
   await generate({ cwd, input: 'library.rpc.ts', output: 'generated' });
   const options = '--strict --skipLibCheck --module nodenext --types node';
@@ -77,10 +81,12 @@ async function startJobs(t: TestContext, cwd: string) {
   const worker = start(process.execPath, 'worker.js');
   await until(() => redis.lines.some((line) => line.includes('Ready to accept')) && worker.lines.length > 0);
   env.SEED = worker.lines.shift() ?? '';
-  for (const { exited } of KEYS.map((key) => start(process.execPath, 'producer.js', key))) assert.deepEqual(await exited, [0, null]);
+  for (const { exited } of KEYS.map((key) => start(process.execPath, 'producer.js', key)))
+    assert.deepEqual(await exited, [0, null]);
   const bullmq = loadTool<{ Queue: new (name: string, options: object) => Queue }>('bullmq');
   queue = new bullmq.Queue('convert', { connection: { url: env.REDIS_URL } });
-  const results = async (): Promise<string[]> => (await queue.getCompleted()).map(({ returnvalue }) => returnvalue).sort();
+  const results = async (): Promise<string[]> =>
+    (await queue.getCompleted()).map(({ returnvalue }) => returnvalue).sort();
   const first = start(process.execPath, 'consumer.js');
   await until(() => worker.lines.length === 4);
   const finish = async (): Promise<void> => {

@@ -17,7 +17,12 @@ describe('examples/embedding-pool', () => {
   });
 
   it('survives a killed worker, and returns the vectors of the model called directly', (t) => {
-    const { status, stdout, stderr } = spawnSync('npm start --silent', { cwd: FOLDER, shell: true, encoding: 'utf8', timeout: 400_000 });
+    const { status, stdout, stderr } = spawnSync('npm start --silent', {
+      cwd: FOLDER,
+      shell: true,
+      encoding: 'utf8',
+      timeout: 400_000,
+    });
     if (stderr.includes('The model could not be downloaded')) return t.skip(stderr.trim());
     assert.equal(status, 0, stdout + stderr);
     assert.equal(stdout, /\$ npm start\n([^`]*)/.exec(readDocument('examples/embedding-pool/README.md'))?.[1]);

@@ -33,7 +33,9 @@ test.each(['quic', 'tls', 'auto'])('a server with the transport %s', async (tran
   await expect(new Server({ ...node, transport }).listen(address)).rejects.toMatchObject({ code: 'ALREADY_EXISTS' });
   const client = await Client.connect(address, { ca: Buffer.from(ca.cert), transport });
   await makeCalls(echo.client(client));
-  await expect(echo.client(client).never({ signal: AbortSignal.timeout(20) })).rejects.toMatchObject({ code: 'DEADLINE_EXCEEDED' });
+  await expect(echo.client(client).never({ signal: AbortSignal.timeout(20) })).rejects.toMatchObject({
+    code: 'DEADLINE_EXCEEDED',
+  });
   await client.close();
   await server.close({ graceMs: 50 });
   await expect(Client.connect(address, { ca: ca.cert, transport })).rejects.toMatchObject({ code: 'UNAVAILABLE' });
@@ -60,7 +62,9 @@ test('an HTTP gateway', async () => {
 });
 
 test('an error of Node.js is recognized', () =>
-  expect(loadIdentity({ certPath: 'missing.pem', keyPath: 'missing.pem' })).rejects.toMatchObject({ code: 'NOT_FOUND' }));
+  expect(loadIdentity({ certPath: 'missing.pem', keyPath: 'missing.pem' })).rejects.toMatchObject({
+    code: 'NOT_FOUND',
+  }));
 
 async function makeCalls(client) {
   const value = { at: new Date(5), map: new Map([[1, new Set([2])]]), bytes: new Uint8Array(300_000) };

@@ -8,7 +8,8 @@ import { createGitPackage } from './git-package.ts';
 import { shell, TOOLS } from './shell.ts';
 
 /** The command of the cluster tutorial of RpcNet for Rust. */
-const OPENSSL = 'openssl req -x509 -newkey rsa:4096 -nodes -keyout test_key.pem -out test_cert.pem -days 365 -subj "/CN=localhost"';
+const OPENSSL =
+  'openssl req -x509 -newkey rsa:4096 -nodes -keyout test_key.pem -out test_cert.pem -days 365 -subj "/CN=localhost"';
 
 describe('installed from a git URL into an empty folder', () => {
   let url: string;
@@ -20,11 +21,17 @@ describe('installed from a git URL into an empty folder', () => {
 
   it('a director, two workers and a client lose no task when a worker is killed and restarted', async (t) => {
     const folder = generatorProject({ 'package.json': '{ "type": "module" }' });
-    shell(`npm install --no-audit --prefer-offline --allow-git=root ${url} tsx && cp -r node_modules/rpcnet/examples/cluster/* .`, folder);
+    shell(
+      `npm install --no-audit --prefer-offline --allow-git=root ${url} tsx && cp -r node_modules/rpcnet/examples/cluster/* .`,
+      folder,
+    );
     shell(`mkdir certs && cd certs && ${OPENSSL}`, folder);
     const [directorPort, adminPort, ...workerPorts] = await freePorts(4);
     const start = (file: string, settings: string): RunningProgram => {
-      const program = new RunningProgram(`DIRECTOR_ADDR=127.0.0.1:${directorPort} ${settings} exec node --import tsx ${file}`, folder);
+      const program = new RunningProgram(
+        `DIRECTOR_ADDR=127.0.0.1:${directorPort} ${settings} exec node --import tsx ${file}`,
+        folder,
+      );
       t.after(() => program.kill());
       return program;
     };
@@ -48,7 +55,8 @@ describe('installed from a git URL into an empty folder', () => {
     client.interrupt();
 
     assert.equal(await client.ended, 0, client.printed);
-    const tasks = (pattern: RegExp): (string | undefined)[] => Array.from(client.stdout.matchAll(pattern), ([, id]) => id);
+    const tasks = (pattern: RegExp): (string | undefined)[] =>
+      Array.from(client.stdout.matchAll(pattern), ([, id]) => id);
     assert.deepEqual(tasks(/Task (\S+) completed/g), [...new Set(tasks(/Sending task: (\S+)/g))]);
   });
 
@@ -56,7 +64,10 @@ describe('installed from a git URL into an empty folder', () => {
     const folder = generatorProject({});
     const pinned = `${url}#${commit}`;
     const caches = `XDG_CACHE_HOME=${folder}/cache npm_config_store_dir=${folder}/cache/store npm_config_prefer_offline=true`;
-    shell(`${caches} ${TOOLS}/.bin/pnpm --allow-build=rpcnet@${pinned} dlx ${pinned} init app --no-install && rm -r cache`, folder);
+    shell(
+      `${caches} ${TOOLS}/.bin/pnpm --allow-build=rpcnet@${pinned} dlx ${pinned} init app --no-install && rm -r cache`,
+      folder,
+    );
     assert.match(shell('npm install --no-audit --prefer-offline && npm test', `${folder}/app`), /pass [1-9]/);
     // pnpm stores these two as one file.
     for (const name of ['gitignore', '.dockerignore'])

@@ -8,7 +8,8 @@ import { freePorts } from '../support/free-ports.ts';
 const FOLDER = resolve(process.env.RPCNET_LLAMA ?? '');
 const LLAMA_SERVER = join(FOLDER, 'bin/llama-server');
 const MODEL_FILE = join(FOLDER, 'model.gguf');
-const FLAGS = '--alias smol --host 127.0.0.1 --offline --no-ui --threads 1 --poll 0 --ctx-size 2048 --parallel 2 --context-shift';
+const FLAGS =
+  '--alias smol --host 127.0.0.1 --offline --no-ui --threads 1 --poll 0 --ctx-size 2048 --parallel 2 --context-shift';
 
 /** Skips a test where llama.cpp is not installed. */
 export const NEEDS_LLAMA: { readonly skip: string | false } = {
@@ -57,7 +58,8 @@ export class LlamaServers {
   }
 
   async restartKilled(): Promise<void> {
-    const [url, killed] = [...this.#byUrl].find(([, server]) => server === this.#killed) ?? assert.fail('no server was killed');
+    const [url, killed] =
+      [...this.#byUrl].find(([, server]) => server === this.#killed) ?? assert.fail('no server was killed');
     await killed.ended;
     this.#byUrl.set(url, this.run(killed.command));
     await this.#untilHealthy();

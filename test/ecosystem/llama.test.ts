@@ -54,7 +54,10 @@ describe('two llama.cpp servers behind a gateway', NEEDS_LLAMA, () => {
   });
 
   it('answer a chat', async () => {
-    const { choices, usage } = await client.chat.completions.create<{ choices: { message: { content: string } }[]; usage: Usage }>(CHAT);
+    const { choices, usage } = await client.chat.completions.create<{
+      choices: { message: { content: string } }[];
+      usage: Usage;
+    }>(CHAT);
     assert.equal(choices[0]?.message.content, expected.text);
     assert.deepEqual([countsOf(usage)], expected.usages);
   });
@@ -64,7 +67,12 @@ describe('two llama.cpp servers behind a gateway', NEEDS_LLAMA, () => {
   });
 
   it('complete a text', async () => {
-    const { choices } = await client.completions.create({ model: 'smol', prompt: '1, 2, 3, 4,', temperature: 0, max_tokens: 3 });
+    const { choices } = await client.completions.create({
+      model: 'smol',
+      prompt: '1, 2, 3, 4,',
+      temperature: 0,
+      max_tokens: 3,
+    });
     assert.equal(choices[0]?.text, ' 5,');
   });
 
@@ -72,7 +80,10 @@ describe('two llama.cpp servers behind a gateway', NEEDS_LLAMA, () => {
     await llama.untilModelsAreFinal(url);
     await assert.rejects(client.chat.completions.create({ ...CHAT, model: 'large' }), { status: 404, message: /smol/ });
     const messages = [{ role: 'user', content: 'word '.repeat(2_000) }];
-    await assert.rejects(client.chat.completions.create({ ...CHAT, messages }), { status: 400, message: /context size/ });
+    await assert.rejects(client.chat.completions.create({ ...CHAT, messages }), {
+      status: 400,
+      message: /context size/,
+    });
   });
 
   it('stop generating when the client leaves', async () => {
@@ -93,9 +104,15 @@ describe('two llama.cpp servers behind a gateway', NEEDS_LLAMA, () => {
       await llama.restartKilled();
       assert.deepEqual(summarize(chunks), expected);
       const { usage, timings } = chunks.at(-1) as Chunk;
-      assert.ok(usage?.prompt_tokens_details && usage.prompt_tokens_details.cached_tokens <= usage.prompt_tokens, JSON.stringify(usage));
+      assert.ok(
+        usage?.prompt_tokens_details && usage.prompt_tokens_details.cached_tokens <= usage.prompt_tokens,
+        JSON.stringify(usage),
+      );
       const byLastServer = timings?.predicted_n;
-      assert.ok(byLastServer !== undefined && byLastServer < MAX_TOKENS, `the last server generated ${byLastServer} tokens`);
+      assert.ok(
+        byLastServer !== undefined && byLastServer < MAX_TOKENS,
+        `the last server generated ${byLastServer} tokens`,
+      );
     });
   }
 });

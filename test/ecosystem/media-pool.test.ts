@@ -15,7 +15,9 @@ const EXAMPLE = join(REPOSITORY, 'examples/media-pool');
 const RPCNET = `node ${join(REPOSITORY, 'dist/cli/rpcnet.js')}`;
 const FRAMES = 150;
 
-describe('examples/media-pool', { skip: needs('ffmpeg').skip || needs('uvicorn').skip || needs('chromium').skip }, () => {
+describe('examples/media-pool', {
+  skip: needs('ffmpeg').skip || needs('uvicorn').skip || needs('chromium').skip,
+}, () => {
   const folder = mkdtempSync(join(tmpdir(), 'media-pool-'));
   const programs = new Map<string, RunningProgram>();
   let browser: Browser;
@@ -54,7 +56,11 @@ describe('examples/media-pool', { skip: needs('ffmpeg').skip || needs('uvicorn')
     url = `http://127.0.0.1:${http}`;
     const node = `node --import ${import.meta.resolve('tsx')} ${EXAMPLE}`;
     await start('gateway', `${node}/gateway.ts ${http} 127.0.0.1:${seed}`, 'Open');
-    await start('python', `env PYTHONDONTWRITEBYTECODE=1 uvicorn waveform:app --app-dir ${EXAMPLE} --port ${python}`, 'running on');
+    await start(
+      'python',
+      `env PYTHONDONTWRITEBYTECODE=1 uvicorn waveform:app --app-dir ${EXAMPLE} --port ${python}`,
+      'running on',
+    );
     await Promise.all([
       ...['worker-1', 'worker-2'].map((name) => start(name, `${node}/worker.ts ${name} 127.0.0.1:${seed}`, 'is ready')),
       start(
@@ -92,7 +98,9 @@ describe('examples/media-pool', { skip: needs('ffmpeg').skip || needs('uvicorn')
     (programs.get(victim) ?? assert.fail(`The page names "${victim}"`)).kill();
     await page.getByText(`${victim === 'worker-1' ? 'worker-2' : 'worker-1'} converts`).waitFor();
     const path = await download(page);
-    const frames = shell(`ffprobe -v error -count_frames -select_streams v -show_entries stream=nb_read_frames -of csv=p=0 ${path}`);
+    const frames = shell(
+      `ffprobe -v error -count_frames -select_streams v -show_entries stream=nb_read_frames -of csv=p=0 ${path}`,
+    );
     assert.equal(Number(frames), FRAMES);
   });
 });

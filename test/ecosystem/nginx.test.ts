@@ -21,7 +21,9 @@ import { needs } from './shell.ts';
 const [BLOCK = ''] = codeBlocks(sectionOf(readDocument('docs/deployment.md'), 'Behind a proxy'), 'nginx');
 const FILE = Buffer.alloc(30_000_000);
 const { ca, node: identity } = await createDevelopmentCertificates();
-const media = defineService('Media', { convert: { input: stream(z.instanceof(Uint8Array)), output: stream(z.number()) } });
+const media = defineService('Media', {
+  convert: { input: stream(z.instanceof(Uint8Array)), output: stream(z.number()) },
+});
 
 describe('the nginx block of the manual', { ...needs('nginx'), timeout: 120_000 }, () => {
   it('passes an upload of 30 MB, and its progress while the job runs', async (t) => {
@@ -49,7 +51,10 @@ describe('the nginx block of the manual', { ...needs('nginx'), timeout: 120_000 
     const server = new MockModelServer('a');
     server.onEvent = (index) => index === 4 && seen.promise;
     const post = await startNginx(t, await startModels(t, server));
-    const response = await post('/v1/chat/completions', JSON.stringify({ model: 'smol', stream: true, messages: [{ role: 'user' }] }));
+    const response = await post(
+      '/v1/chat/completions',
+      JSON.stringify({ model: 'smol', stream: true, messages: [{ role: 'user' }] }),
+    );
     const events = readEvents(await text(response.once('data', () => seen.resolve())));
     assert.deepEqual([events.text, events.isDone], [TOKENS.join(''), true]);
   });
@@ -92,21 +97,31 @@ async function startNginx(t: TestContext, gateway: string) {
   const socketPath = join(folder, 'socket');
   assert.match(BLOCK, /listen 443 .*127\.0\.0\.1:8080/su);
   const block = BLOCK.replace('listen 443', `listen unix:${socketPath}`).replace('127.0.0.1:8080', gateway);
-  const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path ${name};`).join(' ');
+  const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
+    .map((name) => `${name}_temp_path ${name};`)
+    .join(' ');
   writeFileSync(
     join(folder, 'nginx.conf'),
     `daemon off; master_process off; pid pid; events {} http { access_log off; ${paths}\n${block}\n}`,
   );
   writeFileSync(join(folder, 'fullchain.pem'), identity.cert);
   writeFileSync(join(folder, 'privkey.pem'), identity.key);
-  const nginx = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'stderr'], { stdio: ['ignore', 'ignore', 'inherit'] });
+  const nginx = spawn('nginx', ['-p', folder, '-c', 'nginx.conf', '-e', 'stderr'], {
+    stdio: ['ignore', 'ignore', 'inherit'],
+  });
   t.after(() => {
     nginx.kill('SIGKILL');
     rmSync(folder, { recursive: true });
   });
   await until(() => existsSync(join(folder, 'pid')));
   return async (path: string, body: string | Buffer, key = 'key'): Promise<IncomingMessage> => {
-    const sent = request({ socketPath, path, method: 'POST', ca: ca.cert, headers: { authorization: `Bearer ${key}` } });
+    const sent = request({
+      socketPath,
+      path,
+      method: 'POST',
+      ca: ca.cert,
+      headers: { authorization: `Bearer ${key}` },
+    });
     const [[response]] = await Promise.all([once(sent, 'response'), once(sent.end(body), 'finish')]);
     return response;
   };

@@ -20,7 +20,11 @@ const KINDS: [string, object, RegExp][] = [
   ['/v1/completions', { prompt: '1, 2,', stream: true }, /"finish_reason":"\w+".*data: \[DONE\]\n\n$/s],
   ['/v1/messages', { messages, stream: true }, /"message_stop"\}\n\n$/],
   ['/tokenize', { content: 'Hi' }, /^\{"tokens":\[\d+\]\}$/],
-  ['/v1/responses', { input: 'Name a month.', max_output_tokens: 4, stream: true }, /event: response\.(?:completed|incomplete)\n.*\n\n$/],
+  [
+    '/v1/responses',
+    { input: 'Name a month.', max_output_tokens: 4, stream: true },
+    /event: response\.(?:completed|incomplete)\n.*\n\n$/,
+  ],
   ['/v1/chat/completions', { messages: 'no list' }, /"error":.*\}$/],
   ['/completion', { prompt: '1, 2,', n_predict: 4, stream: true }, /"stop":true.*\n\n$/],
   ['/v1/messages', { messages }, /"stop_reason":"\w+".*\}$/s],
@@ -42,7 +46,9 @@ async function sendAll(origin: string, kinds = KINDS, count = REQUESTS) {
     for (let index = sent++; index < count; index = sent++) {
       const [path, body, whole] = kinds[index % kinds.length] as (typeof KINDS)[number];
       const options = { method: 'POST', agent: false, headers: { 'content-type': 'application/json' } };
-      const asking = request(origin + path, options).end(JSON.stringify({ model: 'smol', temperature: 0, max_tokens: 4, ...body }));
+      const asking = request(origin + path, options).end(
+        JSON.stringify({ model: 'smol', temperature: 0, max_tokens: 4, ...body }),
+      );
       const [response] = (await once(asking, 'response')) as [IncomingMessage];
       assert.match(await text(response), response.statusCode === 400 ? /"error":.*\}$/ : whole);
       statuses[index] = response.statusCode;
@@ -60,7 +66,10 @@ async function startGateway(llama: LlamaServers, servers: string[], way: string)
   const origin = await llama.until('the URL of the gateway', () => /(http:\/\/\S+)\/v1/.exec(gateway.stdout)?.[1]);
   for (const server of way === '--server' ? [] : servers)
     llama.run(`exec ${RPCNET} expose ${server} ${/--seed \S+/.exec(gateway.stdout)?.[0]}`, project);
-  await llama.until('ready servers', () => gateway.printed.match(/a server is ready/g)?.length === servers.length || undefined);
+  await llama.until(
+    'ready servers',
+    () => gateway.printed.match(/a server is ready/g)?.length === servers.length || undefined,
+  );
   return { gateway, origin };
 }
 
@@ -108,7 +117,10 @@ describe('two llama.cpp with contexts of 256 and 1,024 tokens', NEEDS_LLAMA, () 
     it(`serve every request through ${way} that either would serve, and neither is blamed`, async () => {
       const { gateway, origin } = await startGateway(llama, servers, way);
       assert.deepEqual(await sendAll(origin, SIZED, SIZED.length), either);
-      await llama.until('a log line for each request', () => gateway.printed.match(/moves=0/g)?.length === SIZED.length || undefined);
+      await llama.until(
+        'a log line for each request',
+        () => gateway.printed.match(/moves=0/g)?.length === SIZED.length || undefined,
+      );
       assert.match(gateway.printed, /status=200 .* refusals=1/);
       assert.doesNotMatch(gateway.printed.split('a server is ready').at(-1) ?? '', / warn /);
     });

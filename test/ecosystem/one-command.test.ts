@@ -39,14 +39,20 @@ describe('npx rpcnet gateway --server, in an empty folder', NEEDS_LLAMA, () => {
   let expected: ReturnType<typeof summarize>;
 
   function assertAnswer(text: string | undefined): void {
-    assert.ok(text && text.length >= FEW_TOKENS && expected.text.startsWith(text), `${JSON.stringify(text)} for ${expected.text}`);
+    assert.ok(
+      text && text.length >= FEW_TOKENS && expected.text.startsWith(text),
+      `${JSON.stringify(text)} for ${expected.text}`,
+    );
   }
 
   before(async () => {
     const folder = generatorProject({});
     shell(`npm install --prefix . --no-audit --prefer-offline ${packInto(generatorProject({}))}`, folder);
     const [a, b] = await llama.start(2, '--embeddings --pooling mean');
-    gateway = llama.run(`RPCNET_API_KEYS=${KEY} npx rpcnet gateway --server ${a} --server ${b} --resume --http 127.0.0.1:0`, folder);
+    gateway = llama.run(
+      `RPCNET_API_KEYS=${KEY} npx rpcnet gateway --server ${a} --server ${b} --resume --http 127.0.0.1:0`,
+      folder,
+    );
     directUrl = `${a}/v1`;
     expected = summarize(await streamChat(createClient(directUrl)));
     assert.match(expected.text, /2\. February\n/);
@@ -66,7 +72,10 @@ describe('npx rpcnet gateway --server, in an empty folder', NEEDS_LLAMA, () => {
 
   it('serves chat completions to openai', async () => {
     const { chat } = createClient(baseURL, KEY);
-    const { choices } = await chat.completions.create<{ choices: { message: { content: string } }[] }>({ ...CHAT, max_tokens: FEW_TOKENS });
+    const { choices } = await chat.completions.create<{ choices: { message: { content: string } }[] }>({
+      ...CHAT,
+      max_tokens: FEW_TOKENS,
+    });
     assertAnswer(choices[0]?.message.content);
   });
 
@@ -75,14 +84,18 @@ describe('npx rpcnet gateway --server, in an empty folder', NEEDS_LLAMA, () => {
     const request = { model: 'smol', input: PROMPT, temperature: 0, max_output_tokens: FEW_TOKENS };
     assertAnswer((await responses.create<{ output_text: string }>(request)).output_text);
     let text = '';
-    for await (const event of await responses.create<AsyncIterable<{ type: string; delta: string }>>({ ...request, stream: true }))
+    for await (const event of await responses.create<AsyncIterable<{ type: string; delta: string }>>({
+      ...request,
+      stream: true,
+    }))
       if (event.type === 'response.output_text.delta') text += event.delta;
     assertAnswer(text);
   });
 
   it('serves embeddings to openai', async () => {
     const embed = async (url: string): Promise<number[]> =>
-      (await createClient(url, KEY).embeddings.create({ model: 'smol', input: 'A pool of servers' })).data[0]?.embedding ?? [];
+      (await createClient(url, KEY).embeddings.create({ model: 'smol', input: 'A pool of servers' })).data[0]
+        ?.embedding ?? [];
     const [pooled, direct] = [await embed(baseURL), await embed(directUrl)];
     // Both have the length 1.
     const cosine = pooled.reduce((sum, value, index) => sum + value * (direct[index] ?? 0), 0);
@@ -108,7 +121,12 @@ describe('npx rpcnet gateway --server, in an empty folder', NEEDS_LLAMA, () => {
   it('serves the Anthropic SDK, with errors that it parses', async () => {
     const { Anthropic } = loadTool<{ Anthropic: new (options: object) => AnthropicClient }>('@anthropic-ai/sdk');
     // The token would come from the environment.
-    const { messages } = new Anthropic({ baseURL: new URL(baseURL).origin, apiKey: KEY, authToken: null, maxRetries: 0 });
+    const { messages } = new Anthropic({
+      baseURL: new URL(baseURL).origin,
+      apiKey: KEY,
+      authToken: null,
+      maxRetries: 0,
+    });
     const request = { ...CHAT, max_tokens: FEW_TOKENS };
     assertAnswer((await messages.create(request)).content[0]?.text);
     assertAnswer(await messages.stream(request).finalText());
@@ -135,7 +153,10 @@ describe('npx rpcnet gateway --server, in an empty folder', NEEDS_LLAMA, () => {
     });
     assert.deepEqual(summarize(chunks), expected);
     const byLastServer = chunks.at(-1)?.timings?.predicted_n;
-    assert.ok(byLastServer !== undefined && byLastServer < MAX_TOKENS, `the last server generated ${byLastServer} tokens`);
+    assert.ok(
+      byLastServer !== undefined && byLastServer < MAX_TOKENS,
+      `the last server generated ${byLastServer} tokens`,
+    );
   });
 });
 

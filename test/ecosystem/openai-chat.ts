@@ -58,7 +58,12 @@ export async function streamChat({ chat }: OpenAiClient, onToken?: (count: numbe
   return chunks;
 }
 
-export function summarize(chunks: readonly Chunk[]): { text: string; ids: number; finishReasons: string[]; usages: Usage[] } {
+export function summarize(chunks: readonly Chunk[]): {
+  text: string;
+  ids: number;
+  finishReasons: string[];
+  usages: Usage[];
+} {
   return {
     text: chunks.map(({ choices }) => choices[0]?.delta.content ?? '').join(''),
     ids: new Set(chunks.map(({ id }) => id)).size,

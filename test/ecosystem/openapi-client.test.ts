@@ -50,11 +50,22 @@ const PROGRAM = `
 
 describe('a client that openapi-typescript has made from the document of rpcnet-gen', () => {
   it('compiles, calls the gateway, and sees typed errors', async () => {
-    const cwd = generatorProject({ 'package.json': '{ "type": "module" }', 'shop.rpc.ts': DEFINITION, 'main.ts': PROGRAM });
+    const cwd = generatorProject({
+      'package.json': '{ "type": "module" }',
+      'shop.rpc.ts': DEFINITION,
+      'main.ts': PROGRAM,
+    });
     mkdirSync(join(cwd, 'node_modules'));
-    const packages = { rpcnet: REPOSITORY, 'openapi-fetch': `${TOOLS}/openapi-fetch`, '@types': `${REPOSITORY}/node_modules/@types` };
+    const packages = {
+      rpcnet: REPOSITORY,
+      'openapi-fetch': `${TOOLS}/openapi-fetch`,
+      '@types': `${REPOSITORY}/node_modules/@types`,
+    };
     for (const [name, folder] of Object.entries(packages)) symlinkSync(folder, join(cwd, 'node_modules', name));
-    assert.equal((await rpcnetGen(cwd, '--input', 'shop.rpc.ts', '--output', 'generated', '--openapi', 'openapi.json')).status, 0);
+    assert.equal(
+      (await rpcnetGen(cwd, '--input', 'shop.rpc.ts', '--output', 'generated', '--openapi', 'openapi.json')).status,
+      0,
+    );
     shell(`${TOOLS}/.bin/openapi-typescript openapi.json --output api.ts`, cwd);
     shell(
       `${REPOSITORY}/node_modules/.bin/tsc --strict --skipLibCheck --module nodenext --target es2022 --types node --outDir dist main.ts`,

@@ -62,7 +62,9 @@ export class Pods {
     const host = this.#pods.length + 1;
     const ip = this.#network.ip(host);
     const fields: Record<string, string> = { 'metadata.namespace': 'shop', 'metadata.name': name, 'status.podIP': ip };
-    const variables = env.map(({ name, value, valueFrom }) => `${name}=${valueFrom ? fields[valueFrom.fieldRef.fieldPath] : value}`);
+    const variables = env.map(
+      ({ name, value, valueFrom }) => `${name}=${valueFrom ? fields[valueFrom.fieldRef.fieldPath] : value}`,
+    );
     const mountPath = join(root, volumeMounts[0].mountPath);
     mkdirSync(mountPath, { recursive: true });
     const uid = spec.securityContext?.runAsUser ?? user;
@@ -76,7 +78,12 @@ export class Pods {
       `exec setpriv --reuid ${uid} --regid ${uid} --clear-groups --no-new-privs env -i ${words.map(quoted).join(' ')}`,
     ];
     this.#publish();
-    const pod = { name, ip, spec, program: this.#runOn(host, `unshare --uts --mount sh -c ${quoted(steps.join(' && '))}`) };
+    const pod = {
+      name,
+      ip,
+      spec,
+      program: this.#runOn(host, `unshare --uts --mount sh -c ${quoted(steps.join(' && '))}`),
+    };
     this.#pods.push(pod);
     return pod;
   }
@@ -119,7 +126,10 @@ export class Pods {
   }
 
   #publish(): void {
-    writeFileSync(`${this.#image.root}/hosts`, [...this.#published].map((ip) => `${ip} ${this.#headlessService}\n`).join(''));
+    writeFileSync(
+      `${this.#image.root}/hosts`,
+      [...this.#published].map((ip) => `${ip} ${this.#headlessService}\n`).join(''),
+    );
   }
 }
 

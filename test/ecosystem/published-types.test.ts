@@ -41,7 +41,11 @@ describe('the definition of docs/types.md, with the types of the openai package'
   it('compiles and runs', async () => {
     const document = readDocument('docs/types.md');
     const [definition = ''] = codeBlocks(document, 'ts');
-    const cwd = generatorProject({ 'package.json': '{ "type": "module" }', 'chat.rpc.ts': definition, 'main.ts': PROGRAM });
+    const cwd = generatorProject({
+      'package.json': '{ "type": "module" }',
+      'chat.rpc.ts': definition,
+      'main.ts': PROGRAM,
+    });
     mkdirSync(join(cwd, 'node_modules'));
     const packages = { rpcnet: REPOSITORY, openai: `${TOOLS}/openai`, '@types': `${REPOSITORY}/node_modules/@types` };
     for (const [name, folder] of Object.entries(packages)) symlinkSync(folder, join(cwd, 'node_modules', name));
@@ -49,6 +53,9 @@ describe('the definition of docs/types.md, with the types of the openai package'
     assert.deepEqual([status, stderr], [0, '']);
     const options = '--strict --skipLibCheck --module nodenext --target es2022 --types node --outDir dist';
     shell(`${REPOSITORY}/node_modules/.bin/tsc ${options} main.ts`, cwd);
-    assert.equal(shell('node dist/main.js', cwd).trim(), `mine [ Float32Array(1) [ 2 ] ]\n${codeBlocks(document, '')[0]?.trim()}`);
+    assert.equal(
+      shell('node dist/main.js', cwd).trim(),
+      `mine [ Float32Array(1) [ 2 ] ]\n${codeBlocks(document, '')[0]?.trim()}`,
+    );
   });
 });

@@ -44,9 +44,18 @@ describe('the rooms of the manual', needs('redis-server'), () => {
     const files = Object.fromEntries(filesOf('docs/state.md', { hasContinuations: false }));
     const reporting = files['rooms.ts'].replace('workers.onOwnersChange(', `${REPORT_STALE} $&`);
     assert.ok(reporting.includes(REPORT_STALE));
-    cwd = generatorProject({ 'package.json': '{ "type": "module" }', ...files, 'reporting.ts': reporting, 'caller.ts': CALLER });
+    cwd = generatorProject({
+      'package.json': '{ "type": "module" }',
+      ...files,
+      'reporting.ts': reporting,
+      'caller.ts': CALLER,
+    });
     mkdirSync(join(cwd, 'node_modules'));
-    const links = { rpcnet: REPOSITORY, ioredis: join(TOOLS, 'ioredis'), '@types': join(REPOSITORY, 'node_modules/@types') };
+    const links = {
+      rpcnet: REPOSITORY,
+      ioredis: join(TOOLS, 'ioredis'),
+      '@types': join(REPOSITORY, 'node_modules/@types'),
+    };
     for (const [name, target] of Object.entries(links)) symlinkSync(target, join(cwd, 'node_modules', name));
     await generate({ cwd, input: 'rooms.rpc.ts', output: 'generated' });
     const tsc = `node ${REPOSITORY}/node_modules/typescript/bin/tsc --strict --skipLibCheck --module nodenext --types node`;
@@ -138,7 +147,8 @@ describe('the rooms of the manual', needs('redis-server'), () => {
     await run(`redis-server --bind 127.0.0.1 --port ${redisPort} --save ''`).waitFor('Ready to accept');
     const workers: RunningProgram[] = [];
     // The first worker is the second seed.
-    const startWorker = () => workers[workers.push(run(`node ${file}`, workers.length === 0 ? seedPort : 0)) - 1].waitFor('ready');
+    const startWorker = () =>
+      workers[workers.push(run(`node ${file}`, workers.length === 0 ? seedPort : 0)) - 1].waitFor('ready');
     const untilWorkers = (count: number) => until(t, () => node.workers.registry.workerCount() === count);
     await Promise.all(Array.from({ length: workerCount }, startWorker));
     await untilWorkers(workerCount);

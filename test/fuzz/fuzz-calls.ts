@@ -25,7 +25,15 @@ const collect = rawMethod('Fuzz.collect', 'clientStreaming');
 const chat = rawMethod('Fuzz.chat', 'bidirectional');
 
 /** Methods of every kind; some answer at once, some later, some never. */
-export const FUZZ_METHODS: readonly AnyMethod[] = [echo, later, never, feed, collect, chat, computeMethods.processTask] as AnyMethod[];
+export const FUZZ_METHODS: readonly AnyMethod[] = [
+  echo,
+  later,
+  never,
+  feed,
+  collect,
+  chat,
+  computeMethods.processTask,
+] as AnyMethod[];
 
 export const FUZZ_HANDLERS: readonly MethodRegistration[] = [
   { kind: 'unary', method: echo, handle: (bytes: Uint8Array) => bytes },
@@ -43,7 +51,11 @@ export const FUZZ_HANDLERS: readonly MethodRegistration[] = [
   {
     kind: 'unary',
     method: computeMethods.processTask as AnyMethod,
-    handle: (request: { taskId: string; data: Uint8Array }) => ({ taskId: request.taskId, result: request.data, workerLabel: 'w' }),
+    handle: (request: { taskId: string; data: Uint8Array }) => ({
+      taskId: request.taskId,
+      result: request.data,
+      workerLabel: 'w',
+    }),
   },
 ];
 
@@ -62,7 +74,8 @@ export class FuzzCall extends ClientCall {
   }
 
   override onResponse(bytes: Buffer, start: number, end: number): void {
-    if (start > end || end > bytes.length) throw new Error(`A response from ${start} to ${end} in ${bytes.length} bytes`);
+    if (start > end || end > bytes.length)
+      throw new Error(`A response from ${start} to ${end} in ${bytes.length} bytes`);
     this.isDone = true;
   }
 

@@ -18,14 +18,19 @@ export interface CaseResult {
 export async function fuzzServer(corpus: readonly Conversation[], dice: Dice): Promise<CaseResult> {
   const frames = mutateFrames(dice.pick(corpus).toServer, dice.pick(corpus).toServer, dice);
   const pair = new CallPair({ settings: FUZZ_SETTINGS, handlers: FUZZ_HANDLERS, isClientRaw: true });
-  const fed = await feed(pair, frames, { dice, give: (bytes, lane) => pair.toServer(bytes, lane), connection: pair.server.connection });
+  const fed = await feed(pair, frames, {
+    dice,
+    give: (bytes, lane) => pair.toServer(bytes, lane),
+    connection: pair.server.connection,
+  });
   if (!pair.serverClosed && pair.server.inFlight > (FUZZ_SETTINGS.maxCalls as number))
     throw new Error(`${pair.server.inFlight} calls in flight`);
   const outcome = outcomeOf(pair.serverClosed);
   pair.server.close('the case is over');
   pair.wire.pass(20);
   checkNothingIsLeft(pair, pair.server.inFlight);
-  if (pair.load.openCalls !== 0) throw new Error(`${pair.load.openCalls} calls are counted for the server, and there is none`);
+  if (pair.load.openCalls !== 0)
+    throw new Error(`${pair.load.openCalls} calls are counted for the server, and there is none`);
   return { frames: fed, outcome };
 }
 
@@ -39,7 +44,11 @@ export async function fuzzClient(corpus: readonly Conversation[], dice: Dice): P
   const calls: FuzzCall[] = [];
   for (const method of isOpen ? conversation.methods : []) {
     const call = new FuzzCall(method, dice.pick(['all', 'some', 'nothing']));
-    startCall(pair, call, { size: dice.pick([0, 10, 20_000]), items: dice.below(3), timeoutMs: dice.pick([0, 0, 5, 1_000]) });
+    startCall(pair, call, {
+      size: dice.pick([0, 10, 20_000]),
+      items: dice.below(3),
+      timeoutMs: dice.pick([0, 0, 5, 1_000]),
+    });
     calls.push(call);
   }
   const frames = mutateFrames(isOpen ? rest : conversation.toClient, dice.pick(corpus).toClient, dice);
@@ -67,12 +76,17 @@ interface Feeding {
 }
 
 /** Gives frames, cut and joined like packets, and lets time, ticks and promises move in between. */
-async function feed(pair: CallPair, frames: readonly LaneFrame[], { dice, give, connection, turn }: Feeding): Promise<number> {
+async function feed(
+  pair: CallPair,
+  frames: readonly LaneFrame[],
+  { dice, give, connection, turn }: Feeding,
+): Promise<number> {
   let fed = 0;
   for (let i = 0; i < frames.length && !connection.closed; ) {
     const { lane } = frames[i] as LaneFrame;
     const chunk = [(frames[i++] as LaneFrame).bytes];
-    while (i < frames.length && (frames[i] as LaneFrame).lane === lane && dice.chance(0.5)) chunk.push((frames[i++] as LaneFrame).bytes);
+    while (i < frames.length && (frames[i] as LaneFrame).lane === lane && dice.chance(0.5))
+      chunk.push((frames[i++] as LaneFrame).bytes);
     fed += chunk.length;
     const bytes = chunk.length === 1 ? (chunk[0] as Buffer) : Buffer.concat(chunk);
     const at = dice.chance(0.2) ? dice.below(bytes.length + 1) : bytes.length;
@@ -103,7 +117,8 @@ function check(connection: CallConnection): void {
   const most = 4 * connectionCreditBytes + maxCalls * (2 * 16_640 + 1_024 + callCreditBytes);
   if (connection.unfinished.bytes < 0 || connection.unfinished.bytes > most)
     throw new Error(`${connection.unfinished.bytes} bytes of unfinished messages are kept`);
-  if (connection.lanes.length > connection.settings.maxLanes) throw new Error(`${connection.lanes.length} lanes are open`);
+  if (connection.lanes.length > connection.settings.maxLanes)
+    throw new Error(`${connection.lanes.length} lanes are open`);
 }
 
 function checkNothingIsLeft(pair: CallPair, inFlight: number): void {
@@ -114,7 +129,8 @@ function checkNothingIsLeft(pair: CallPair, inFlight: number): void {
 
 function outcomeOf(closed: { readonly code: number; readonly reason: string } | undefined): string {
   if (closed === undefined) return 'lives';
-  if (!ALLOWED.includes(closed.code)) throw new Error(`the connection was closed with ${closed.code}: ${closed.reason}`);
+  if (!ALLOWED.includes(closed.code))
+    throw new Error(`the connection was closed with ${closed.code}: ${closed.reason}`);
   if (closed.reason === '') throw new Error('the connection was closed without a reason');
   return closed.reason
     .replaceAll(/\d+/g, 'N')

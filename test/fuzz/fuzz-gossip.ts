@@ -3,7 +3,11 @@ import { ByteReader, MalformedBytesError } from '../../src/base/util/byte-reader
 import { ByteWriter } from '../../src/base/util/byte-writer.ts';
 import { GossipCipher } from '../../src/cluster/security/gossip-cipher.ts';
 import { createKeyring, gossipKey } from '../../src/cluster/security/keyring.ts';
-import { type KeysAndExpulsions, readKeysAndExpulsions, writeKeysAndExpulsions } from '../../src/cluster/security/keys-and-expulsions.ts';
+import {
+  type KeysAndExpulsions,
+  readKeysAndExpulsions,
+  writeKeysAndExpulsions,
+} from '../../src/cluster/security/keys-and-expulsions.ts';
 import { TrustStore } from '../../src/cluster/security/trust-store.ts';
 import type { SwimEffect } from '../../src/cluster/swim/effects.ts';
 import { joinReplyCodec, joinRequestCodec, syncReplyCodec, syncRequestCodec } from '../../src/cluster/swim/exchange.ts';
@@ -28,13 +32,15 @@ function fuzzDatagrams(_: unknown, dice: Dice): CaseResult {
     if (typeof datagram === 'string') continue;
     read++;
     if (datagram.parts.length > MAX_PARTS) throw new Error(`${datagram.parts.length} parts were read`);
-    if (datagram.parts.filter(({ kind }) => kind === 'ping' || kind === 'pingRequest').length > 1) throw new Error('two pings were read');
+    if (datagram.parts.filter(({ kind }) => kind === 'ping' || kind === 'pingRequest').length > 1)
+      throw new Error('two pings were read');
     const writer = new ByteWriter(256);
     writeHeader(writer, datagram.header);
     for (const part of datagram.parts) writePart(writer, part);
     const again = readDatagram(writer.take());
     if (typeof again === 'string' || again.dropped.length > 0) throw new Error('what was read cannot be read again');
-    if (JSON.stringify(again.parts) !== JSON.stringify(datagram.parts)) throw new Error('a part changed on its second way');
+    if (JSON.stringify(again.parts) !== JSON.stringify(datagram.parts))
+      throw new Error('a part changed on its second way');
   }
   return { frames: INPUTS, outcome: read === INPUTS ? 'all read' : 'some refused' };
 }
@@ -85,7 +91,8 @@ function fuzzEngine(_: unknown, dice: Dice): CaseResult {
   check(swim.start(0), false);
   for (let i = 0; i < INPUTS; i++) {
     given++;
-    if (dice.chance(0.9)) check(swim.handleDatagram(mutatedDatagram(dice), dice.pick(['stranger:9', 'b:2']), engine.now), true);
+    if (dice.chance(0.9))
+      check(swim.handleDatagram(mutatedDatagram(dice), dice.pick(['stranger:9', 'b:2']), engine.now), true);
     else exchange(engine, dice, (effects) => check(effects, false));
     if (dice.chance(0.2)) engine.pass(dice.pick([1, 50, 200, 3_000]));
     const { remembered } = swim.stats();
@@ -119,7 +126,8 @@ function fuzzTrust(_: unknown, dice: Dice): CaseResult {
     if (!keys || keys.isConfigured) throw new Error('a node gave its keys up');
     if (expulsions.length > 256) throw new Error(`${expulsions.length} expulsions are kept`);
     const sent = securityBytes(trust.snapshot());
-    if (!securityBytes(readKeysAndExpulsions(new ByteReader(sent))).equals(sent)) throw new Error('a state changed on its second way');
+    if (!securityBytes(readKeysAndExpulsions(new ByteReader(sent))).equals(sent))
+      throw new Error('a state changed on its second way');
   }
   return { frames: INPUTS, outcome: read > 0 ? 'some read' : 'none read' };
 }
@@ -176,7 +184,10 @@ function mutatedDatagram(dice: Dice): Buffer {
   const datagram = dice.pick(corpus.datagrams);
   if (dice.chance(0.1)) return datagram;
   if (dice.chance(0.1))
-    return Buffer.concat([datagram, ...Array.from({ length: dice.below(20) }, () => partsOf(dice.pick(corpus.datagrams)))]);
+    return Buffer.concat([
+      datagram,
+      ...Array.from({ length: dice.below(20) }, () => partsOf(dice.pick(corpus.datagrams))),
+    ]);
   return mutateBytes(datagram, dice);
 }
 
@@ -217,6 +228,10 @@ const expulsion = {
 const SECURITY_SAMPLES: readonly Buffer[] = [
   { keys: { ...createKeyring(''), key: KEY }, keyAgeMs: 5, expulsions: [] },
   { keys: { ...createKeyring('ab'), key: KEY, generation: 3 }, keyAgeMs: 5_000, expulsions: [expulsion] },
-  { keys: { ...createKeyring(''), key: KEY, phase: 'using' as const, previous: OTHER_KEY }, keyAgeMs: 0, expulsions: [] },
+  {
+    keys: { ...createKeyring(''), key: KEY, phase: 'using' as const, previous: OTHER_KEY },
+    keyAgeMs: 0,
+    expulsions: [],
+  },
   { keys: undefined, keyAgeMs: 0, expulsions: [expulsion, { ...expulsion, nodeId: 'c', isExpelled: false }] },
 ].map(securityBytes);

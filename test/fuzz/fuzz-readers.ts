@@ -119,7 +119,9 @@ const tree = {
     { kind: 'node', children: [{ kind: 'leaf', value: 2 }] },
   ],
 };
-const many = Object.fromEntries(Array.from({ length: 30 }, (_, i) => [`f${String(i).padStart(2, '0')}`, i < 28 ? i : 'x']));
+const many = Object.fromEntries(
+  Array.from({ length: 30 }, (_, i) => [`f${String(i).padStart(2, '0')}`, i < 28 ? i : 'x']),
+);
 
 const ANYTHING: StandardSchema = { '~standard': { version: 1, validate: (value) => ({ value }) } };
 

@@ -59,7 +59,9 @@ export async function fuzz(options: FuzzOptions): Promise<FuzzReport> {
     );
     const tookMs = cpuMs() - startedAt;
     if (tookMs > maxCaseMs)
-      throw new Error(`A case of ${name} took ${Math.round(tookMs)} ms; to see it again: --seed ${seed} --case ${index}`);
+      throw new Error(
+        `A case of ${name} took ${Math.round(tookMs)} ms; to see it again: --seed ${seed} --case ${index}`,
+      );
     slowestCaseMs = Math.max(slowestCaseMs, tookMs);
     outcomes.set(`${name}: ${result.outcome}`, (outcomes.get(`${name}: ${result.outcome}`) ?? 0) + 1);
     given += result.frames;
@@ -80,8 +82,11 @@ async function runCase(name: string, run: () => CaseResult | Promise<CaseResult>
   try {
     return await run();
   } catch (error) {
-    throw new Error(`A case of ${name} failed; to see it again: ${again}\n${error instanceof Error ? error.stack : String(error)}`, {
-      cause: error,
-    });
+    throw new Error(
+      `A case of ${name} failed; to see it again: ${again}\n${error instanceof Error ? error.stack : String(error)}`,
+      {
+        cause: error,
+      },
+    );
   }
 }

@@ -2,7 +2,13 @@ import { ByteWriter } from '../../src/base/util/byte-writer.ts';
 import { PartitionDetector } from '../../src/cluster/failure-detector/partition.ts';
 import { PhiDetector } from '../../src/cluster/failure-detector/phi.ts';
 import type { SwimEffect, SwimTimer } from '../../src/cluster/swim/effects.ts';
-import { type JoinRequest, joinReplyCodec, joinRequestCodec, syncReplyCodec, syncRequestCodec } from '../../src/cluster/swim/exchange.ts';
+import {
+  type JoinRequest,
+  joinReplyCodec,
+  joinRequestCodec,
+  syncReplyCodec,
+  syncRequestCodec,
+} from '../../src/cluster/swim/exchange.ts';
 import { resolveSwimSettings } from '../../src/cluster/swim/settings.ts';
 import { Swim } from '../../src/cluster/swim/swim.ts';
 import type { Codec } from '../../src/rpc/wire/method.ts';
@@ -98,7 +104,10 @@ export function recordGossip(seed: number): GossipCorpus {
         recorded.joinReplies.push(encode(joinReplyCodec, effect.reply));
         if (effect.token in [...engines.keys()]) {
           const newcomer = [...engines.values()][effect.token] as FuzzEngine;
-          carryOut(newcomer, newcomer.take(newcomer.swim.handleJoinReply(effect.reply, newcomer.firstRequest, newcomer.now)));
+          carryOut(
+            newcomer,
+            newcomer.take(newcomer.swim.handleJoinReply(effect.reply, newcomer.firstRequest, newcomer.now)),
+          );
         }
       }
     }

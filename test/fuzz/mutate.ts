@@ -8,7 +8,9 @@ export function mutateFrames(frames: readonly LaneFrame[], others: readonly Lane
   const rounds = 1 + dice.below(1 + Math.ceil(frames.length / 8));
   for (let i = 0; i < rounds && mutated.length > 0; i++) dice.pick(LIST_MUTATIONS)(mutated, others, dice);
   const part = dice.pick([0.02, 0.1, 0.5]);
-  return mutated.map((frame) => (dice.chance(part) ? { lane: frame.lane, bytes: mutateFrame(frame.bytes, dice) } : frame));
+  return mutated.map((frame) =>
+    dice.chance(part) ? { lane: frame.lane, bytes: mutateFrame(frame.bytes, dice) } : frame,
+  );
 }
 
 /** Changes the bytes of one frame, header included. */
@@ -57,13 +59,20 @@ const LIST_MUTATIONS: readonly ListMutation[] = [
   },
   // a frame of nobody
   (frames, _, dice) => {
-    const bytes = withHeader(dice.bytes(dice.below(60)), { type: dice.below(16), flags: dice.below(256), callId: dice.below(6) });
+    const bytes = withHeader(dice.bytes(dice.below(60)), {
+      type: dice.below(16),
+      flags: dice.below(256),
+      callId: dice.below(6),
+    });
     frames.splice(dice.below(frames.length), 0, { lane: dice.below(4), bytes });
   },
   // credit
   (frames, _, dice) => {
     const payload = hostileVarint(dice);
-    frames.splice(dice.below(frames.length), 0, { lane: 0, bytes: withHeader(payload, { type: 8, flags: 0, callId: dice.below(4) }) });
+    frames.splice(dice.below(frames.length), 0, {
+      lane: 0,
+      bytes: withHeader(payload, { type: 8, flags: 0, callId: dice.below(4) }),
+    });
   },
 ];
 
@@ -146,6 +155,8 @@ function withHeader(payload: Buffer, header: { type: number; flags: number; call
 function hostileVarint(dice: Dice): Buffer {
   if (dice.chance(0.3)) return Buffer.alloc(1 + dice.below(12), dice.pick([0x80, 0xff]));
   const writer = new ByteWriter(16);
-  writer.writeVarint(dice.pick([0, 1, 127, 128, 16_384, 65_536, 2 ** 28, 2 ** 31, 2 ** 32, 2 ** 40, Number.MAX_SAFE_INTEGER]));
+  writer.writeVarint(
+    dice.pick([0, 1, 127, 128, 16_384, 65_536, 2 ** 28, 2 ** 31, 2 ** 32, 2 ** 40, Number.MAX_SAFE_INTEGER]),
+  );
   return writer.take();
 }

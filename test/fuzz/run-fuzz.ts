@@ -48,7 +48,8 @@ const report = await fuzz({
   },
 });
 const seconds = (performance.now() - startedAt) / 1_000;
-for (const [outcome, count] of [...report.outcomes].sort((a, b) => b[1] - a[1])) console.log(`${String(count).padStart(9)}  ${outcome}`);
+for (const [outcome, count] of [...report.outcomes].sort((a, b) => b[1] - a[1]))
+  console.log(`${String(count).padStart(9)}  ${outcome}`);
 console.log(
   `${report.frames.toLocaleString('en')} frames in ${report.cases.toLocaleString('en')} cases, ${seconds.toFixed(1)} s, seed ${seed}: nothing thrown, nothing left behind; slowest case ${report.slowestCaseMs.toFixed(0)} ms, ${memory()} MB in use`,
 );
@@ -60,7 +61,8 @@ function memory(): number {
   const { heapUsed, arrayBuffers } = process.memoryUsage();
   const megabytes = Math.round((heapUsed + arrayBuffers) / 1e6);
   firstBytes ||= megabytes;
-  if (megabytes > firstBytes + 100) throw new Error(`Memory grew from ${firstBytes} to ${megabytes} MB: cases leave something behind`);
+  if (megabytes > firstBytes + 100)
+    throw new Error(`Memory grew from ${firstBytes} to ${megabytes} MB: cases leave something behind`);
   return megabytes;
 }
 

@@ -24,6 +24,10 @@ describe('the build', () => {
       ['rm dist/a.ts', true],
       ['true', false],
     ])
-      assert.equal(String(execSync(`${change} && '${process.execPath}' scripts/build.mjs`, { cwd })).includes('built'), builds, change);
+      assert.equal(
+        String(execSync(`${change} && '${process.execPath}' scripts/build.mjs`, { cwd })).includes('built'),
+        builds,
+        change,
+      );
   });
 });

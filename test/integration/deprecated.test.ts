@@ -19,8 +19,23 @@ import {
   type ServerOptions,
   withMetadata,
 } from 'rpcnet';
-import { ClusterClient, ClusterMembership, type ClusterOptions, NodeRegistry, type Strategy, WorkerRegistry } from 'rpcnet/cluster';
-import { ClusterSimulation, createMemoryNetwork, FakeClock, InvariantError, MemoryNames, seededRandom, TestNetwork } from 'rpcnet/testing';
+import {
+  ClusterClient,
+  ClusterMembership,
+  type ClusterOptions,
+  NodeRegistry,
+  type Strategy,
+  WorkerRegistry,
+} from 'rpcnet/cluster';
+import {
+  ClusterSimulation,
+  createMemoryNetwork,
+  FakeClock,
+  InvariantError,
+  MemoryNames,
+  seededRandom,
+  TestNetwork,
+} from 'rpcnet/testing';
 
 const IDENTITY = { cert: 'any', key: 'any', ca: 'any' };
 const ECHO = rawMethod('Echo.one');
@@ -74,7 +89,11 @@ describe('interceptor objects', () => {
     const outer: ClientInterceptor = { unary: (call, next) => next(withMetadata(call, { who: 'outer' })) };
     const replace: ServerInterceptor = {
       unary: (call, next) =>
-        next('request' in call ? { ...call, request: Buffer.from(metadataText(call.context.metadata, 'who') ?? '') } : call),
+        next(
+          'request' in call
+            ? { ...call, request: Buffer.from(metadataText(call.context.metadata, 'who') ?? '') }
+            : call,
+        ),
     };
     const { network, client } = await startPair({ interceptors: [replace] }, { interceptors: [outer, inner] });
     assert.deepEqual(await network.run(callEachKind(client)), ['outer, inner', 'a,a', 'a,b', 'a,b']);
@@ -97,7 +116,10 @@ describe('interceptor objects', () => {
     const { network, server, client } = await startPair({ interceptors: [guard] });
     server.registerMethod({ kind: 'serverStreaming', method: TWICE, handle: () => assert.fail(thrown) });
     await assert.rejects(network.run(textOf(client.bidirectional(EACH, [A]))), { code: 'PERMISSION_DENIED' });
-    await assert.rejects(network.run(textOf(client.serverStreaming(TWICE, A))), { code: 'INTERNAL', message: /^(?!.*secret)/ });
+    await assert.rejects(network.run(textOf(client.serverStreaming(TWICE, A))), {
+      code: 'INTERNAL',
+      message: /^(?!.*secret)/,
+    });
     assert.equal(caught, thrown);
   });
 
@@ -122,7 +144,13 @@ describe('interceptor objects', () => {
 });
 
 describe('earlier options of servers and clients', () => {
-  const connection = { maxMetadataBytes: 99, callCreditBytes: 70_000, connectionCreditBytes: 80_000, maxLanes: 3, keepAliveMs: 5 };
+  const connection = {
+    maxMetadataBytes: 99,
+    callCreditBytes: 70_000,
+    connectionCreditBytes: 80_000,
+    maxLanes: 3,
+    keepAliveMs: 5,
+  };
   const shared = { ...connection, livenessTimeoutMs: 6, idleTimeoutMs: 70 };
 
   it('become the settings of a server', () => {
@@ -190,11 +218,16 @@ describe('earlier options of a cluster', () => {
 
   it('reach the checks of the current ones', async () => {
     const { network, server } = await startPair();
-    for (const [options, message] of wrong) await assert.rejects(network.run(server.enableCluster(options)), { message });
+    for (const [options, message] of wrong)
+      await assert.rejects(network.run(server.enableCluster(options)), { message });
   });
 
   it('bind gossip, and have a minority refuse changes until acceptSize', async () => {
-    const options = { gossip: { key }, membership: { profile: 'local' }, partition: { graceMs: 5000, readOnly: true } } as const;
+    const options = {
+      gossip: { key },
+      membership: { profile: 'local' },
+      partition: { graceMs: 5000, readOnly: true },
+    } as const;
     const { network, cluster } = await startCluster(options, { gossip: { key, bind: 'caller:7946' } });
     assert.equal(cluster.node('caller')?.gossipAddress, 'caller:7946');
     await network.advance(10_000);
@@ -270,9 +303,14 @@ describe('earlier members of a cluster', () => {
 describe('earlier names of rpcnet/testing', () => {
   it('run a node on a memory network', async () => {
     const memory = createMemoryNetwork({ clock: new FakeClock(), random: seededRandom(1) });
-    await using server = new Server({ ...IDENTITY, transport: memory.transport({ host: 'a', certificate: { commonName: 'a' } }) });
+    await using server = new Server({
+      ...IDENTITY,
+      transport: memory.transport({ host: 'a', certificate: { commonName: 'a' } }),
+    });
     await server.listen('a:4000');
-    const cluster = await ClusterMembership.start(server, memory.datagrams({ host: 'a' }), { gossip: { bind: 'a:4001' } });
+    const cluster = await ClusterMembership.start(server, memory.datagrams({ host: 'a' }), {
+      gossip: { bind: 'a:4001' },
+    });
     assert.equal(cluster.nodes()[0]?.gossipAddress, 'a:4001');
     await cluster.close();
   });
@@ -323,7 +361,9 @@ async function startPair(serverOptions: Partial<ServerOptions> = {}, clientOptio
 async function startCluster(shared: ClusterOptions = {}, ofCaller: ClusterOptions = {}) {
   const network = new TestNetwork();
   const join = async (nodeId: string, options: ClusterOptions): Promise<ClusterMembership> =>
-    network.run((await startServer(network, nodeId)).enableCluster({ ...shared, ...options, nodeId, seeds: ['a:4000'] }));
+    network.run(
+      (await startServer(network, nodeId)).enableCluster({ ...shared, ...options, nodeId, seeds: ['a:4000'] }),
+    );
   for (const nodeId of ['a', 'b']) await join(nodeId, { tags: { role: 'worker' } });
   const cluster = await join('caller', ofCaller);
   await network.run(cluster.ready({ minNodes: 3 }));

@@ -33,7 +33,11 @@ describe('the runner of the tests', () => {
     const cwd = generatorProject({ 'test/own/slow.test.ts': SLOW_CLEANUP });
     for (const path of ['scripts', 'test/support']) symlinkSync(join(REPOSITORY, path), join(cwd, path));
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined, RPCNET_TEST_EXIT_MS: '2000' };
-    const { status, stdout } = spawnSync(process.execPath, ['scripts/run-tests.mjs', 'own'], { cwd, env, encoding: 'utf8' });
+    const { status, stdout } = spawnSync(process.execPath, ['scripts/run-tests.mjs', 'own'], {
+      cwd,
+      env,
+      encoding: 'utf8',
+    });
     assert.equal(status, 0, stdout);
   });
 
@@ -49,6 +53,9 @@ describe('the runner of the tests', () => {
         timeout: 60_000,
       });
       assert.equal(status, 1);
-      assert.match(stdout, /FAILED leaves a server open.*the assertion.*src\/base\/errors\/expect\.ts:\d+.*\n1 passed/s);
+      assert.match(
+        stdout,
+        /FAILED leaves a server open.*the assertion.*src\/base\/errors\/expect\.ts:\d+.*\n1 passed/s,
+      );
     });
 });

@@ -30,13 +30,24 @@ describe('the code blocks of the manual', () => {
         untyped.set(`${nameOf(page)}/${name}`, missingPackages(code));
       }
       // The generator needs the types of a package that a definition imports. test/ecosystem has them.
-      const input = [...files].flatMap(([name, code]) => (name.endsWith('.rpc.ts') && missingPackages(code).length === 0 ? name : []));
+      const input = [...files].flatMap(([name, code]) =>
+        name.endsWith('.rpc.ts') && missingPackages(code).length === 0 ? name : [],
+      );
       if (input.length === 0) continue;
-      const { diagnostics } = await generate({ cwd: join(cwd, nameOf(page)), input, output: 'generated', importExtension: 'js' });
+      const { diagnostics } = await generate({
+        cwd: join(cwd, nameOf(page)),
+        input,
+        output: 'generated',
+        importExtension: 'js',
+      });
       problems.push(...diagnostics.map((diagnostic) => `${nameOf(page)}/: ${JSON.stringify(diagnostic)}`));
     }
     installPackages(cwd);
-    writeIn(cwd, 'packages.d.ts', [...new Set([...untyped.values()].flat())].map((name) => `declare module '${name}';\n`).join(''));
+    writeIn(
+      cwd,
+      'packages.d.ts',
+      [...new Set([...untyped.values()].flat())].map((name) => `declare module '${name}';\n`).join(''),
+    );
     const { stdout } = spawnSync(process.execPath, [TYPESCRIPT_7.path, '--pretty', 'false'], { cwd, encoding: 'utf8' });
     // Without a package's types, the parameters of its callbacks have none either.
     const isForLackOfTypes = (line: string): boolean =>
@@ -46,7 +57,8 @@ describe('the code blocks of the manual', () => {
 
   for (const page of pages) {
     it(`compile in ${page}`, () => {
-      const isOfOtherPage = (line: string): boolean => pages.some((other) => other !== page && line.startsWith(`${nameOf(other)}/`));
+      const isOfOtherPage = (line: string): boolean =>
+        pages.some((other) => other !== page && line.startsWith(`${nameOf(other)}/`));
       assert.deepEqual(
         problems.filter((line) => !isOfOtherPage(line)),
         [],
@@ -56,7 +68,9 @@ describe('the code blocks of the manual', () => {
     it(`are at most 77 columns wide, and printed tables 100, in ${page}`, () => {
       const blocks = [...readFileSync(join(REPOSITORY, page), 'utf8').matchAll(/^ *```(.*)\n([\s\S]*?)^ *```$/gm)];
       assert.deepEqual(
-        blocks.flatMap(([, language = '', code = '']) => code.split('\n').filter((line) => [...line].length > maxColumns(language, line))),
+        blocks.flatMap(([, language = '', code = '']) =>
+          code.split('\n').filter((line) => [...line].length > maxColumns(language, line)),
+        ),
         [],
       );
     });

@@ -19,7 +19,9 @@ it('values of another realm travel like any others', async () => {
 });
 
 it('errors of another realm are recognized', () => {
-  const { code, message } = RpcError.from(runInNewContext("Object.assign(new Error('too slow'), { name: 'TimeoutError' })"));
+  const { code, message } = RpcError.from(
+    runInNewContext("Object.assign(new Error('too slow'), { name: 'TimeoutError' })"),
+  );
   assert.deepEqual([code, message], ['DEADLINE_EXCEEDED', 'too slow']);
 });
 

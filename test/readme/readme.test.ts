@@ -39,7 +39,10 @@ describe('a project made by rpcnet init', () => {
       'node_modules/.package-lock.json',
       JSON.stringify(lockOf(`https://registry.npmjs.org/rpcnet/-/rpcnet-${version}.tgz`)),
     );
-    assert.match(await project.run('npx rpcnet init hello --no-install'), /Next:\n {2}cd hello\n {2}npm install\n {2}npm start\n$/);
+    assert.match(
+      await project.run('npx rpcnet init hello --no-install'),
+      /Next:\n {2}cd hello\n {2}npm install\n {2}npm start\n$/,
+    );
     assert.equal(await dependencyOf('hello'), `^${version}`);
     const { program, url } = await start('hello', 'npm start');
     const greet = async (): Promise<string> => (await fetch(`${url}/greet?name=Ada`)).json() as Promise<string>;
@@ -214,15 +217,26 @@ function lockOf(resolved: string): unknown {
 }
 
 async function dependencyOf(folder: string): Promise<string | undefined> {
-  const manifest = JSON.parse(await project.run(`cat ${folder}/package.json`)) as { readonly dependencies: Record<string, string> };
+  const manifest = JSON.parse(await project.run(`cat ${folder}/package.json`)) as {
+    readonly dependencies: Record<string, string>;
+  };
   return manifest.dependencies.rpcnet;
 }
 
 /** Starts the gateway and workers of a project on free ports, and waits until they are ready. */
-async function start(folder: string, command: string): Promise<{ readonly program: RunningProgram; readonly url: string }> {
+async function start(
+  folder: string,
+  command: string,
+): Promise<{ readonly program: RunningProgram; readonly url: string }> {
   const [gateway, http] = await freePorts(2);
   const program = project.start(`cd ${folder} && export SEED=127.0.0.1:${gateway} PORT=${http} && ${command}`);
-  for (const text of ['The gateway is ready', 'nodeJoined worker-1', 'nodeJoined worker-2', 'worker-1 is ready', 'worker-2 is ready'])
+  for (const text of [
+    'The gateway is ready',
+    'nodeJoined worker-1',
+    'nodeJoined worker-2',
+    'worker-1 is ready',
+    'worker-2 is ready',
+  ])
     await program.waitFor(text);
   return { program, url: `http://127.0.0.1:${http}` };
 }

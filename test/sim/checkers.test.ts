@@ -19,7 +19,10 @@ describe('each checker bites when an engine breaks its rule in the middle of a r
     const simulation = formed();
     simulation.node('node-3').setTags({ turn: '1' });
     simulation.run(5000);
-    afterTimers(simulation.node('node-1'), (effects) => [...effects, changed(simulation, { state: 'alive', incarnation: 0 })]);
+    afterTimers(simulation.node('node-1'), (effects) => [
+      ...effects,
+      changed(simulation, { state: 'alive', incarnation: 0 }),
+    ]);
     bites(simulation, 'monotoneVersion');
   });
 
@@ -31,7 +34,10 @@ describe('each checker bites when an engine breaks its rule in the middle of a r
 
   test('onlyTheOwnerRaises: a version that its owner never announced', () => {
     const simulation = formed();
-    afterTimers(simulation.node('node-1'), (effects) => [...effects, changed(simulation, { state: 'alive', incarnation: 7 })]);
+    afterTimers(simulation.node('node-1'), (effects) => [
+      ...effects,
+      changed(simulation, { state: 'alive', incarnation: 7 }),
+    ]);
     bites(simulation, 'onlyTheOwnerRaises');
   });
 
@@ -80,7 +86,10 @@ describe('each checker bites when an engine breaks its rule in the middle of a r
   test('eventOrder', () => {
     const simulation = formed();
     const node = simulation.node('node-1').swim.node('node-3') as NodeInfo;
-    afterTimers(simulation.node('node-1'), (effects) => [...effects, { kind: 'emit', event: { kind: 'nodeFailed', node }, version: 0 }]);
+    afterTimers(simulation.node('node-1'), (effects) => [
+      ...effects,
+      { kind: 'emit', event: { kind: 'nodeFailed', node }, version: 0 },
+    ]);
     bites(simulation, 'eventOrder');
   });
 
@@ -101,7 +110,10 @@ describe('each checker bites when an engine breaks its rule in the middle of a r
     const simulation = formed();
     let generation = 1_000_000;
     afterTimers(simulation.node('node-1'), (effects) => {
-      const more = Array.from({ length: 100 }, () => ({ kind: 'suspicion', key: 'x', generation: generation++ }) as const);
+      const more = Array.from(
+        { length: 100 },
+        () => ({ kind: 'suspicion', key: 'x', generation: generation++ }) as const,
+      );
       return [...effects, ...more.map((timer) => ({ kind: 'scheduleTimer', timer, afterMs: 3_600_000 }) as const)];
     });
     bites(simulation, 'bounded');
@@ -113,7 +125,8 @@ describe('each checker bites when an engine breaks its rule in the middle of a r
     const { swim } = simulation.node('node-1');
     const handleTimer = swim.handleTimer.bind(swim);
     Object.assign(swim, {
-      handleTimer: (...[timer, now]: Parameters<typeof handleTimer>) => (timer.kind === 'housekeeping' ? [] : handleTimer(timer, now)),
+      handleTimer: (...[timer, now]: Parameters<typeof handleTimer>) =>
+        timer.kind === 'housekeeping' ? [] : handleTimer(timer, now),
     });
     for (let i = 0; i < 10; i++) {
       simulation.addNode(`brief-${i}`);
@@ -127,7 +140,8 @@ describe('each checker bites when an engine breaks its rule in the middle of a r
     const simulation = formed();
     simulation.network.split([['node-1', 'node-3'], ['node-2']]);
     simulation.node('node-2').setTags({ turn: '1' });
-    const wait = (): unknown => simulation.runUntil(() => simulation.isConverged(), { withinMs: 60_000, everyMs: 100, what: 'one view' });
+    const wait = (): unknown =>
+      simulation.runUntil(() => simulation.isConverged(), { withinMs: 60_000, everyMs: 100, what: 'one view' });
     assert.throws(wait, /Seed 1: one view was not reached within 60000 ms/);
   });
 });

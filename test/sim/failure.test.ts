@@ -23,7 +23,9 @@ simulate('every survivor hears of a crash as suspect, then failed, once each', 8
   simulation.crash('node-5');
   simulation.run(40_000);
   for (const node of simulation.running()) {
-    const told = node.events.filter(({ event }) => 'node' in event && event.node.nodeId === 'node-5').map(({ event }) => event.kind);
+    const told = node.events
+      .filter(({ event }) => 'node' in event && event.node.nodeId === 'node-5')
+      .map(({ event }) => event.kind);
     assert.deepEqual(told, ['nodeJoined', 'nodeSuspect', 'nodeFailed']);
   }
 });
@@ -32,9 +34,13 @@ simulate('a node cut off for a short time is suspected, refutes, and is never ca
   const simulation = formed(seed, 6);
   const others = ['node-1', 'node-2', 'node-4', 'node-5', 'node-6'];
   const cut = simulation.network.partition(['node-3'], others);
-  simulation.runUntil(() => others.some((id) => simulation.seenBy(id, 'node-3') === 'suspect'), { withinMs: 6000, what: 'a suspicion' });
+  simulation.runUntil(() => others.some((id) => simulation.seenBy(id, 'node-3') === 'suspect'), {
+    withinMs: 6000,
+    what: 'a suspicion',
+  });
   cut.remove();
-  const isCalm = (): boolean => simulation.running().every((node) => node.nodes().every(({ state }) => state === 'alive'));
+  const isCalm = (): boolean =>
+    simulation.running().every((node) => node.nodes().every(({ state }) => state === 'alive'));
   simulation.runUntil(isCalm, { withinMs: 6000, what: 'the end of all suspicions' });
   // A node that never heard of the suspicion may miss the refutation too, until it exchanges views.
   simulation.runUntil(() => simulation.isConverged(), { withinMs: 45_000, everyMs: 100, what: 'one view' });
@@ -88,7 +94,10 @@ simulate('a node that is blocked a quarter of the time makes no healthy node sus
     simulation.run(20_000);
   }
   for (const node of simulation.running()) {
-    const events = [...simulation.eventsOf(node.nodeId, 'nodeSuspect'), ...simulation.eventsOf(node.nodeId, 'nodeFailed')];
+    const events = [
+      ...simulation.eventsOf(node.nodeId, 'nodeSuspect'),
+      ...simulation.eventsOf(node.nodeId, 'nodeFailed'),
+    ];
     const accused = new Set(events.map((event) => event.node.nodeId));
     assert.ok([...accused].every((nodeId) => nodeId === 'node-5'));
   }
@@ -104,7 +113,8 @@ simulate('a crash loop under new names leaves a bounded memory, and joining goes
   }
   simulation.run(60_000);
   assert.ok(simulation.isConverged());
-  for (const node of simulation.running()) assert.ok(node.swim.stats().remembered <= 24, `${node.swim.stats().remembered} entries`);
+  for (const node of simulation.running())
+    assert.ok(node.swim.stats().remembered <= 24, `${node.swim.stats().remembered} entries`);
 });
 
 function formed(seed: number, nodes: number, loss = 0): ClusterSimulation {

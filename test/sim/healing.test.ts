@@ -34,11 +34,15 @@ simulate('joining the seeds again heals a partition, alone', 5, (seed) => {
   simulation.runUntil(() => simulation.isConverged(), { withinMs: 180_000, everyMs: 100, what: 'one view' });
 });
 
-simulate('a node that was declared dead and does not know it is back by the answer that tells it so, alone', 5, (seed) => {
-  const simulation = zombie(seed, { youAre: true });
-  simulation.runUntil(() => simulation.isConverged(), { withinMs: 10_000, everyMs: 100, what: 'the return' });
-  for (const id of OTHERS) assert.equal(simulation.eventsOf(id, 'nodeRecovered').length, 1);
-});
+simulate(
+  'a node that was declared dead and does not know it is back by the answer that tells it so, alone',
+  5,
+  (seed) => {
+    const simulation = zombie(seed, { youAre: true });
+    simulation.runUntil(() => simulation.isConverged(), { withinMs: 10_000, everyMs: 100, what: 'the return' });
+    for (const id of OTHERS) assert.equal(simulation.eventsOf(id, 'nodeRecovered').length, 1);
+  },
+);
 
 simulate('without that answer, and with the other ways closed, it stays dead to the others', 2, (seed) => {
   const simulation = zombie(seed, {});
@@ -47,7 +51,10 @@ simulate('without that answer, and with the other ways closed, it stays dead to 
 });
 
 /** A cluster of 4 and 3 that are cut off from each other until each side holds the other for failed. */
-function apart(seed: number, ways: Ways): { simulation: ClusterSimulation; groupA: string[]; groupB: string[]; dropped: () => number } {
+function apart(
+  seed: number,
+  ways: Ways,
+): { simulation: ClusterSimulation; groupA: string[]; groupB: string[]; dropped: () => number } {
   const { simulation, dropped } = formed(seed, ways);
   const ids = simulation.running().map((node) => node.nodeId);
   const [groupA, groupB] = [ids.slice(0, 4), ids.slice(4)];
@@ -65,7 +72,8 @@ function zombie(seed: number, ways: Ways): ClusterSimulation {
   simulation.pause('node-4', 60_000);
   simulation.run(59_900);
   cut.remove();
-  for (const id of OTHERS) assert.deepEqual([simulation.seenBy(id, 'node-4'), simulation.seenBy('node-4', id)], ['failed', 'alive']);
+  for (const id of OTHERS)
+    assert.deepEqual([simulation.seenBy(id, 'node-4'), simulation.seenBy('node-4', id)], ['failed', 'alive']);
   simulation.run(200);
   return simulation;
 }
@@ -92,7 +100,8 @@ function deafToYouAre({ swim }: SimulatedNode): () => number {
   const handle = swim.handleDatagram.bind(swim);
   swim.handleDatagram = (bytes, from, now) => {
     const datagram = readDatagram(bytes);
-    if (typeof datagram === 'string' || !datagram.parts.some((part) => part.kind === 'youAre')) return handle(bytes, from, now);
+    if (typeof datagram === 'string' || !datagram.parts.some((part) => part.kind === 'youAre'))
+      return handle(bytes, from, now);
     dropped += 1;
     return [];
   };

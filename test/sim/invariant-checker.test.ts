@@ -43,7 +43,9 @@ describe('each rule of the checker bites', () => {
   test('illegalPair: a node goes from alive to failed, or from left to suspect, at one step', () => {
     assert.throws(() => observing(at(5, 1, 'alive')).observe('observer', at(5, 2, 'failed')), { rule: 'illegalPair' });
     assert.throws(() => observing(at(5, 1, 'left')).observe('observer', at(5, 2, 'suspect')), { rule: 'illegalPair' });
-    assert.throws(() => observing(at(5, 1, 'failed')).observe('observer', at(5, 2, 'suspect')), { rule: 'illegalPair' });
+    assert.throws(() => observing(at(5, 1, 'failed')).observe('observer', at(5, 2, 'suspect')), {
+      rule: 'illegalPair',
+    });
   });
 
   test('onlyTheOwnerRaises: a version was never announced, or a goodbye never said', () => {
@@ -52,7 +54,9 @@ describe('each rule of the checker bites', () => {
     const checker = begun();
     checker.begin('silent');
     checker.observe('silent', { ...at(1, 0, 'alive'), nodeId: 'silent' });
-    assert.throws(() => checker.observe('observer', { ...at(1, 0, 'left'), nodeId: 'silent' }), { rule: 'onlyTheOwnerRaises' });
+    assert.throws(() => checker.observe('observer', { ...at(1, 0, 'left'), nodeId: 'silent' }), {
+      rule: 'onlyTheOwnerRaises',
+    });
   });
 
   test('oneMeaning: one version has two sets of tags', () => {
@@ -108,7 +112,8 @@ function begun(): InvariantChecker {
   for (const observer of ['observer', 'other', 'subject']) checker.begin(observer);
   for (let epoch = 4; epoch <= 6; epoch++) {
     checker.begin('subject');
-    for (let incarnation = 0; incarnation <= 9; incarnation++) checker.observe('subject', at(epoch, incarnation, 'alive'));
+    for (let incarnation = 0; incarnation <= 9; incarnation++)
+      checker.observe('subject', at(epoch, incarnation, 'alive'));
     checker.observe('subject', at(epoch, 9, 'left'), true);
   }
   checker.begin('subject');
@@ -120,6 +125,12 @@ function at(epoch: number, incarnation: number, state: ObservedChange['state']):
 }
 
 function shown(change: ObservedChange, tag: string): NodeInfo {
-  const addresses = { address: 'h:1', gossipAddress: 'h:2', lastContactMs: undefined, hasCurrentTags: true, loadAtMs: undefined };
+  const addresses = {
+    address: 'h:1',
+    gossipAddress: 'h:2',
+    lastContactMs: undefined,
+    hasCurrentTags: true,
+    loadAtMs: undefined,
+  };
   return { ...change, ...addresses, tags: { tag }, load: 0, isLocal: false };
 }

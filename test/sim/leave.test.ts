@@ -14,16 +14,21 @@ simulate('a node that leaves is gone within 1 s and is never called failed', 5, 
   assertNoFailure(simulation);
 });
 
-simulate('a goodbye whose datagrams are partly lost still reaches all nodes, and none calls the node failed', 5, (seed) => {
-  const simulation = new ClusterSimulation({ seed, network: { loss: 0.2 } });
-  simulation.addNodes(10);
-  simulation.run(5000);
-  simulation.leave('node-7');
-  const isKnown = (): boolean => simulation.running().every((node) => simulation.seenBy(node.nodeId, 'node-7') === 'left');
-  simulation.runUntil(isKnown, { withinMs: 40_000, what: 'the goodbye' });
-  simulation.run(60_000);
-  assertNoFailure(simulation);
-});
+simulate(
+  'a goodbye whose datagrams are partly lost still reaches all nodes, and none calls the node failed',
+  5,
+  (seed) => {
+    const simulation = new ClusterSimulation({ seed, network: { loss: 0.2 } });
+    simulation.addNodes(10);
+    simulation.run(5000);
+    simulation.leave('node-7');
+    const isKnown = (): boolean =>
+      simulation.running().every((node) => simulation.seenBy(node.nodeId, 'node-7') === 'left');
+    simulation.runUntil(isKnown, { withinMs: 40_000, what: 'the goodbye' });
+    simulation.run(60_000);
+    assertNoFailure(simulation);
+  },
+);
 
 simulate('a node that left comes back under its name as one that joins', 5, (seed) => {
   const simulation = new ClusterSimulation({ seed });

@@ -9,27 +9,33 @@ for (const { what, options } of [
   { what: 'restart at another address with the clock set back', options: { hasNewAddress: true, clockBackMs: 60_000 } },
 ]) {
   for (const downMs of [10, 3000, 60_000]) {
-    simulate(`a ${what} after ${downMs} ms under the same name is one node, known everywhere within 1.5 s`, 4, (seed) => {
-      const simulation = new ClusterSimulation({ seed });
-      simulation.addNodes(8);
-      simulation.run(8000);
-      const before = simulation.node('node-4').swim.node('node-4');
-      simulation.crash('node-4');
-      simulation.run(downMs);
-      simulation.restart('node-4', options);
-      simulation.runUntil(() => simulation.isConverged(), { withinMs: 1500, what: 'the new life' });
-      simulation.run(60_000);
-      assert.ok(simulation.isConverged());
-      const after = simulation.node('node-4').swim.node('node-4');
-      assert.ok(after !== undefined && before !== undefined && after.epoch > before.epoch);
-      for (const node of simulation.running()) {
-        assert.equal(node.nodes().length, 8);
-        if (node.nodeId === 'node-4') continue;
-        const told = node.events.filter(({ event }) => 'node' in event && event.node.nodeId === 'node-4').map(({ event }) => event.kind);
-        const expected = ['nodeJoined', ...(downMs === 60_000 ? ['nodeSuspect', 'nodeFailed'] : []), 'nodeRestarted'];
-        assert.deepEqual(downMs === 3000 ? told.filter((kind) => kind !== 'nodeSuspect') : told, expected);
-      }
-    });
+    simulate(
+      `a ${what} after ${downMs} ms under the same name is one node, known everywhere within 1.5 s`,
+      4,
+      (seed) => {
+        const simulation = new ClusterSimulation({ seed });
+        simulation.addNodes(8);
+        simulation.run(8000);
+        const before = simulation.node('node-4').swim.node('node-4');
+        simulation.crash('node-4');
+        simulation.run(downMs);
+        simulation.restart('node-4', options);
+        simulation.runUntil(() => simulation.isConverged(), { withinMs: 1500, what: 'the new life' });
+        simulation.run(60_000);
+        assert.ok(simulation.isConverged());
+        const after = simulation.node('node-4').swim.node('node-4');
+        assert.ok(after !== undefined && before !== undefined && after.epoch > before.epoch);
+        for (const node of simulation.running()) {
+          assert.equal(node.nodes().length, 8);
+          if (node.nodeId === 'node-4') continue;
+          const told = node.events
+            .filter(({ event }) => 'node' in event && event.node.nodeId === 'node-4')
+            .map(({ event }) => event.kind);
+          const expected = ['nodeJoined', ...(downMs === 60_000 ? ['nodeSuspect', 'nodeFailed'] : []), 'nodeRestarted'];
+          assert.deepEqual(downMs === 3000 ? told.filter((kind) => kind !== 'nodeSuspect') : told, expected);
+        }
+      },
+    );
   }
 }
 
@@ -40,7 +46,10 @@ simulate('the only seed comes back with an empty memory and is found again', 8, 
   simulation.crash('node-1');
   simulation.run(20_000);
   simulation.restart('node-1');
-  const tookMs = simulation.runUntil(() => simulation.isConverged(), { withinMs: 60_000, what: 'the seed to be found' });
+  const tookMs = simulation.runUntil(() => simulation.isConverged(), {
+    withinMs: 60_000,
+    what: 'the seed to be found',
+  });
   assert.ok(tookMs > 0);
 });
 

@@ -10,7 +10,9 @@ export function simulate(name: string, count: number, body: (seed: number) => vo
       try {
         body(seed);
       } catch (error) {
-        throw new Error(`Seed ${seed} failed (run it alone with RPCNET_SIM_SEED=${seed}): ${String(error)}`, { cause: error });
+        throw new Error(`Seed ${seed} failed (run it alone with RPCNET_SIM_SEED=${seed}): ${String(error)}`, {
+          cause: error,
+        });
       }
     }
   });

@@ -29,7 +29,8 @@ test('the watch over the real shell bites when a node shows what it should not',
   await chaos.start(2);
   const { cluster } = chaos.running()[0] as TestNode;
   const nodes = cluster.nodes.bind(cluster);
-  const showing = (alter: (node: NodeInfo) => NodeInfo): void => void Object.assign(cluster, { nodes: () => nodes().map(alter) });
+  const showing = (alter: (node: NodeInfo) => NodeInfo): void =>
+    void Object.assign(cluster, { nodes: () => nodes().map(alter) });
   showing((node) => ({ ...node, state: 'failed' }));
   assert.throws(() => chaos.watch.check(), { rule: 'selfIsAlive' });
   showing((node) => ({ ...node, epoch: node.epoch - 1 }));
@@ -75,7 +76,10 @@ class ShellChaos {
         break;
       case 2:
         this.deeds.cut += 1;
-        this.#network.partition([someone.nodeId], this.#names.slice(0, 1 + randomInteger(this.#random, this.#names.length)));
+        this.#network.partition(
+          [someone.nodeId],
+          this.#names.slice(0, 1 + randomInteger(this.#random, this.#names.length)),
+        );
         break;
       case 3:
         this.#network.heal();
@@ -118,7 +122,10 @@ class ShellChaos {
       const sees = (own: NodeInfo): boolean =>
         active.some(
           (node) =>
-            node.nodeId === own.nodeId && node.state === 'alive' && node.epoch === own.epoch && node.incarnation === own.incarnation,
+            node.nodeId === own.nodeId &&
+            node.state === 'alive' &&
+            node.epoch === own.epoch &&
+            node.incarnation === own.incarnation,
         );
       return active.length === truth.length && truth.every(sees);
     });

@@ -13,10 +13,23 @@ const { values } = parseArgs({
   },
 });
 const connects = Number(values.connects);
-const shared = { trust: await createTrust(), transport: values.transport as 'quic' | 'tls', connects, isKept: values.keep };
-const server = startScenario('../soak/connects-process.ts', { ...shared, role: 'server', address: '' } satisfies ConnectsInput);
+const shared = {
+  trust: await createTrust(),
+  transport: values.transport as 'quic' | 'tls',
+  connects,
+  isKept: values.keep,
+};
+const server = startScenario('../soak/connects-process.ts', {
+  ...shared,
+  role: 'server',
+  address: '',
+} satisfies ConnectsInput);
 const { address } = (await server.nextMessage()) as { readonly address: string };
-const client = startScenario('../soak/connects-process.ts', { ...shared, role: 'client', address } satisfies ConnectsInput);
+const client = startScenario('../soak/connects-process.ts', {
+  ...shared,
+  role: 'client',
+  address,
+} satisfies ConnectsInput);
 const samples: ConnectsSample[] = [];
 while (samples.length === 0 || (samples.at(-1) as ConnectsSample).connects < connects) {
   const sample = (await client.nextMessage(600_000)) as ConnectsSample;

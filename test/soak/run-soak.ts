@@ -36,7 +36,9 @@ const address = server.address;
 const client = startScenario('../soak/soak-process.ts', { ...shared, role: 'client', address } satisfies SoakInput);
 listen(client, 'client', 120_000);
 for (let life = 1; Date.now() < endsAt; life++) {
-  await sleep(Math.min(endsAt - Date.now(), Number(values['kill-every-s']) * 1_000 * (0.5 + dice.below(1_000) / 1_000)));
+  await sleep(
+    Math.min(endsAt - Date.now(), Number(values['kill-every-s']) * 1_000 * (0.5 + dice.below(1_000) / 1_000)),
+  );
   if (Date.now() >= endsAt) break;
   judge.serverKilled(Date.now());
   server.child.process.kill('SIGKILL');
@@ -51,8 +53,15 @@ const verdict = judge.verdict();
 for (const line of verdict.lines) console.log(line);
 process.exit(verdict.isGood ? 0 : 1);
 
-async function startServer(at: string, life: number): Promise<{ readonly child: ChildScenario; readonly address: string }> {
-  const child = startScenario('../soak/soak-process.ts', { ...shared, role: 'server', address: at } satisfies SoakInput);
+async function startServer(
+  at: string,
+  life: number,
+): Promise<{ readonly child: ChildScenario; readonly address: string }> {
+  const child = startScenario('../soak/soak-process.ts', {
+    ...shared,
+    role: 'server',
+    address: at,
+  } satisfies SoakInput);
   const message = (await child.nextMessage()) as SoakMessage;
   if (message.kind !== 'listening') throw new Error(`The server said ${JSON.stringify(message)}`);
   // A server has nothing more to say.

@@ -65,7 +65,12 @@ async function measure(): Promise<SlowReaderResult> {
   const server = await state();
   const sentBytes = run.sentBytes() || server.sentBytes - serverBefore.sentBytes;
   const readAfterwards = await run.read();
-  return { client: { before, during }, server: { before: serverBefore.memory, during: server.memory }, sentBytes, readAfterwards };
+  return {
+    client: { before, during },
+    server: { before: serverBefore.memory, during: server.memory },
+    sentBytes,
+    readAfterwards,
+  };
 }
 
 /** Every code path once or more often, so that what the engines set up for themselves is there before anything is measured. */

@@ -37,7 +37,8 @@ export class SoakJudge {
         return;
       case 'failed': {
         const isOutage = this.#outages.some(({ from, to }) => message.at >= from && message.at <= to);
-        if (isOutage && OUTAGE_CODES.includes(message.code)) this.#expected.set(message.code, (this.#expected.get(message.code) ?? 0) + 1);
+        if (isOutage && OUTAGE_CODES.includes(message.code))
+          this.#expected.set(message.code, (this.#expected.get(message.code) ?? 0) + 1);
         else
           this.#complaints.push(
             `unexpected error ${isOutage ? 'around a kill' : 'while the server was up'}: ${message.code} ${message.message}`,

@@ -81,7 +81,8 @@ const CALLS: Readonly<Record<CallName, (client: Channel, dice: Dice) => Promise<
   items: async (client, dice) => {
     const { items, bytes } = { items: dice.below(300), bytes: dice.pick([4, 100, 5_000]) };
     let next = 0;
-    for await (const item of client.stream(count, asking(items, bytes))) isSame(`item ${next}`, numbered(next++, bytes), item);
+    for await (const item of client.stream(count, asking(items, bytes)))
+      isSame(`item ${next}`, numbered(next++, bytes), item);
     if (next !== items) throw new WrongAnswer(`${next} items came of ${items}`);
   },
   upload: async (client, dice) => {
@@ -91,7 +92,8 @@ const CALLS: Readonly<Record<CallName, (client: Channel, dice: Dice) => Promise<
   relay: async (client, dice) => {
     const items = Array.from({ length: dice.below(100) }, (_, i) => numbered(i, dice.pick([4, 300, 30_000])));
     let next = 0;
-    for await (const item of client.stream(relay, items)) isSame(`relayed ${next}`, items[next++] ?? Buffer.alloc(0), item);
+    for await (const item of client.stream(relay, items))
+      isSame(`relayed ${next}`, items[next++] ?? Buffer.alloc(0), item);
     if (next !== items.length) throw new WrongAnswer(`${next} items came back of ${items.length}`);
   },
   leave: async (client, dice) => {
@@ -107,11 +109,24 @@ const CALLS: Readonly<Record<CallName, (client: Channel, dice: Dice) => Promise<
     setTimeout(() => controller.abort(), dice.below(50));
     return fails('CANCELLED', () => client.unary(wait, Buffer.alloc(0), { signal: controller.signal }));
   },
-  deadline: (client, dice) => fails('DEADLINE_EXCEEDED', () => client.unary(wait, Buffer.alloc(0), { timeoutMs: 1 + dice.below(100) })),
+  deadline: (client, dice) =>
+    fails('DEADLINE_EXCEEDED', () => client.unary(wait, Buffer.alloc(0), { timeoutMs: 1 + dice.below(100) })),
 };
 
 /** Small calls are the most. */
-const NAMES: readonly CallName[] = ['echo', 'echo', 'echo', 'echo', 'large', 'items', 'upload', 'relay', 'leave', 'abort', 'deadline'];
+const NAMES: readonly CallName[] = [
+  'echo',
+  'echo',
+  'echo',
+  'echo',
+  'large',
+  'items',
+  'upload',
+  'relay',
+  'leave',
+  'abort',
+  'deadline',
+];
 
 async function fails(code: string, call: () => Promise<unknown>): Promise<void> {
   try {

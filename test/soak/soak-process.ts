@@ -52,7 +52,8 @@ async function call(): Promise<void> {
     transport: transportOf(input.transport),
     defaultTimeoutMs: 30_000,
   });
-  for (let caller = 0; caller < input.callers; caller++) void keepCalling(client, new Dice(caseSeed(input.seed, caller)));
+  for (let caller = 0; caller < input.callers; caller++)
+    void keepCalling(client, new Dice(caseSeed(input.seed, caller)));
   for (;;) {
     await sleep(SAMPLE_MS);
     await sample(client);

@@ -107,8 +107,18 @@ export const BREAKING_CASES: readonly EvolutionCase[] = [
     says: /^breaking: TestService\.m .*changed from unary to serverStreaming$/u,
     before: withMethods('m(): Promise<string>'),
     after: withMethods('m(): Stream<string>'),
-    oldToNew: [{ fails: { code: 'UNIMPLEMENTED', message: /TestService\.m is serverStreaming .* called as unary/u }, unseen: true }],
-    newToOld: [{ fails: { code: 'UNIMPLEMENTED', message: /TestService\.m is unary .* called as serverStreaming/u }, unseen: true }],
+    oldToNew: [
+      {
+        fails: { code: 'UNIMPLEMENTED', message: /TestService\.m is serverStreaming .* called as unary/u },
+        unseen: true,
+      },
+    ],
+    newToOld: [
+      {
+        fails: { code: 'UNIMPLEMENTED', message: /TestService\.m is unary .* called as serverStreaming/u },
+        unseen: true,
+      },
+    ],
   },
 ];
 
@@ -124,7 +134,14 @@ function breaking(
   },
 ): EvolutionCase {
   const { oldToNew, newToOld, ...texts } = parts;
-  return { row, what, check: 'breaking', ...texts, oldToNew: refused(named(oldToNew)), newToOld: refused(named(newToOld)) };
+  return {
+    row,
+    what,
+    check: 'breaking',
+    ...texts,
+    oldToNew: refused(named(oldToNew)),
+    newToOld: refused(named(newToOld)),
+  };
 }
 
 /** Every refusal names the method, too. */

@@ -41,8 +41,12 @@ export class CallPair {
   constructor(options: CallPairOptions = {}) {
     const { environment } = this.wire;
     const settings = { ...DEFAULT_CALL_SETTINGS, ...options.settings };
-    const log = (message: string, fields?: object): void => void this.logged.push(`${message} ${JSON.stringify(fields ?? {})}`);
-    const repeated = new ThrottledLog({ clock: environment.clock, logger: { debug: log, info: log, warn: log, error: log } });
+    const log = (message: string, fields?: object): void =>
+      void this.logged.push(`${message} ${JSON.stringify(fields ?? {})}`);
+    const repeated = new ThrottledLog({
+      clock: environment.clock,
+      logger: { debug: log, info: log, warn: log, error: log },
+    });
     this.load = new Admission({
       clock: environment.clock,
       maxServerCalls: options.maxServerCalls ?? 1_000_000,
@@ -167,4 +171,7 @@ export function creditFrame(callId: number, bytes: number): Buffer {
 const NAMED = 8;
 const EMPTY = Buffer.alloc(0);
 const DEAF = { onData: () => undefined, onDrain: () => undefined, onEnd: () => undefined };
-const DEAF_CONNECTION = { onLane: (lane: { setHandler(handler: typeof DEAF): void }) => lane.setHandler(DEAF), onClose: () => undefined };
+const DEAF_CONNECTION = {
+  onLane: (lane: { setHandler(handler: typeof DEAF): void }) => lane.setHandler(DEAF),
+  onClose: () => undefined,
+};

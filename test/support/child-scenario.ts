@@ -23,10 +23,15 @@ export interface ChildExit {
  * Starts `test/support/<script>` with a value that it reads by {@link scenarioInput}. It does not keep the test process alive. What is given as `within` is a command
  * that runs another one, with its arguments: in a network namespace, for example.
  */
-export function startScenario(script: string, input: unknown, options: { readonly within?: readonly string[] } = {}): ChildScenario {
+export function startScenario(
+  script: string,
+  input: unknown,
+  options: { readonly within?: readonly string[] } = {},
+): ChildScenario {
   const path = fileURLToPath(new URL(script, import.meta.url));
   const node = ['--import', import.meta.resolve('./load-typescript.mjs'), path];
-  const [command = process.execPath, ...args] = options.within === undefined ? [] : [...options.within, process.execPath];
+  const [command = process.execPath, ...args] =
+    options.within === undefined ? [] : [...options.within, process.execPath];
   const child = spawn(command, [...args, ...node], {
     env: { ...process.env, [INPUT]: JSON.stringify(input), NODE_TEST_CONTEXT: '' },
     stdio: ['pipe', 'pipe', 'pipe'],

@@ -58,7 +58,10 @@ const scenarios: Record<ClientLifetimeScenario, () => Promise<unknown>> = {
   },
   closeWithCallsWaiting: async () => {
     const client = open(silentAddress);
-    const codes = Promise.all([codeOf(client.callRaw('Test.echo', EMPTY)), codeOf(client.callRaw('Test.echo', EMPTY, { timeoutMs: 0 }))]);
+    const codes = Promise.all([
+      codeOf(client.callRaw('Test.echo', EMPTY)),
+      codeOf(client.callRaw('Test.echo', EMPTY, { timeoutMs: 0 })),
+    ]);
     await pause(50);
     await client.close();
     return codes;
@@ -109,6 +112,7 @@ async function resources(expected?: readonly string[]): Promise<readonly string[
     const now = JSON.stringify(process.getActiveResourcesInfo().sort());
     same = now === last ? same + 1 : 0;
     last = now;
-    if (same >= (expected === undefined || now === JSON.stringify(expected) ? 10 : 100)) return JSON.parse(now) as string[];
+    if (same >= (expected === undefined || now === JSON.stringify(expected) ? 10 : 100))
+      return JSON.parse(now) as string[];
   }
 }

@@ -16,7 +16,9 @@ export interface ClusterNodeInput {
 }
 
 /** What it can be asked for, a line of JSON each. */
-export type ClusterNodeRequest = { readonly kind: 'report' } | { readonly kind: 'setTag'; readonly key: string; readonly value: string };
+export type ClusterNodeRequest =
+  | { readonly kind: 'report' }
+  | { readonly kind: 'setTag'; readonly key: string; readonly value: string };
 
 /** What it answers to each of them, a line of JSON. */
 export interface ClusterNodeReport {

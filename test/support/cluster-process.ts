@@ -10,7 +10,8 @@ import type { ClusterProcessInput, ProcessMessage, Stall, StallPhase } from './c
 /** One node in a process of its own: prints what happens as lines of JSON, and stands still when it is told to by a line on its standard input. */
 const { nodeId, seeds, trust, tuning } = scenarioInput() as ClusterProcessInput;
 const print = (message: ProcessMessage): void => void process.stdout.write(`${JSON.stringify(message)}\n`);
-const log = (message: string, fields?: object): void => print({ kind: 'log', text: `${message} ${JSON.stringify(fields ?? {})}` });
+const log = (message: string, fields?: object): void =>
+  print({ kind: 'log', text: `${message} ${JSON.stringify(fields ?? {})}` });
 let armed: (Stall & { readonly probesSent: number }) | undefined;
 
 const logger = { debug: () => undefined, info: log, warn: log, error: log };
@@ -39,7 +40,13 @@ const address = await server.listen('127.0.0.1:0');
 const cluster = await server.enableCluster({ nodeId, seeds, tuning, tags: { role: 'worker', label: nodeId } });
 cluster.subscribe((event) => {
   if ('node' in event)
-    print({ kind: 'event', event: event.kind, node: event.node.nodeId, incarnation: event.node.incarnation, atMs: Date.now() });
+    print({
+      kind: 'event',
+      event: event.kind,
+      node: event.node.nodeId,
+      incarnation: event.node.incarnation,
+      atMs: Date.now(),
+    });
 });
 print({ kind: 'started', address, alive: cluster.stats().alive });
 
@@ -56,7 +63,10 @@ function begin({ phase, ms }: Stall): void {
     const fromMs = Date.now();
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
     // By then a probe from before the stall has its verdict.
-    setTimeout(() => print({ kind: 'stalled', fromMs, falseProbes: cluster.stats().counters.probesFailed - probesFailed }), VERDICT_MS);
+    setTimeout(
+      () => print({ kind: 'stalled', fromMs, falseProbes: cluster.stats().counters.probesFailed - probesFailed }),
+      VERDICT_MS,
+    );
   });
 }
 

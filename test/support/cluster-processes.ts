@@ -22,7 +22,13 @@ export interface ClusterProcessInput {
 /** What a process tells. Times are of the wall clock, which all processes of a machine share. */
 export type ProcessMessage =
   | { readonly kind: 'started'; readonly address: string; readonly alive: number }
-  | { readonly kind: 'event'; readonly event: string; readonly node: string; readonly incarnation: number; readonly atMs: number }
+  | {
+      readonly kind: 'event';
+      readonly event: string;
+      readonly node: string;
+      readonly incarnation: number;
+      readonly atMs: number;
+    }
   | { readonly kind: 'log'; readonly text: string }
   /** A stall is over. `falseProbes`: probes that this process held for failed through it. */
   | { readonly kind: 'stalled'; readonly fromMs: number; readonly falseProbes: number };
@@ -111,7 +117,11 @@ export async function startClusterProcesses(
       processes.push(new ClusterProcess({ ...options, nodeId, seeds }));
     }
     for (const process of processes) await process.address();
-    await eventually('one view', () => processes.every((process) => knownBy(process) >= nodeIds.length), START_LIMIT_MS);
+    await eventually(
+      'one view',
+      () => processes.every((process) => knownBy(process) >= nodeIds.length),
+      START_LIMIT_MS,
+    );
     return processes;
   } catch (error) {
     for (const process of processes) process.kill();
@@ -121,7 +131,9 @@ export async function startClusterProcesses(
 
 function knownBy({ messages, nodeId }: ClusterProcess): number {
   const started = messages.find((message) => message.kind === 'started');
-  const joined = messages.filter((message) => message.kind === 'event' && message.event === 'nodeJoined' && message.node !== nodeId);
+  const joined = messages.filter(
+    (message) => message.kind === 'event' && message.event === 'nodeJoined' && message.node !== nodeId,
+  );
   return (started?.alive ?? 0) + joined.length;
 }
 

@@ -10,7 +10,11 @@ export function encode(codec: Codec<unknown>, value: unknown): Buffer {
 }
 
 /** Bytes of whatever origin are a value, on which `check` may ask more, or malformed. */
-export function decodesOrIsMalformed(codec: Codec<unknown>, input: Uint8Array, check: (value: unknown) => void = () => undefined): void {
+export function decodesOrIsMalformed(
+  codec: Codec<unknown>,
+  input: Uint8Array,
+  check: (value: unknown) => void = () => undefined,
+): void {
   let value: unknown;
   try {
     value = codec.decode(new ByteReader(input));

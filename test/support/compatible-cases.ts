@@ -41,7 +41,11 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     before: A('id: string; note?: string'),
     after: A('count?: number; id: string; extra?: string; note?: string'),
     oldToNew: [
-      { request: { p: { id: 'a', note: 'n' } }, answer: { count: 1, id: 'b', extra: 'x', note: 'm' }, got: { id: 'b', note: 'm' } },
+      {
+        request: { p: { id: 'a', note: 'n' } },
+        answer: { count: 1, id: 'b', extra: 'x', note: 'm' },
+        got: { id: 'b', note: 'm' },
+      },
     ],
     newToOld: [
       {
@@ -65,7 +69,11 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
       },
     ],
     newToOld: [
-      { request: { p: { id: 'a', one: '1', two: 'y' } }, answer: { id: 'b', gone: [{ text: 't' }], two: 'x' }, got: { id: 'b', two: 'x' } },
+      {
+        request: { p: { id: 'a', one: '1', two: 'y' } },
+        answer: { id: 'b', gone: [{ text: 't' }], two: 'x' },
+        got: { id: 'b', two: 'x' },
+      },
     ],
   },
   {
@@ -80,9 +88,19 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     ),
     after: A('z: string; last?: string'),
     oldToNew: [
-      { request: { p: { ...EVERYTHING, z: 'z', last: 'l' } }, received: { p: { z: 'z', last: 'l' } }, answer: { z: 'y', last: 'm' } },
+      {
+        request: { p: { ...EVERYTHING, z: 'z', last: 'l' } },
+        received: { p: { z: 'z', last: 'l' } },
+        answer: { z: 'y', last: 'm' },
+      },
     ],
-    newToOld: [{ request: { p: { z: 'z', last: 'l' } }, answer: { ...EVERYTHING, z: 'y', last: 'm' }, got: { z: 'y', last: 'm' } }],
+    newToOld: [
+      {
+        request: { p: { z: 'z', last: 'l' } },
+        answer: { ...EVERYTHING, z: 'y', last: 'm' },
+        got: { z: 'y', last: 'm' },
+      },
+    ],
   },
   {
     row: 'removed optional field',
@@ -109,10 +127,20 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     before: A('id: string; note?: string'),
     after: A('id: string; remark?: string'),
     oldToNew: [
-      { request: { p: { id: 'a', note: 'n' } }, received: { p: { id: 'a' } }, answer: { id: 'b', remark: 'r' }, got: { id: 'b' } },
+      {
+        request: { p: { id: 'a', note: 'n' } },
+        received: { p: { id: 'a' } },
+        answer: { id: 'b', remark: 'r' },
+        got: { id: 'b' },
+      },
     ],
     newToOld: [
-      { request: { p: { id: 'a', remark: 'r' } }, received: { p: { id: 'a' } }, answer: { id: 'b', note: 'n' }, got: { id: 'b' } },
+      {
+        request: { p: { id: 'a', remark: 'r' } },
+        received: { p: { id: 'a' } },
+        answer: { id: 'b', note: 'n' },
+        got: { id: 'b' },
+      },
     ],
   },
   {
@@ -162,7 +190,11 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     ],
     newToOld: [
       { request: { p: { level: 'high' } }, answer: { level: 'low' } },
-      { request: { p: { level: 'middle' } }, fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m.*literal/u }, unseen: true },
+      {
+        request: { p: { level: 'middle' } },
+        fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m.*literal/u },
+        unseen: true,
+      },
     ],
   },
   {
@@ -173,7 +205,11 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     after: A("level: 'low'"),
     oldToNew: [
       { request: { p: { level: 'low' } }, answer: { level: 'low' } },
-      { request: { p: { level: 'high' } }, fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m.*literal/u }, unseen: true },
+      {
+        request: { p: { level: 'high' } },
+        fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m.*literal/u },
+        unseen: true,
+      },
     ],
     newToOld: [{ request: { p: { level: 'low' } }, answer: { level: 'low' } }],
   },
@@ -182,7 +218,10 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     what: 'a new variant of a union',
     check: 'compatible',
     before: A('event: E', "export type E = { kind: 'made'; id: string } | { kind: 'gone' };"),
-    after: A('event: E', "export type E = { kind: 'moved'; to: string } | { kind: 'made'; id: string; note?: string } | { kind: 'gone' };"),
+    after: A(
+      'event: E',
+      "export type E = { kind: 'moved'; to: string } | { kind: 'made'; id: string; note?: string } | { kind: 'gone' };",
+    ),
     oldToNew: [
       {
         request: { p: { event: { kind: 'gone' } } },
@@ -213,7 +252,11 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     oldToNew: [{ request: { p: { value: 'x' } }, answer: { value: 5 } }],
     newToOld: [
       { request: { p: { value: 5 } }, answer: { value: 'x' } },
-      { request: { p: { value: true } }, fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m/u }, unseen: true },
+      {
+        request: { p: { value: true } },
+        fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m/u },
+        unseen: true,
+      },
     ],
   },
   {
@@ -224,11 +267,19 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     after: A('count: int32'),
     oldToNew: [
       { request: { p: { count: -7 } }, answer: { count: 32_767 } },
-      { request: { p: { count: 1 } }, answer: { count: 40_000 }, fails: { code: 'INTERNAL', message: /TestService\.m/u } },
+      {
+        request: { p: { count: 1 } },
+        answer: { count: 40_000 },
+        fails: { code: 'INTERNAL', message: /TestService\.m/u },
+      },
     ],
     newToOld: [
       { request: { p: { count: 300 } }, answer: { count: 5 } },
-      { request: { p: { count: 40_000 } }, fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m/u }, unseen: true },
+      {
+        request: { p: { count: 40_000 } },
+        fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m/u },
+        unseen: true,
+      },
     ],
   },
   {
@@ -254,10 +305,14 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     what: 'a service with a new error type',
     check: 'compatible',
     before: withMethods('m(): Promise<string>'),
-    after: 'export interface TestService extends Service<E> { m(): Promise<string> }\nexport interface E { reason: string }',
+    after:
+      'export interface TestService extends Service<E> { m(): Promise<string> }\nexport interface E { reason: string }',
     oldToNew: [
       { answer: 'x' },
-      { answer: new RpcError('ABORTED', 'no', { details: { reason: 'r' } }), fails: { code: 'ABORTED', message: /no/u } },
+      {
+        answer: new RpcError('ABORTED', 'no', { details: { reason: 'r' } }),
+        fails: { code: 'ABORTED', message: /no/u },
+      },
     ],
     newToOld: [{ answer: 'x' }],
   },
@@ -315,7 +370,10 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     before: withMethods('m(): Promise<string>'),
     after: withMethods('n(): Promise<string>; m(): Promise<string>'),
     oldToNew: [{ answer: 'x' }],
-    newToOld: [{ answer: 'x' }, { method: 'n', fails: { code: 'UNIMPLEMENTED', message: /TestService\.n/u }, unseen: true }],
+    newToOld: [
+      { answer: 'x' },
+      { method: 'n', fails: { code: 'UNIMPLEMENTED', message: /TestService\.n/u }, unseen: true },
+    ],
   },
   {
     row: 'removed method',
@@ -324,7 +382,10 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     says: /^breaking: TestService\.n was removed$/u,
     before: withMethods('m(): Promise<string>; n(): Promise<string>'),
     after: withMethods('m(): Promise<string>'),
-    oldToNew: [{ answer: 'x' }, { method: 'n', fails: { code: 'UNIMPLEMENTED', message: /TestService\.n/u }, unseen: true }],
+    oldToNew: [
+      { answer: 'x' },
+      { method: 'n', fails: { code: 'UNIMPLEMENTED', message: /TestService\.n/u }, unseen: true },
+    ],
     newToOld: [{ answer: 'x' }],
   },
   {
@@ -348,7 +409,11 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     after: A('/** @max 5 */ count: number'),
     oldToNew: [
       { request: { p: { count: 5 } }, answer: { count: 1 } },
-      { request: { p: { count: 6 } }, fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m.*count/u }, unseen: true },
+      {
+        request: { p: { count: 6 } },
+        fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m.*count/u },
+        unseen: true,
+      },
     ],
     newToOld: [{ request: { p: { count: 5 } }, answer: { count: 1 } }],
   },
@@ -361,7 +426,11 @@ export const COMPATIBLE_CASES: readonly EvolutionCase[] = [
     oldToNew: [{ request: { p: { count: 5 } }, answer: { count: 1 } }],
     newToOld: [
       { request: { p: { count: 5 } }, answer: { count: 1 } },
-      { request: { p: { count: 6 } }, fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m.*count/u }, unseen: true },
+      {
+        request: { p: { count: 6 } },
+        fails: { code: 'INVALID_ARGUMENT', message: /TestService\.m.*count/u },
+        unseen: true,
+      },
     ],
   },
   {

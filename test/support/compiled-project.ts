@@ -27,11 +27,17 @@ export const TYPESCRIPT_6: Compiler = {
  *
  * @param compilerOptions in the place of those options
  */
-export function compiledProject(files: Readonly<Record<string, string>>, compilerOptions: Record<string, unknown> = {}): string {
+export function compiledProject(
+  files: Readonly<Record<string, string>>,
+  compilerOptions: Record<string, unknown> = {},
+): string {
   const cwd = generatorProject({ 'package.json': '{ "type": "module" }', ...files });
   const library = libraryDeclarations();
   const parser = join(root, 'node_modules/oxc-parser/src-js/index.d.ts');
-  const paths = { ...Object.fromEntries(ENTRIES.map(([name, file]) => [name, [join(library, file)]])), 'oxc-parser': [parser] };
+  const paths = {
+    ...Object.fromEntries(ENTRIES.map(([name, file]) => [name, [join(library, file)]])),
+    'oxc-parser': [parser],
+  };
   const tsconfig = {
     extends: join(root, 'tsconfig.json'),
     compilerOptions: { paths, typeRoots: [join(root, 'node_modules/@types')], ...compilerOptions },
@@ -43,7 +49,10 @@ export function compiledProject(files: Readonly<Record<string, string>>, compile
 
 /** What the compiler says about the project: nothing but errors and warnings, a line each. */
 export function compile(cwd: string, { path }: Compiler = TYPESCRIPT_7): string[] {
-  const { stdout, stderr, error } = spawnSync(process.execPath, [path, '-p', '.', '--pretty', 'false'], { cwd, encoding: 'utf8' });
+  const { stdout, stderr, error } = spawnSync(process.execPath, [path, '-p', '.', '--pretty', 'false'], {
+    cwd,
+    encoding: 'utf8',
+  });
   assert.ifError(error);
   return `${stdout}${stderr}`.split('\n').filter((line) => line !== '' && !line.startsWith(' '));
 }

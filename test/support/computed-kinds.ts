@@ -7,7 +7,11 @@ export const KINDS = {
   Literals: ["Same<'é😀' | -1 | 2n | true>", 2n, false, 1],
   // biome-ignore lint/suspicious/noTemplateCurlyInString: a template literal type
   Template: ['Same<`id.${number}`>', 'id.5', 'idx5'],
-  Collections: ['Same<Map<number, Set<Float32Array>>>', new Map([[1, new Set([Float32Array.of(1)])]]), new Map([['a', new Set()]])],
+  Collections: [
+    'Same<Map<number, Set<Float32Array>>>',
+    new Map([[1, new Set([Float32Array.of(1)])]]),
+    new Map([['a', new Set()]]),
+  ],
   Dictionary: ['Same<Record<string & { brand: 1 }, number | undefined>>', { a: 1 }, { a: 'a' }],
   Open: ['Same<{ a: number; [key: string]: number | string }>', { a: 1, b: 'b' }, { a: 'a' }],
   Branded: ['Same<{ a: string } & { [brand]: true }>', { a: 'a' }, {}],

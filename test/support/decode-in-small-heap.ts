@@ -16,7 +16,9 @@ const flags = Array.from({ length: 28 }, (_, i) => ({
   allowsUndefined: false,
   at: NOWHERE,
 }));
-const [rows] = (await codecsOf([{ kind: 'list', item: structModel('Flags', flags), readonly: false }])) as [Codec<unknown>];
+const [rows] = (await codecsOf([{ kind: 'list', item: structModel('Flags', flags), readonly: false }])) as [
+  Codec<unknown>,
+];
 
 function listOf(count: number, writeItem: (writer: ByteWriter, index: number) => void): Buffer {
   const writer = new ByteWriter();

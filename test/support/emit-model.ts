@@ -49,7 +49,9 @@ export async function methodsOf(types: readonly TypeModel[]): Promise<readonly A
   try {
     const path = join(folder, 'codec.mts');
     writeFileSync(path, codecText(serviceAnswering(types)));
-    const { modelMethods } = (await import(pathToFileURL(path).href)) as { readonly modelMethods: Record<string, AnyMethod> };
+    const { modelMethods } = (await import(pathToFileURL(path).href)) as {
+      readonly modelMethods: Record<string, AnyMethod>;
+    };
     return types.map((_, index) => modelMethods[`m${index}`] as AnyMethod);
   } finally {
     rmSync(folder, { recursive: true });

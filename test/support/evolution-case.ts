@@ -34,9 +34,11 @@ const SERVICE = 'export interface TestService extends Service { m(p: A): Promise
 /** A service whose method takes and gives an object with these fields. */
 export const A = (fields: string, more = ''): string => `${SERVICE}export interface A { ${fields} }\n${more}`;
 /** A service with these methods. */
-export const withMethods = (methods: string, more = ''): string => `export interface TestService extends Service { ${methods} }\n${more}`;
+export const withMethods = (methods: string, more = ''): string =>
+  `export interface TestService extends Service { ${methods} }\n${more}`;
 /** A service with this error type. */
-export const withError = (error: string): string => `export interface TestService extends Service<E> { m(): Promise<string> }\n${error}`;
+export const withError = (error: string): string =>
+  `export interface TestService extends Service<E> { m(): Promise<string> }\n${error}`;
 
 /** The definitions are compared before anything is encoded, so the request matters to nobody. */
 export const refused = (message: RegExp): readonly Talk[] => [

@@ -22,7 +22,8 @@ export class FakeRpc {
   #listening: ListenOptions | undefined;
 
   constructor() {
-    const log = (message: string, fields?: object): void => void this.logged.push(`${message} ${JSON.stringify(fields ?? {})}`);
+    const log = (message: string, fields?: object): void =>
+      void this.logged.push(`${message} ${JSON.stringify(fields ?? {})}`);
     this.runtime = {
       ...this.wire.environment,
       random: seededRandom(1),

@@ -1,4 +1,11 @@
-import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, Peer } from '../../src/base/interfaces/transport.ts';
+import type {
+  CloseInfo,
+  Connection,
+  ConnectionHandler,
+  Lane,
+  LaneHandler,
+  Peer,
+} from '../../src/base/interfaces/transport.ts';
 import { DeadlineTimer } from '../../src/base/util/deadlines.ts';
 import { Scheduler } from '../../src/base/util/scheduler.ts';
 import type { CallEnvironment } from '../../src/rpc/engine/call-settings.ts';
@@ -28,7 +35,10 @@ export class FakeWire {
       clock: this.clock,
       deadlines: new DeadlineTimer(this.clock),
       nextTick: (task) => this.#ticks.push(task),
-      scheduler: new Scheduler({ now: () => this.clock.now() + this.workedMs, afterInput: (task) => this.clock.afterInput(task) }),
+      scheduler: new Scheduler({
+        now: () => this.clock.now() + this.workedMs,
+        afterInput: (task) => this.clock.afterInput(task),
+      }),
     };
     this.client = new FakeConnection(this, { address: 'server:1' });
     this.server = new FakeConnection(this, { address: 'client:1' });

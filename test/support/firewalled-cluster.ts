@@ -53,10 +53,15 @@ export class FirewalledCluster extends TestCluster {
 
   /** The milliseconds until all nodes know of each kind of change. Two nodes join, of which one leaves and one crashes. */
   async timeChanges(): Promise<Record<'join' | 'tags' | 'goodbye' | 'crash', number>> {
-    const timed = async (change: () => Promise<TestNode> | TestNode, isKnown: (state?: string, tag?: string) => boolean) => {
+    const timed = async (
+      change: () => Promise<TestNode> | TestNode,
+      isKnown: (state?: string, tag?: string) => boolean,
+    ) => {
       const startedAt = this.clock.now();
       const { nodeId } = await change();
-      while (!this.nodes.every(({ cluster }) => isKnown(cluster.node(nodeId)?.state, cluster.node(nodeId)?.tags.model))) {
+      while (
+        !this.nodes.every(({ cluster }) => isKnown(cluster.node(nodeId)?.state, cluster.node(nodeId)?.tags.model))
+      ) {
         if (this.clock.now() - startedAt > 60_000) return Number.POSITIVE_INFINITY;
         await this.advance(5);
       }
@@ -99,7 +104,8 @@ export class FirewalledCluster extends TestCluster {
     const connect: typeof transport.connect = async (address, options, signal) => {
       const to = hostOf(address);
       this.connects++;
-      if (this.blocksConnection(name, to)) throw new RpcError('UNAVAILABLE', `${address} refused the connection`, { notTaken: true });
+      if (this.blocksConnection(name, to))
+        throw new RpcError('UNAVAILABLE', `${address} refused the connection`, { notTaken: true });
       // A real connection gives QUIC a head start before it tries TLS.
       if (this.blocksUdp(name, to) || this.blocksUdp(to, name)) await this.after(300, undefined);
       return transport.connect(address, options, signal);

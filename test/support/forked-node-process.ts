@@ -13,7 +13,9 @@ import { scenarioInput } from './child-scenario.ts';
 /** What a test hands to this script. */
 export interface ForkedNodeInput {
   readonly start: keyof typeof STARTS;
-  readonly options: Pick<JoinOptions, 'listen' | 'admin' | 'nodeId' | 'seeds' | 'server'> & { readonly identity: Identity };
+  readonly options: Pick<JoinOptions, 'listen' | 'admin' | 'nodeId' | 'seeds' | 'server'> & {
+    readonly identity: Identity;
+  };
 }
 
 /** What a worker prints: each warning, and once how its start has ended. */

@@ -93,7 +93,9 @@ const programs: Record<string, () => unknown> = {
     print('up');
   },
   twoCopies: async () => {
-    const built = (await import(new URL('../../dist/cluster.js', import.meta.url).href)) as { joinCluster: typeof joinCluster };
+    const built = (await import(new URL('../../dist/cluster.js', import.meta.url).href)) as {
+      joinCluster: typeof joinCluster;
+    };
     await built.joinCluster(another);
     print('up');
   },

@@ -26,8 +26,10 @@ async function recordFirstDatagrams(count: number): Promise<Buffer[]> {
   });
   await new Promise<void>((resolve) => silent.bind(0, '127.0.0.1', resolve));
   const address = `127.0.0.1:${silent.address().port}`;
-  const connect = (): Promise<unknown> => quicTransport().connect(address, { alpn: 'rpcnet-test/1', connectTimeoutMs: 200 });
-  while (byClient.size < count) await Promise.allSettled(Array.from({ length: Math.min(64, count - byClient.size) }, connect));
+  const connect = (): Promise<unknown> =>
+    quicTransport().connect(address, { alpn: 'rpcnet-test/1', connectTimeoutMs: 200 });
+  while (byClient.size < count)
+    await Promise.allSettled(Array.from({ length: Math.min(64, count - byClient.size) }, connect));
   silent.close();
   return [...byClient.values()];
 }

@@ -6,14 +6,21 @@ export type JsonSchema = Readonly<Record<string, unknown>>;
  * @param components what `#/components/schemas/…` refers to
  * @throws Error for a keyword that it does not know
  */
-export function misfitOf(value: unknown, schema: JsonSchema, components: Readonly<Record<string, JsonSchema>>): string | undefined {
+export function misfitOf(
+  value: unknown,
+  schema: JsonSchema,
+  components: Readonly<Record<string, JsonSchema>>,
+): string | undefined {
   const misfit = (part: unknown, inner: unknown): string | undefined => misfitOf(part, inner as JsonSchema, components);
   for (const [keyword, wanted] of Object.entries(schema)) {
     const check = KEYWORDS[keyword];
     if (check === undefined) throw new Error(`unknown keyword ${keyword}`);
     const found =
-      keyword === '$ref' ? misfit(value, componentOf(wanted as string, components)) : check(value, wanted as never, { misfit, schema });
-    if (found === false || typeof found === 'string') return found || `${keyword} ${JSON.stringify(wanted)}: ${JSON.stringify(value)}`;
+      keyword === '$ref'
+        ? misfit(value, componentOf(wanted as string, components))
+        : check(value, wanted as never, { misfit, schema });
+    if (found === false || typeof found === 'string')
+      return found || `${keyword} ${JSON.stringify(wanted)}: ${JSON.stringify(value)}`;
   }
   return undefined;
 }
@@ -33,8 +40,10 @@ interface Surroundings {
 type Check = (value: unknown, wanted: never, surroundings: Surroundings) => boolean | string | undefined;
 
 const isText = (value: unknown): value is string => typeof value === 'string';
-const isObject = (value: unknown): value is Record<string, unknown> => typeof value === 'object' && value !== null && !Array.isArray(value);
-const first = (misfits: Iterable<string | undefined>): string | undefined => [...misfits].find((one) => one !== undefined);
+const isObject = (value: unknown): value is Record<string, unknown> =>
+  typeof value === 'object' && value !== null && !Array.isArray(value);
+const first = (misfits: Iterable<string | undefined>): string | undefined =>
+  [...misfits].find((one) => one !== undefined);
 
 const TYPES: Readonly<Record<string, (value: unknown) => boolean>> = {
   string: isText,
@@ -55,14 +64,20 @@ const KEYWORDS: Readonly<Record<string, Check>> = {
   const: (value, wanted) => value === wanted,
   allOf: (value, wanted: readonly unknown[], { misfit }) => first(wanted.map((one) => misfit(value, one))),
   anyOf: (value, wanted: readonly unknown[], { misfit }) => wanted.some((one) => misfit(value, one) === undefined),
-  oneOf: (value, wanted: readonly unknown[], { misfit }) => wanted.filter((one) => misfit(value, one) === undefined).length === 1,
+  oneOf: (value, wanted: readonly unknown[], { misfit }) =>
+    wanted.filter((one) => misfit(value, one) === undefined).length === 1,
   properties: (value, wanted: Readonly<Record<string, unknown>>, { misfit }) =>
     first(
-      Object.entries(wanted).map(([name, one]) => (isObject(value) && Object.hasOwn(value, name) ? misfit(value[name], one) : undefined)),
+      Object.entries(wanted).map(([name, one]) =>
+        isObject(value) && Object.hasOwn(value, name) ? misfit(value[name], one) : undefined,
+      ),
     ),
-  required: (value, wanted: readonly string[]) => !isObject(value) || wanted.every((name) => Object.hasOwn(value, name)),
+  required: (value, wanted: readonly string[]) =>
+    !isObject(value) || wanted.every((name) => Object.hasOwn(value, name)),
   additionalProperties(value, wanted, { misfit, schema: { properties = {} } }) {
-    const others = Object.entries(isObject(value) ? value : {}).filter(([name]) => !Object.hasOwn(properties as object, name));
+    const others = Object.entries(isObject(value) ? value : {}).filter(
+      ([name]) => !Object.hasOwn(properties as object, name),
+    );
     return wanted === false ? others.length === 0 : first(others.map(([, one]) => misfit(one, wanted)));
   },
   prefixItems: (value, wanted: readonly unknown[], { misfit }) =>

@@ -38,7 +38,11 @@ const input = scenarioInput() as LifetimeInput;
 const { address, alpn, ca, cert, key } = input;
 const transport = createTransport(input.transport);
 
-const connect = async (options: Partial<ConnectOptions> = {}, to = address, signal?: AbortSignal): Promise<Connection> => {
+const connect = async (
+  options: Partial<ConnectOptions> = {},
+  to = address,
+  signal?: AbortSignal,
+): Promise<Connection> => {
   const connection = await transport.connect(to, { alpn, ca, ...options }, signal);
   watchConnection(connection);
   return connection;

@@ -8,7 +8,13 @@ import { cachedFile } from './cached-file.mjs';
 
 const require = module.createRequire(import.meta.url);
 const ROOT = new URL('../../', import.meta.url).href;
-const OPTIONS = { loader: 'ts', target: 'node20', sourcemap: 'inline', sourcesContent: false, tsconfigRaw: require('../../tsconfig.json') };
+const OPTIONS = {
+  loader: 'ts',
+  target: 'node20',
+  sourcemap: 'inline',
+  sourcesContent: false,
+  tsconfigRaw: require('../../tsconfig.json'),
+};
 const SETTINGS = JSON.stringify([OPTIONS, require('esbuild/package.json').version]);
 
 // `register` loads this file again, in a thread of its own. Newer versions of Node.js warn of it.
@@ -27,5 +33,7 @@ function compile(url) {
   const text = readFileSync(new URL(url), 'utf8');
   const transform = () => require('esbuild').transformSync(text, { ...OPTIONS, sourcefile: url }).code;
   // Files in temporary folders never come again.
-  return url.startsWith(ROOT) ? readFileSync(cachedFile('module.js', SETTINGS + url + text, transform), 'utf8') : transform();
+  return url.startsWith(ROOT)
+    ? readFileSync(cachedFile('module.js', SETTINGS + url + text, transform), 'utf8')
+    : transform();
 }

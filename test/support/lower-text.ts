@@ -25,7 +25,8 @@ export function lowered(type: string, more = '', files: Readonly<Record<string, 
   const head = `import type { float32, int8, int16, int32, int64, Json, Service, Stream, uint8, uint16, uint32, uint64 } from 'rpcnet';\n`;
   const source = `${head}export interface AService extends Service { m(): Stream<${type}> }\n${more}`;
   const { services, diagnostics } = lowerText({ ...files, 'a.rpc.ts': source });
-  if (diagnostics.length > 0) throw new Error(diagnostics.map(({ line, column, message }) => `${line}:${column} ${message}`).join('\n'));
+  if (diagnostics.length > 0)
+    throw new Error(diagnostics.map(({ line, column, message }) => `${line}:${column} ${message}`).join('\n'));
   const [method] = (services[0] as ServiceModel).methods;
   return describeType((method as MethodModel).response as TypeModel);
 }

@@ -17,7 +17,10 @@ const METHODS = {
 type Methods = {
   readonly run: { readonly input: z.ZodNumber; readonly output: z.ZodString };
   readonly watch: { readonly input: z.ZodNumber; readonly output: ReturnType<typeof stream<z.ZodString>> };
-  readonly upload: { readonly input: readonly [z.ZodString, ReturnType<typeof stream<z.ZodString>>]; readonly output: z.ZodString };
+  readonly upload: {
+    readonly input: readonly [z.ZodString, ReturnType<typeof stream<z.ZodString>>];
+    readonly output: z.ZodString;
+  };
 };
 type MeshService = ReturnType<typeof defineService<Methods>>;
 
@@ -43,7 +46,9 @@ export class Mesh {
 
   async node(nodeId: string, options: JoinOptions = {}): Promise<ClusterNode> {
     const runtime = this.network.host(nodeId);
-    const node = await this.network.run(joinCluster({ nodeId, listen: `${nodeId}:1`, seeds: ['seed:1'], runtime, ...options }));
+    const node = await this.network.run(
+      joinCluster({ nodeId, listen: `${nodeId}:1`, seeds: ['seed:1'], runtime, ...options }),
+    );
     this.nodes[nodeId] = node;
     await this.network.advance(1_000);
     return node;
@@ -91,7 +96,12 @@ export class Mesh {
     const startedAt = this.network.clock.now();
     const failing = call.then(
       (value) => Promise.reject(new Error(`Expected an error, got ${value}`)),
-      ({ code, message, notTaken }: RpcError) => ({ code, message, notTaken, ms: this.network.clock.now() - startedAt }),
+      ({ code, message, notTaken }: RpcError) => ({
+        code,
+        message,
+        notTaken,
+        ms: this.network.clock.now() - startedAt,
+      }),
     );
     return this.network.run(failing, 600_000);
   }

@@ -8,7 +8,20 @@ import { setTimeout as sleep } from 'node:timers/promises';
 export type AnyJson = any;
 
 /** The answer to every chat, token by token. */
-export const TOKENS: readonly string[] = ['Once', ' upon', ' a', ' time', '.', '\n', '\n', 'Grüße', ' 🐈', ' and', ' the', ' end'];
+export const TOKENS: readonly string[] = [
+  'Once',
+  ' upon',
+  ' a',
+  ' time',
+  '.',
+  '\n',
+  '\n',
+  'Grüße',
+  ' 🐈',
+  ' and',
+  ' the',
+  ' end',
+];
 export const PROMPT_TOKENS = 7;
 
 /** The events of a server that continues a last assistant message, as llama.cpp and vLLM do. */
@@ -22,7 +35,9 @@ export function chatEvents(request: AnyJson, id: string): string[] {
     completion_tokens: tokens.length,
     total_tokens: PROMPT_TOKENS + skipped + tokens.length,
   };
-  const choice = (delta: object, reason: string | null = null): object => ({ choices: [{ index: 0, delta, finish_reason: reason }] });
+  const choice = (delta: object, reason: string | null = null): object => ({
+    choices: [{ index: 0, delta, finish_reason: reason }],
+  });
   const chunks = [
     choice({ role: 'assistant', content: '' }),
     ...tokens.map((content) => choice({ content })),
@@ -33,7 +48,13 @@ export function chatEvents(request: AnyJson, id: string): string[] {
 }
 
 /** What a client makes of a stream. */
-export function readEvents(body: string): { text: string; chunks: AnyJson[]; usage: AnyJson; error: AnyJson; isDone: boolean } {
+export function readEvents(body: string): {
+  text: string;
+  chunks: AnyJson[];
+  usage: AnyJson;
+  error: AnyJson;
+  isDone: boolean;
+} {
   const data = [...body.matchAll(/^data: (.*)$/gm)].map(([, each]) => each as string);
   const chunks = data.filter((each) => each !== '[DONE]').map((each) => JSON.parse(each));
   return {
@@ -77,7 +98,9 @@ export class MockModelServer {
   /** Called before each event of a stream. */
   onEvent: ((index: number, response: ServerResponse) => unknown) | undefined;
   port = 0;
-  readonly #http: Server = createServer((request, response) => void this.#answer(request, response).catch(() => response.destroy()));
+  readonly #http: Server = createServer(
+    (request, response) => void this.#answer(request, response).catch(() => response.destroy()),
+  );
 
   constructor(name: string) {
     this.name = name;
@@ -107,7 +130,8 @@ export class MockModelServer {
     const { url = '', headers } = request;
     const send = (status: number, body: unknown): unknown =>
       response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body));
-    if (this.isFrozen) return this.requests.push(...(request.method === 'POST' ? [{ url, authorization: undefined, json: null }] : []));
+    if (this.isFrozen)
+      return this.requests.push(...(request.method === 'POST' ? [{ url, authorization: undefined, json: null }] : []));
     if (url === '/v1/models' || url === '/health')
       return send(this.isHealthy ? 200 : 503, { data: this.models.map((id) => ({ id, ...this.details })) });
     if (url === '/props') return send(200, { total_slots: this.slots });

@@ -34,7 +34,9 @@ export function anyType(): fc.Arbitrary<TypeModel> {
     const inner = tie('type');
     return {
       // Keys whose equality is that of their content: two objects of equal content are two keys.
-      key: fc.constantFrom<Scalar>('string', 'number', 'boolean', 'bigint', 'int32', 'uint16', 'int64').map(scalarModel),
+      key: fc
+        .constantFrom<Scalar>('string', 'number', 'boolean', 'bigint', 'int32', 'uint16', 'int64')
+        .map(scalarModel),
       type: fc.oneof(
         { maxDepth: 3, withCrossShrink: true },
         fc.constantFrom(...SCALARS).map(scalarModel),
@@ -44,15 +46,23 @@ export function anyType(): fc.Arbitrary<TypeModel> {
           { kind: 'limited', inner: scalarModel('int16'), limits: { min: -3, max: 9 } },
           { kind: 'limited', inner: scalarModel('string'), limits: { minLength: 1, maxLength: 6 } },
           { kind: 'nullable', inner: { kind: 'limited', inner: scalarModel('bigint'), limits: { min: 1 } } },
-          { kind: 'choice', members: [scalarModel('string'), scalarModel('uint8'), scalarModel('boolean'), scalarModel('bytes')] },
+          {
+            kind: 'choice',
+            members: [scalarModel('string'), scalarModel('uint8'), scalarModel('boolean'), scalarModel('bytes')],
+          },
         ),
         inner.map((item): TypeModel => ({ kind: 'list', item, readonly: true })),
         tie('key').map((item): TypeModel => ({ kind: 'set', item })),
         fc.tuple(tie('key'), inner).map(([key, value]): TypeModel => ({ kind: 'map', key, value })),
         inner.map((value): TypeModel => ({ kind: 'record', value })),
-        fc
-          .tuple(fc.array(inner, { maxLength: 3 }), fc.option(inner, { nil: undefined }), fc.nat(3))
-          .map(([items, rest, required]): TypeModel => ({ kind: 'tuple', items, rest, required: Math.min(required, items.length) })),
+        fc.tuple(fc.array(inner, { maxLength: 3 }), fc.option(inner, { nil: undefined }), fc.nat(3)).map(
+          ([items, rest, required]): TypeModel => ({
+            kind: 'tuple',
+            items,
+            rest,
+            required: Math.min(required, items.length),
+          }),
+        ),
         inner.map((type): TypeModel => ({ kind: 'nullable', inner: type })),
         inner.map((type): TypeModel => ({ kind: 'undefinable', inner: type })),
         inner.map(
@@ -71,7 +81,10 @@ export function anyType(): fc.Arbitrary<TypeModel> {
           shapeModel('Union', {
             kind: 'union',
             discriminant: 'kind',
-            variants: types.map((type, index) => ({ tag: index === 0 ? 'first' : index, fields: [fieldModel('value', type)] })),
+            variants: types.map((type, index) => ({
+              tag: index === 0 ? 'first' : index,
+              fields: [fieldModel('value', type)],
+            })),
           }),
         ),
       ),

@@ -14,13 +14,18 @@ export function valuesOf(type: TypeModel, limits: Limits = {}): fc.Arbitrary<unk
     case 'set':
       return fc.array(valuesOf(bare.item), { maxLength: 5 }).map((items) => new Set(items));
     case 'map':
-      return fc.array(fc.tuple(valuesOf(bare.key), valuesOf(bare.value)), { maxLength: 5 }).map((entries) => new Map(entries));
+      return fc
+        .array(fc.tuple(valuesOf(bare.key), valuesOf(bare.value)), { maxLength: 5 })
+        .map((entries) => new Map(entries));
     case 'record':
       return fc
-        .array(fc.tuple(fc.oneof(text(), fc.constantFrom('__proto__', 'constructor', '', '0')), valuesOf(bare.value)), { maxLength: 5 })
+        .array(fc.tuple(fc.oneof(text(), fc.constantFrom('__proto__', 'constructor', '', '0')), valuesOf(bare.value)), {
+          maxLength: 5,
+        })
         .map((entries) => Object.fromEntries(entries));
     case 'tuple': {
-      const rest = bare.rest === undefined ? fc.constant<unknown[]>([]) : fc.array(valuesOf(bare.rest), { maxLength: 4 });
+      const rest =
+        bare.rest === undefined ? fc.constant<unknown[]>([]) : fc.array(valuesOf(bare.rest), { maxLength: 4 });
       const items: fc.Arbitrary<unknown[]> = fc.tuple(...bare.items.map((item) => valuesOf(item)));
       const missing = fc.nat(bare.items.length - bare.required);
       return fc.tuple(items, rest, missing).map(([first, more, cut]) => tupleValue([first, more, cut], bare.required));
@@ -38,7 +43,9 @@ export function valuesOf(type: TypeModel, limits: Limits = {}): fc.Arbitrary<unk
       if (body === undefined) throw new Error(`The shape ${bare.shape.name} has no body`);
       if (body.kind === 'struct') return objectValues(body.fields);
       if (body.kind !== 'union') throw new Error(`The shape ${bare.shape.name} has no compact layout`);
-      return fc.oneof(...body.variants.map((variant) => objectValues(variant.fields, [body.discriminant, variant.tag])));
+      return fc.oneof(
+        ...body.variants.map((variant) => objectValues(variant.fields, [body.discriminant, variant.tag])),
+      );
     }
   }
 }
@@ -53,10 +60,14 @@ function tupleValue([first, more, cut]: [unknown[], unknown[], number], required
 
 function objectValues(fields: readonly Field[], tag?: readonly [string, unknown]): fc.Arbitrary<unknown> {
   const entries = fields.map(({ name, type, optional }) => {
-    const values = valuesOf(type).map((value): [string, unknown][] => (optional && value === undefined ? [] : [[name, value]]));
+    const values = valuesOf(type).map((value): [string, unknown][] =>
+      optional && value === undefined ? [] : [[name, value]],
+    );
     return optional ? fc.oneof(fc.constant<[string, unknown][]>([]), values) : values;
   });
-  return fc.tuple(...entries).map((parts) => Object.fromEntries(tag === undefined ? parts.flat() : [tag, ...parts.flat()]));
+  return fc
+    .tuple(...entries)
+    .map((parts) => Object.fromEntries(tag === undefined ? parts.flat() : [tag, ...parts.flat()]));
 }
 
 function scalarValues(scalar: Scalar, limits: Limits): fc.Arbitrary<unknown> {
@@ -75,7 +86,9 @@ function scalarValues(scalar: Scalar, limits: Limits): fc.Arbitrary<unknown> {
     case 'date':
       return fc.date({ noInvalidDate: true });
     case 'bigint':
-      return isBounded ? bigints(min ?? -1e6, max ?? 1e6) : fc.oneof(fc.bigInt(), fc.bigInt({ min: -(2n ** 600n), max: 2n ** 600n }));
+      return isBounded
+        ? bigints(min ?? -1e6, max ?? 1e6)
+        : fc.oneof(fc.bigInt(), fc.bigInt({ min: -(2n ** 600n), max: 2n ** 600n }));
     case 'null':
       return fc.constant(null);
     case 'float32':
@@ -89,7 +102,10 @@ function scalarValues(scalar: Scalar, limits: Limits): fc.Arbitrary<unknown> {
     default: {
       const bits = Number(/\d+/u.exec(scalar)?.[0]);
       const low = scalar.startsWith('u') ? 0 : -(2 ** (bits - 1));
-      const bounds = { min: Math.max(low, min ?? low), max: Math.min(low + 2 ** bits - 1, max ?? Number.POSITIVE_INFINITY) };
+      const bounds = {
+        min: Math.max(low, min ?? low),
+        max: Math.min(low + 2 ** bits - 1, max ?? Number.POSITIVE_INFINITY),
+      };
       return fc.oneof(fc.integer(bounds), fc.constantFrom(bounds.min, bounds.max)).map((value) => value + 0);
     }
   }

@@ -71,8 +71,11 @@ export class NamespaceCluster {
       );
       const first = views[0] ?? [];
       const isWanted =
-        first.length === wanted.length && first.every((line, i) => line.startsWith(`${wanted[i]} `) && line.endsWith('alive'));
-      return isWanted && views.every((view) => view.join() === first.join()) ? undefined : views.map((view) => view.join(', ')).join(' | ');
+        first.length === wanted.length &&
+        first.every((line, i) => line.startsWith(`${wanted[i]} `) && line.endsWith('alive'));
+      return isWanted && views.every((view) => view.join() === first.join())
+        ? undefined
+        : views.map((view) => view.join(', ')).join(' | ');
     });
   }
 
@@ -85,7 +88,8 @@ export class NamespaceCluster {
       const late: string[] = [];
       for (const node of options.nodes) {
         const events = await this.eventsSince(options.marks, node);
-        if (!events.some((event) => matches(event, options.event))) late.push(`node-${node} told ${JSON.stringify(events)}`);
+        if (!events.some((event) => matches(event, options.event)))
+          late.push(`node-${node} told ${JSON.stringify(events)}`);
       }
       return late.length === 0 ? undefined : late.join('; ');
     });
@@ -106,7 +110,8 @@ export class NamespaceCluster {
     for (;;) {
       const found = await problem();
       if (found === undefined) return;
-      if (performance.now() > endMs) throw new Error(`did not happen within ${this.#options.patienceMs} ms: ${what} (${found})`);
+      if (performance.now() > endMs)
+        throw new Error(`did not happen within ${this.#options.patienceMs} ms: ${what} (${found})`);
       await sleep(100);
     }
   }
@@ -123,7 +128,10 @@ export class NamespaceCluster {
     const authority = await createDevelopmentAuthority();
     const seeds = this.#range(SEEDS).map((node) => `${this.network.ip(node)}:${RPC_PORT}`);
     for (let node = 0; node < size; node++) {
-      const { cert, key } = await authority.issue({ nodeId: `node-${node}`, hosts: [this.network.ip(node), SERVER_NAME] });
+      const { cert, key } = await authority.issue({
+        nodeId: `node-${node}`,
+        hosts: [this.network.ip(node), SERVER_NAME],
+      });
       const input: ClusterNodeInput = {
         transport,
         address: `${this.network.ip(node)}:${RPC_PORT}`,

@@ -48,7 +48,8 @@ server.registerRaw('Echo.bytes', (bytes) => bytes);
 const address = await server.listen('127.0.0.1:0');
 const answers: string[] = [];
 const client = await Client.connect(address, { ca, logger });
-for (const text of ['one', 'two']) answers.push(Buffer.from(await client.callRaw('Echo.bytes', Buffer.from(text))).toString());
+for (const text of ['one', 'two'])
+  answers.push(Buffer.from(await client.callRaw('Echo.bytes', Buffer.from(text))).toString());
 await client.close();
 await server.close();
 const pinned = [

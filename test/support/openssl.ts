@@ -5,7 +5,9 @@ import { join } from 'node:path';
 
 /** For `describe`: skips it where there is no `openssl`. */
 export const WITH_OPENSSL: { readonly skip: string | false } = {
-  skip: !/^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout)) && 'needs OpenSSL 3 or newer, not the LibreSSL of macOS',
+  skip:
+    !/^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout)) &&
+    'needs OpenSSL 3 or newer, not the LibreSSL of macOS',
 };
 
 export interface OpenSslPair {
@@ -26,7 +28,9 @@ export class OpenSslFolder {
   }
 
   selfSign(name: string, options = ''): OpenSslPair {
-    this.run(`req -x509 ${P256} -nodes -keyout ${name}_key.pem -out ${name}_cert.pem -days 30 -subj /CN=localhost ${options}`);
+    this.run(
+      `req -x509 ${P256} -nodes -keyout ${name}_key.pem -out ${name}_cert.pem -days 30 -subj /CN=localhost ${options}`,
+    );
     return this.pair(name);
   }
 

@@ -37,7 +37,11 @@ export class OutsideCluster {
         for (let next = from; next <= 10; next++) yield await waitFor(undefined, { clock, ms: 100 }).then(() => next);
       },
     });
-    return this.node(name, { tags: { role: 'worker', name }, services: [{ ...service, ...(capacity && { capacity }) }], ...options });
+    return this.node(name, {
+      tags: { role: 'worker', name },
+      services: [{ ...service, ...(capacity && { capacity }) }],
+      ...options,
+    });
   }
 
   /** A host with a client's certificate. */
@@ -45,7 +49,11 @@ export class OutsideCluster {
     return this.network.host(name, { commonName: name, subjectNames: [] });
   }
 
-  caller(options: Partial<PoolOptions> = {}): { pool: Pool; call(filter?: string): Promise<string>; client: ServiceClient<Methods> } {
+  caller(options: Partial<PoolOptions> = {}): {
+    pool: Pool;
+    call(filter?: string): Promise<string>;
+    client: ServiceClient<Methods>;
+  } {
     const pool = createPool({ seeds: ['seed:1'], runtime: this.clientHost(), ...options });
     const call = (filter?: string) => this.network.run(work.client(pool.workers.channel(filter)).run(0));
     return { pool, call, client: work.client(pool.workers.channel()) };

@@ -20,5 +20,7 @@ function print(span: ReadableSpan): void {
 }
 
 const nothing = async (): Promise<void> => {};
-new NodeTracerProvider({ spanProcessors: [{ onStart: nothing, onEnd: print, forceFlush: nothing, shutdown: nothing }] }).register();
+new NodeTracerProvider({
+  spanProcessors: [{ onStart: nothing, onEnd: print, forceFlush: nothing, shutdown: nothing }],
+}).register();
 traceRpcNet();

@@ -17,7 +17,10 @@ export interface PublishedTypes {
 
 /** Reads the declarations that the package is published with. */
 export function publishedTypes(): PublishedTypes {
-  const project = compiledProject({ 'all.ts': ENTRIES.map(([entry]) => `import '${entry}';\n`).join('') }, { skipLibCheck: false });
+  const project = compiledProject(
+    { 'all.ts': ENTRIES.map(([entry]) => `import '${entry}';\n`).join('') },
+    { skipLibCheck: false },
+  );
   const folder = libraryDeclarations();
   // Names need no types of others.
   const options = { module: ts.ModuleKind.NodeNext, noLib: true, types: [] };
@@ -26,7 +29,10 @@ export function publishedTypes(): PublishedTypes {
     options,
   );
   const checker = program.getTypeChecker();
-  const exports = ENTRIES.map(([entry, file]) => ({ entry, symbols: exportsOf(checker, program.getSourceFile(join(folder, file))) }));
+  const exports = ENTRIES.map(([entry, file]) => ({
+    entry,
+    symbols: exportsOf(checker, program.getSourceFile(join(folder, file))),
+  }));
   return {
     errors: compile(project),
     hidden: hiddenTypes(checker, new Set(exports.flatMap(({ symbols }) => [...symbols.values()])), folder),
@@ -36,7 +42,9 @@ export function publishedTypes(): PublishedTypes {
 
 function exportsOf(checker: TS.TypeChecker, file: TS.SourceFile | undefined): Map<string, TS.Symbol> {
   const module = file && checker.getSymbolAtLocation(file);
-  return new Map(module && checker.getExportsOfModule(module).map((symbol) => [symbol.name, targetOf(checker, symbol)]));
+  return new Map(
+    module && checker.getExportsOfModule(module).map((symbol) => [symbol.name, targetOf(checker, symbol)]),
+  );
 }
 
 function targetOf(checker: TS.TypeChecker, symbol: TS.Symbol): TS.Symbol {
@@ -45,7 +53,9 @@ function targetOf(checker: TS.TypeChecker, symbol: TS.Symbol): TS.Symbol {
 
 function lineOf([name, symbol]: [string, TS.Symbol]): string {
   const isClass = (symbol.flags & ts.SymbolFlags.Class) !== 0;
-  const members = [...(isClass ? (symbol.members?.keys() ?? []) : [])].map(String).filter((member) => /^[a-z]/i.test(member));
+  const members = [...(isClass ? (symbol.members?.keys() ?? []) : [])]
+    .map(String)
+    .filter((member) => /^[a-z]/i.test(member));
   return `  ${name}${members.length > 0 ? `: ${members.sort().join(' ')}` : ''}\n`;
 }
 

@@ -46,10 +46,16 @@ export class Draw {
   /** A new field, literal or member for a type. */
   part({ kind, depth = 1, parts }) {
     const name = this.name('n');
-    if (kind === 'choice') return { name: this.oneOf(CHOICES.filter((text) => parts.every((part) => part.name !== text))) ?? 'string' };
+    if (kind === 'choice')
+      return { name: this.oneOf(CHOICES.filter((text) => parts.every((part) => part.name !== text))) ?? 'string' };
     if (kind === 'literals' || kind === 'enum') return { name };
-    if (kind === 'tagged') return { name, type: { kind: 'fields', depth, parts: [this.part({ kind: 'fields', depth })] } };
-    return { name, type: this.type(depth - 1), optional: (kind === 'object' || kind === 'fields') && this.below(3) > 0 };
+    if (kind === 'tagged')
+      return { name, type: { kind: 'fields', depth, parts: [this.part({ kind: 'fields', depth })] } };
+    return {
+      name,
+      type: this.type(depth - 1),
+      optional: (kind === 'object' || kind === 'fields') && this.below(3) > 0,
+    };
   }
 
   /** Returns a copy with one edit of these kinds. */
@@ -66,13 +72,18 @@ export class Draw {
       move: () => type.parts.push(...type.parts.splice(index, 1)),
       remove: () => (type.parts.length > 1 || type.kind === 'fields') && type.parts.splice(index, 1),
       rename: () => type.kind !== 'choice' && Object.assign(part, { name: this.name('n') }),
-      toggle: () => (type.kind === 'object' || type.kind === 'fields') && Object.assign(part, { optional: !part.optional }),
+      toggle: () =>
+        (type.kind === 'object' || type.kind === 'fields') && Object.assign(part, { optional: !part.optional }),
       retype: () => isTyped && Object.assign(part, { type: this.type(1) }),
       reuse: () => isTyped && other.name && !typesOf(other).includes(type) && Object.assign(part, { type: other }),
-      wrap: () => isTyped && Object.assign(part, { type: { kind: this.oneOf(Object.keys(WRAPPERS)), type: part.type } }),
+      wrap: () =>
+        isTyped && Object.assign(part, { type: { kind: this.oneOf(Object.keys(WRAPPERS)), type: part.type } }),
       name: () => type.kind !== 'service' && type.kind !== 'fields' && Object.assign(type, { name: this.name('T') }),
       resize: () =>
-        Object.assign(other, other.kind === 'limited' ? { max: 1 + this.below(3) } : other.text === 'int8' && { text: 'int16' }),
+        Object.assign(
+          other,
+          other.kind === 'limited' ? { max: 1 + this.below(3) } : other.text === 'int8' && { text: 'int16' },
+        ),
     };
     edits[this.oneOf(kinds)]();
     this.#named.length = 0;
@@ -92,7 +103,9 @@ export class Draw {
     if (kind === 'nullable') return this.below(4) ? this.value(type.type) : null;
     if (kind === 'tagged') return { tag: part.name, ...this.value(part.type) };
     if (kind === 'untagged') return { owner: 'ada', ...(this.below(5) && { [part.name]: this.value(part.type) }) };
-    return Object.fromEntries(parts.filter(({ optional }) => !optional || this.below(4)).map((one) => [one.name, this.value(one.type)]));
+    return Object.fromEntries(
+      parts.filter(({ optional }) => !optional || this.below(4)).map((one) => [one.name, this.value(one.type)]),
+    );
   }
 }
 
@@ -123,7 +136,11 @@ const SCALARS = {
   boolean: (draw) => draw.below(2) === 0,
   bigint: (draw) => BigInt(draw.below(100)),
 };
-const WRAPPERS = { list: (text) => `(${text})[]`, record: (text) => `Record<string, ${text}>`, nullable: (text) => `(${text}) | null` };
+const WRAPPERS = {
+  list: (text) => `(${text})[]`,
+  record: (text) => `Record<string, ${text}>`,
+  nullable: (text) => `(${text}) | null`,
+};
 
 /** The source of a definition. Each of its methods takes and returns one type. */
 export function sourceOf(definition): string {

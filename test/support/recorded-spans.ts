@@ -10,7 +10,10 @@ import {
 /** Starts the SDK of OpenTelemetry for this process, and keeps all spans that end. */
 export function recordSpans(sampler?: Sampler): InMemorySpanExporter {
   const exporter = new InMemorySpanExporter();
-  new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)], ...(sampler && { sampler }) }).register();
+  new NodeTracerProvider({
+    spanProcessors: [new SimpleSpanProcessor(exporter)],
+    ...(sampler && { sampler }),
+  }).register();
   return exporter;
 }
 
@@ -22,7 +25,8 @@ export function spanTree(spans: readonly ReadableSpan[], parentId?: string, inde
     .flatMap((span) => {
       const { name, kind, attributes, status } = span;
       const code = attributes['rpc.status_code'] ?? '';
-      const line = `${indent}${SpanKind[kind]} ${name} ${code}${status.code === SpanStatusCode.ERROR ? '!' : ''}`.trimEnd();
+      const line =
+        `${indent}${SpanKind[kind]} ${name} ${code}${status.code === SpanStatusCode.ERROR ? '!' : ''}`.trimEnd();
       return [line, ...spanTree(spans, span.spanContext().spanId, `${indent}  `)];
     });
 }

@@ -82,7 +82,13 @@ export class RoomsCluster {
       node.workers.onOwnersChange('Rooms', listener, filter);
       if (isLate) node.server.register(service);
     };
-    return this.node(nodeId, { runtime, tags: { role: 'worker', ...tags }, services: isLate ? [] : [service], setup, ...options });
+    return this.node(nodeId, {
+      runtime,
+      tags: { role: 'worker', ...tags },
+      services: isLate ? [] : [service],
+      setup,
+      ...options,
+    });
   }
 
   program(nodeId, clock) {
@@ -202,7 +208,8 @@ export class RoomsCluster {
 
   #noteUse(room) {
     this.#loaded.add(room);
-    for (const other of this.#copiesOf(room)) this.#note('twoOwners', `${room.key} at ${room.nodeId} and ${other.nodeId}`);
+    for (const other of this.#copiesOf(room))
+      this.#note('twoOwners', `${room.key} at ${room.nodeId} and ${other.nodeId}`);
     if (room.outdatedBy) this.#note('stale', `${room.key} at ${room.nodeId}, after a write at ${room.outdatedBy}`);
   }
 

@@ -36,7 +36,9 @@ export class SeedNetwork {
 
   /** The distinct views of the nodes, each as the names of the nodes that are alive: `['abc']` for one cluster of three. */
   groups(): string[] {
-    const views = [...this.nodes.values()].map(({ cluster }) => cluster.nodes().filter(({ state }) => state === 'alive'));
+    const views = [...this.nodes.values()].map(({ cluster }) =>
+      cluster.nodes().filter(({ state }) => state === 'alive'),
+    );
     const names = views.map((view) => view.map(({ nodeId }) => nodeId).sort());
     return [...new Set(names.map((view) => view.join('')))].sort();
   }

@@ -7,6 +7,10 @@ export const seed: number = Number(process.env.SEED ?? 4);
 
 fc.configureGlobal({ seed });
 
-const stream = crypto.createCipheriv('aes-256-ctr', crypto.createHash('sha256').update(String(seed)).digest(), Buffer.alloc(16));
+const stream = crypto.createCipheriv(
+  'aes-256-ctr',
+  crypto.createHash('sha256').update(String(seed)).digest(),
+  Buffer.alloc(16),
+);
 crypto.randomBytes = (size: number) => stream.update(Buffer.alloc(size));
 syncBuiltinESMExports();

@@ -39,7 +39,10 @@ export class ShellWatch {
       for (const subject of shown) held.set(subject.nodeId, subject);
       const { remembered, newsWaiting } = node.cluster.stats();
       if (remembered >= this.#names.size + 1 || newsWaiting > 3 * (remembered + 1)) {
-        throw new InvariantError('bounded', `${node.nodeId} holds ${remembered} members and ${newsWaiting} pieces of news`);
+        throw new InvariantError(
+          'bounded',
+          `${node.nodeId} holds ${remembered} members and ${newsWaiting} pieces of news`,
+        );
       }
     }
   }
@@ -59,7 +62,8 @@ export class ShellWatch {
     if (after.isLocal && after.state !== 'alive') throw new InvariantError('selfIsAlive', text);
     if (before !== undefined) {
       const order = compareVersions(after, before);
-      if (!isActive(before.state) && isActive(after.state) && order <= 0) throw new InvariantError('noResurrection', text);
+      if (!isActive(before.state) && isActive(after.state) && order <= 0)
+        throw new InvariantError('noResurrection', text);
       const isWeaker = STATE_RANK[after.state] < STATE_RANK[before.state];
       if (order < 0 || (order === 0 && isWeaker)) throw new InvariantError('monotoneVersion', text);
     }
@@ -71,7 +75,8 @@ export class ShellWatch {
     const meaning = JSON.stringify([node.address, node.gossipAddress, Object.entries(node.tags).sort()]);
     const known = this.#meanings.get(version) ?? meaning;
     this.#meanings.set(version, known);
-    if (known !== meaning) throw new InvariantError('oneMeaning', `${observer} shows ${version} as ${meaning}, others as ${known}`);
+    if (known !== meaning)
+      throw new InvariantError('oneMeaning', `${observer} shows ${version} as ${meaning}, others as ${known}`);
   }
 }
 

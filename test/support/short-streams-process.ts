@@ -4,7 +4,9 @@ import { type JoinOptions, joinCluster } from '../../src/cluster.ts';
 import { Client, rawMethod } from '../../src/index.ts';
 import { scenarioInput } from './child-scenario.ts';
 
-const { identity, through } = scenarioInput() as Required<Pick<JoinOptions, 'identity'>> & { through: 'a client' | 'a pool' };
+const { identity, through } = scenarioInput() as Required<Pick<JoinOptions, 'identity'>> & {
+  through: 'a client' | 'a pool';
+};
 const method = rawMethod('Feed.one', 'serverStreaming');
 const ITEM = new Uint8Array(64);
 const STREAMS = 60_000;

@@ -46,7 +46,10 @@ export class StreamingPool {
     async function* handle(request: Uint8Array): AsyncGenerator<Uint8Array> {
       for (let i = 0; i < Number(String(request)); i++) yield await network.after(i === 0 ? 500 : 100, request);
     }
-    server.register({ name: 'Chat', methods: [{ kind: 'serverStreaming', method: complete, handle }] }, { capacity: 1 });
+    server.register(
+      { name: 'Chat', methods: [{ kind: 'serverStreaming', method: complete, handle }] },
+      { capacity: 1 },
+    );
     this.servers.push(server);
     await network.run(server.listen(`${nodeId}:1000`));
     await network.run(server.enableCluster({ nodeId, seeds: ['gateway:1000'], tags: { role: 'worker' } }));

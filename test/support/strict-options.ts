@@ -11,7 +11,8 @@ export function strictOptions(root, files) {
   const program = ts.createProgram(paths, options);
   const checker = program.getTypeChecker();
   const found = new Set();
-  const isOwn = ({ declarations = [] }) => declarations.some((node) => !node.getSourceFile().fileName.includes('/node_modules/'));
+  const isOwn = ({ declarations = [] }) =>
+    declarations.some((node) => !node.getSourceFile().fileName.includes('/node_modules/'));
   const isCurrent = (symbol) => !symbol.getJsDocTags().some(({ name }) => name === 'deprecated');
   const isOptional = ({ flags }) => (flags & ts.SymbolFlags.Optional) !== 0;
   const membersOf = (type) => type.getProperties().filter((symbol) => isOwn(symbol) && isCurrent(symbol));
@@ -41,7 +42,8 @@ export function strictOptions(root, files) {
       if (!isCurrent(symbol)) continue;
       for (const type of [checker.getTypeOfSymbol(symbol), checker.getDeclaredTypeOfSymbol(symbol)]) {
         visitFunction(exported.name, type);
-        for (const member of membersOf(type)) visitFunction(`${exported.name}.${member.name}`, checker.getTypeOfSymbol(member));
+        for (const member of membersOf(type))
+          visitFunction(`${exported.name}.${member.name}`, checker.getTypeOfSymbol(member));
       }
     }
   return [...found];

@@ -37,7 +37,9 @@ export async function createTestCertificates(): Promise<TestCertificates> {
 }
 
 /** An authority that was signed by a root of its own. `usage` limits it to one extended key usage. */
-export async function createIntermediateAuthority(usage?: string): Promise<DevelopmentAuthority & { readonly rootCert: string }> {
+export async function createIntermediateAuthority(
+  usage?: string,
+): Promise<DevelopmentAuthority & { readonly rootCert: string }> {
   const x509 = await loadX509Library();
   const root = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
@@ -66,7 +68,11 @@ export async function createIntermediateAuthority(usage?: string): Promise<Devel
   return { ...authority, rootCert: rootCertificate.toString('pem') };
 }
 
-export async function createSelfSigned(names: readonly string[], subject = 'CN=localhost', usage?: string): Promise<MadeCertificate> {
+export async function createSelfSigned(
+  names: readonly string[],
+  subject = 'CN=localhost',
+  usage?: string,
+): Promise<MadeCertificate> {
   const x509 = await loadX509Library();
   const keys = await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
@@ -80,7 +86,10 @@ export async function createSelfSigned(names: readonly string[], subject = 'CN=l
       ...(usage === undefined ? [] : [new x509.ExtendedKeyUsageExtension([usage])]),
     ],
   });
-  return { cert: certificate.toString('pem'), key: KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString() };
+  return {
+    cert: certificate.toString('pem'),
+    key: KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' }).toString(),
+  };
 }
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };

@@ -12,7 +12,11 @@ export interface TestNode {
 
 /** A test network with ways to start nodes, each on a host of its own name. */
 export class TestCluster extends TestNetwork {
-  async node(nodeId: string, options: ClusterOptions = {}, serverOptions: Partial<ServerOptions> = {}): Promise<TestNode> {
+  async node(
+    nodeId: string,
+    options: ClusterOptions = {},
+    serverOptions: Partial<ServerOptions> = {},
+  ): Promise<TestNode> {
     const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: this.host(nodeId), ...serverOptions });
     await this.run(server.listen(`${nodeId}:1000`));
     const cluster = await this.run(server.enableCluster({ nodeId, ...options }));
@@ -20,7 +24,11 @@ export class TestCluster extends TestNetwork {
   }
 
   /** A worker that answers `W.who` with its name, and `W.slow` too, but only after the milliseconds that the request names. */
-  async worker(nodeId: string, seeds: readonly string[], serverOptions: Partial<ServerOptions> = {}): Promise<TestNode> {
+  async worker(
+    nodeId: string,
+    seeds: readonly string[],
+    serverOptions: Partial<ServerOptions> = {},
+  ): Promise<TestNode> {
     const node = await this.node(nodeId, { seeds, tags: { role: 'worker', label: nodeId } }, serverOptions);
     node.server.registerRaw('W.who', () => Buffer.from(nodeId));
     node.server.registerRaw('W.slow', (request) => this.after(Number(String(request)), Buffer.from(nodeId)));

@@ -8,10 +8,14 @@ import { Client } from '../../src/rpc/client/client.ts';
 import { TestCluster, type TestNode } from './test-cluster.ts';
 
 /** A cluster of nodes `n0`, `n1` and so on that know each other; all but the first join through it. */
-export async function startNodes(size: number, options: ClusterOptions = {}): Promise<{ network: TestCluster; nodes: TestNode[] }> {
+export async function startNodes(
+  size: number,
+  options: ClusterOptions = {},
+): Promise<{ network: TestCluster; nodes: TestNode[] }> {
   const network = new TestCluster();
   const nodes: TestNode[] = [];
-  for (let i = 0; i < size; i++) nodes.push(await network.node(`n${i}`, { ...(i > 0 && { seeds: ['n0:1000'] }), ...options }));
+  for (let i = 0; i < size; i++)
+    nodes.push(await network.node(`n${i}`, { ...(i > 0 && { seeds: ['n0:1000'] }), ...options }));
   await network.advance(1_500);
   return { network, nodes };
 }
@@ -24,7 +28,15 @@ export function strangerAs(network: TestCluster, commonName: string, address: st
 
 /** What a stranger says of itself under this name. */
 export function strangerRecord(nodeId: string): MemberRecord {
-  return { nodeId, epoch: 1, incarnation: 0, state: 'alive', address: 'stranger:1', gossipAddress: 'stranger:2', tags: {} };
+  return {
+    nodeId,
+    epoch: 1,
+    incarnation: 0,
+    state: 'alive',
+    address: 'stranger:1',
+    gossipAddress: 'stranger:2',
+    tags: {},
+  };
 }
 
 /** The options of an internal call by the node of this name. */
@@ -60,5 +72,7 @@ export async function joinAs(
 ): Promise<unknown> {
   const client = strangerAs(network, who.commonName, seed);
   const message = { clusterName: 'default', minVersion: 1, maxVersion: 1, self: strangerRecord(who.nodeId) };
-  return client.unary(joinMethod, { message, security: NOTHING_TO_SHARE }, callerNamed(who.nodeId)).finally(() => client.close());
+  return client
+    .unary(joinMethod, { message, security: NOTHING_TO_SHARE }, callerNamed(who.nodeId))
+    .finally(() => client.close());
 }

@@ -60,7 +60,9 @@ async function load(codec: string): Promise<Readonly<Record<string, AnyMethod>>>
   try {
     const path = join(folder, 'codec.mts');
     writeFileSync(path, codec);
-    const module = (await import(pathToFileURL(path).href)) as { readonly testMethods: Readonly<Record<string, AnyMethod>> };
+    const module = (await import(pathToFileURL(path).href)) as {
+      readonly testMethods: Readonly<Record<string, AnyMethod>>;
+    };
     return module.testMethods;
   } finally {
     rmSync(folder, { recursive: true });

@@ -27,7 +27,11 @@ export interface UdpProxy {
   close(): Promise<void>;
 }
 
-export async function startUdpProxy(serverPort: number, random: Random, conditions: UdpProxyConditions = {}): Promise<UdpProxy> {
+export async function startUdpProxy(
+  serverPort: number,
+  random: Random,
+  conditions: UdpProxyConditions = {},
+): Promise<UdpProxy> {
   const { loss = 0, duplicates = 0, delayMs = 0, jitterMs = 0, passes = () => true } = conditions;
   const upstreams = new Map<number, Socket>();
   const formerUpstreams: Socket[] = [];
@@ -46,7 +50,10 @@ export async function startUdpProxy(serverPort: number, random: Random, conditio
     const known = upstreams.get(client.port);
     if (known !== undefined) return known;
     const upstream = createSocket('udp4');
-    upstream.on('message', (bytes) => passes(bytes, 'server') && pass(() => front.send(bytes, client.port, client.address)));
+    upstream.on(
+      'message',
+      (bytes) => passes(bytes, 'server') && pass(() => front.send(bytes, client.port, client.address)),
+    );
     upstreams.set(client.port, upstream);
     return upstream;
   };
@@ -67,7 +74,9 @@ export async function startUdpProxy(serverPort: number, random: Random, conditio
     close: async () => {
       isClosed = true;
       await Promise.all(
-        [front, ...formerUpstreams, ...upstreams.values()].map((socket) => new Promise<void>((resolve) => socket.close(resolve))),
+        [front, ...formerUpstreams, ...upstreams.values()].map(
+          (socket) => new Promise<void>((resolve) => socket.close(resolve)),
+        ),
       );
     },
   };

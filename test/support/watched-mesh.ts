@@ -22,7 +22,9 @@ export class WatchedMesh {
         item % 5 === 0 ? Promise.reject(new RpcError('NOT_FOUND', 'no such item')) : item;
       const charge = (): Promise<number> => this.#charge(number === replicas ? this.lastReplica : 'works');
       await this.#join(podName('inventory', number), { services: [Inventory.implement({ run: find })] });
-      await this.#join(podName('payments', number), { services: [{ ...Payments.implement({ run: charge }), capacity }] });
+      await this.#join(podName('payments', number), {
+        services: [{ ...Payments.implement({ run: charge }), capacity }],
+      });
       await this.#join(podName('orders', number), { setup: serveOrders });
     }
     await this.network.advance(3_000);
@@ -33,7 +35,9 @@ export class WatchedMesh {
   async orderForASecond(count: number, client?: Client): Promise<void> {
     const channels = [(this.#nodes[0] as ClusterNode).workers.channel(), ...(client ? [client] : [])];
     for (let left = count; left > 0; left--) {
-      void Promise.allSettled(channels.map((channel) => Orders.client(channel).run(this.#orders++, { timeoutMs: 1_000 })));
+      void Promise.allSettled(
+        channels.map((channel) => Orders.client(channel).run(this.#orders++, { timeoutMs: 1_000 })),
+      );
       await this.network.advance(1_000 / count);
     }
   }

@@ -1,6 +1,12 @@
 import { newWebSocketRpcSession, RpcTarget } from 'capnweb';
 import { WebSocket } from 'ws';
-import { type BenchIdentity, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from '../../shared/contender.ts';
+import {
+  type BenchIdentity,
+  type Contender,
+  type ContenderClient,
+  type ContenderServer,
+  STREAM_TEXT,
+} from '../../shared/contender.ts';
 import { serveWss } from '../wss-server.ts';
 
 /** Cap'n Web over a WebSocket, its session for long-lived connections. */

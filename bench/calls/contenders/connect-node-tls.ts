@@ -4,16 +4,27 @@ import type { AddressInfo } from 'node:net';
 import { create, type Message, toBinary } from '@bufbuild/protobuf';
 import { fileDesc, type GenMessage, type GenService, serviceDesc } from '@bufbuild/protobuf/codegenv2';
 import { base64Encode } from '@bufbuild/protobuf/wire';
-import { FieldDescriptorProto_Label, FieldDescriptorProto_Type, FileDescriptorProtoSchema } from '@bufbuild/protobuf/wkt';
+import {
+  FieldDescriptorProto_Label,
+  FieldDescriptorProto_Type,
+  FileDescriptorProtoSchema,
+} from '@bufbuild/protobuf/wkt';
 import { createClient } from '@connectrpc/connect';
 import { connectNodeAdapter, createGrpcTransport, Http2SessionManager } from '@connectrpc/connect-node';
-import { type BenchIdentity, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from '../../shared/contender.ts';
+import {
+  type BenchIdentity,
+  type Contender,
+  type ContenderClient,
+  type ContenderServer,
+  STREAM_TEXT,
+} from '../../shared/contender.ts';
 
 /** Connect with the protocol of gRPC, the one of its protocols that is made for servers among themselves. */
 export const contender: Contender<Uint8Array> = {
   name: '@connectrpc/connect-node on TLS',
   role: 'peer',
-  description: 'gRPC protocol on HTTP/2, protobuf by @bufbuild/protobuf, one session, no compression (bulk messages would be compressed)',
+  description:
+    'gRPC protocol on HTTP/2, protobuf by @bufbuild/protobuf, one session, no compression (bulk messages would be compressed)',
   packages: ['@connectrpc/connect', '@connectrpc/connect-node', '@bufbuild/protobuf'],
   toPayload: (text) => new TextEncoder().encode(text),
   hasHold: true,

@@ -1,7 +1,13 @@
 import { once } from 'node:events';
 import * as grpc from '@grpc/grpc-js';
 import { fromJSON } from '@grpc/proto-loader';
-import { type BenchIdentity, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from '../../shared/contender.ts';
+import {
+  type BenchIdentity,
+  type Contender,
+  type ContenderClient,
+  type ContenderServer,
+  STREAM_TEXT,
+} from '../../shared/contender.ts';
 
 /** gRPC as most Node.js programs use it. */
 export const contender: Contender<Uint8Array> = {
@@ -33,7 +39,9 @@ async function serve({ cert, key }: BenchIdentity): Promise<ContenderServer> {
       for (let left = call.request.count; left > 0; left--) call.write(item);
     },
   });
-  const credentials = grpc.ServerCredentials.createSsl(null, [{ cert_chain: Buffer.from(cert), private_key: Buffer.from(key) }]);
+  const credentials = grpc.ServerCredentials.createSsl(null, [
+    { cert_chain: Buffer.from(cert), private_key: Buffer.from(key) },
+  ]);
   const port = await new Promise<number>((resolve, reject) => {
     server.bindAsync('127.0.0.1:0', credentials, (error, bound) => (error ? reject(error) : resolve(bound)));
   });
@@ -45,7 +53,11 @@ async function connect(port: number, ca: string): Promise<ContenderClient<Uint8A
   // TLS cannot ask a server for an IP address.
   // Without a pool of its own a channel would take up the connection of one that was closed a moment ago.
   const options = { 'grpc.ssl_target_name_override': 'localhost', 'grpc.use_local_subchannel_pool': 1 };
-  const client = new Echo(`127.0.0.1:${port}`, grpc.credentials.createSsl(Buffer.from(ca)), options) as unknown as EchoClient;
+  const client = new Echo(
+    `127.0.0.1:${port}`,
+    grpc.credentials.createSsl(Buffer.from(ca)),
+    options,
+  ) as unknown as EchoClient;
   await new Promise<void>((resolve, reject) => {
     client.waitForReady(Date.now() + 5_000, (error) => (error ? reject(error) : resolve()));
   });
@@ -81,7 +93,10 @@ interface TicksRequest {
 }
 
 interface EchoClient extends grpc.Client {
-  echo(request: EchoMessage, callback: (error: grpc.ServiceError | null, answer?: EchoMessage) => void): grpc.ClientUnaryCall;
+  echo(
+    request: EchoMessage,
+    callback: (error: grpc.ServiceError | null, answer?: EchoMessage) => void,
+  ): grpc.ClientUnaryCall;
   ticks(request: TicksRequest): grpc.ClientReadableStream<EchoMessage>;
   watch(request: TicksRequest): grpc.ClientReadableStream<EchoMessage>;
 }

@@ -1,6 +1,12 @@
 import { readFile } from 'node:fs/promises';
 import { connect as connectNats, type Msg } from '@nats-io/transport-node';
-import { type BenchIdentity, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from '../../shared/contender.ts';
+import {
+  type BenchIdentity,
+  type Contender,
+  type ContenderClient,
+  type ContenderServer,
+  STREAM_TEXT,
+} from '../../shared/contender.ts';
 import { findProgram, startBroker } from '../../shared/nats-broker.ts';
 
 /** Request and reply through a NATS broker: a third process, whose CPU time counts for the server (read from /proc, so on Linux only). */
@@ -46,7 +52,10 @@ async function connect(port: number, ca: string): Promise<ContenderClient<Uint8A
   return {
     unary: (payload) => connection.request('echo', payload, { timeout: REQUEST_TIMEOUT_MS }),
     async stream(count, onItem) {
-      const answers = await connection.requestMany('ticks', JSON.stringify(count), { strategy: 'sentinel', maxWait: REQUEST_TIMEOUT_MS });
+      const answers = await connection.requestMany('ticks', JSON.stringify(count), {
+        strategy: 'sentinel',
+        maxWait: REQUEST_TIMEOUT_MS,
+      });
       for await (const answer of answers as AsyncIterable<Msg>) if (answer.data.length > 0) onItem(answer.data);
     },
     close: () => connection.close(),

@@ -22,7 +22,11 @@ async function listen({ cert, key }: BenchIdentity, onLane: (lane: Lane) => void
 }
 
 async function connect(port: number, ca: string): Promise<{ readonly lane: Lane; readonly close: () => void }> {
-  const connection = await quicTransport().connect(`127.0.0.1:${port}`, { alpn: ALPN, ca, idleTimeoutMs: IDLE_TIMEOUT_MS });
+  const connection = await quicTransport().connect(`127.0.0.1:${port}`, {
+    alpn: ALPN,
+    ca,
+    idleTimeoutMs: IDLE_TIMEOUT_MS,
+  });
   ignoreEnd(connection, () => undefined);
   return { lane: connection.openLane(), close: () => connection.close(0, 'done') };
 }

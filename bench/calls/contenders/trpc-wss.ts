@@ -2,14 +2,21 @@ import { createTRPCClient, createWSClient, wsLink } from '@trpc/client';
 import { initTRPC } from '@trpc/server';
 import { applyWSSHandler } from '@trpc/server/adapters/ws';
 import { WebSocket } from 'ws';
-import { type BenchIdentity, type Contender, type ContenderClient, type ContenderServer, STREAM_TEXT } from '../../shared/contender.ts';
+import {
+  type BenchIdentity,
+  type Contender,
+  type ContenderClient,
+  type ContenderServer,
+  STREAM_TEXT,
+} from '../../shared/contender.ts';
 import { serveWss } from '../wss-server.ts';
 
 /** tRPC over a WebSocket, the one of its links that keeps a connection and streams both ways. */
 export const contender: Contender<string> = {
   name: 'tRPC on wss',
   role: 'peer',
-  description: 'JSON text in one secure WebSocket of ws, procedures with an input parser, subscriptions by async generators',
+  description:
+    'JSON text in one secure WebSocket of ws, procedures with an input parser, subscriptions by async generators',
   packages: ['@trpc/server', '@trpc/client', 'ws'],
   toPayload: (text) => text,
   serve,

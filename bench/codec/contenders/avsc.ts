@@ -6,7 +6,13 @@ import { toPlain } from '../to-plain.ts';
 
 const address = record('Address', { street: 'string', city: 'string', postalCode: 'string', country: 'string' });
 const customer = record('Customer', { name: 'string', email: 'string', address, phones: arrayOf('string') });
-const line = record('OrderLine', { sku: 'string', title: 'string', quantity: 'int', price: 'double', discount: ['null', 'double'] });
+const line = record('OrderLine', {
+  sku: 'string',
+  title: 'string',
+  quantity: 'int',
+  price: 'double',
+  discount: ['null', 'double'],
+});
 const item = record('Item', { id: 'int', name: 'string', value: 'double', active: 'boolean' });
 const row = record('Row', {
   id: 'int',
@@ -30,7 +36,16 @@ export const avsc: CodecContender = {
   packages: ['avsc'],
   role: 'peer',
   messages: {
-    small: codecOf(record('Small', { id: 'string', name: 'string', email: 'string', age: 'int', score: 'double', active: 'boolean' })),
+    small: codecOf(
+      record('Small', {
+        id: 'string',
+        name: 'string',
+        email: 'string',
+        age: 'int',
+        score: 'double',
+        active: 'boolean',
+      }),
+    ),
     nested: {
       ...codecOf(
         record('Nested', {
@@ -42,12 +57,19 @@ export const avsc: CodecContender = {
           note: ['null', 'string'],
         }),
       ),
-      prepare: ({ revision, note, ...rest }: Nested) => ({ ...rest, revision: Number(revision >> 8n), note: note ?? null }),
+      prepare: ({ revision, note, ...rest }: Nested) => ({
+        ...rest,
+        revision: Number(revision >> 8n),
+        note: note ?? null,
+      }),
     },
     nums: codecOf(record('Nums', { values: arrayOf('double') })),
     objs: codecOf(record('Objs', { items: arrayOf(item) })),
     rows: withNumericDates(codecOf(record('Rows', { rows: arrayOf(row) }))),
-    blob: { ...codecOf(record('Blob', { data: 'bytes' })), prepare: ({ data }: Blob) => ({ data: Buffer.from(data.buffer) }) },
+    blob: {
+      ...codecOf(record('Blob', { data: 'bytes' })),
+      prepare: ({ data }: Blob) => ({ data: Buffer.from(data.buffer) }),
+    },
   },
 };
 

@@ -23,7 +23,8 @@ export const json: CodecContender = {
     rows: { ...text, decode: withRevivedDates(text.decode) },
     blob: {
       prepare: identity,
-      encode: (value) => Buffer.from(JSON.stringify({ data: Buffer.from((value as Blob).data.buffer).toString('base64') })),
+      encode: (value) =>
+        Buffer.from(JSON.stringify({ data: Buffer.from((value as Blob).data.buffer).toString('base64') })),
       decode: (bytes) => ({ data: Buffer.from(JSON.parse((bytes as Buffer).toString()).data, 'base64') }),
       toPlain: (decoded) => ({ data: new Uint8Array((decoded as Blob).data) }),
     },

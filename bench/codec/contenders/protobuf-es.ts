@@ -1,5 +1,13 @@
 import { readFileSync } from 'node:fs';
-import { create, createFileRegistry, type DescMessage, type FileRegistry, fromBinary, type Message, toBinary } from '@bufbuild/protobuf';
+import {
+  create,
+  createFileRegistry,
+  type DescMessage,
+  type FileRegistry,
+  fromBinary,
+  type Message,
+  toBinary,
+} from '@bufbuild/protobuf';
 import { FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt';
 import { type CodecContender, forEachMessage, type MessageCodec } from '../codec-contender.ts';
 import { DESCRIPTORS } from '../generated-paths.ts';

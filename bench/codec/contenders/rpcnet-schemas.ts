@@ -19,7 +19,9 @@ const schemas = {
       address: z.object({ street: text, city: text, postalCode: text, country: text }),
       phones: z.array(text),
     }),
-    lines: z.array(z.object({ sku: text, title: text, quantity: z.uint32(), price: number, discount: z.nullable(number) })),
+    lines: z.array(
+      z.object({ sku: text, title: text, quantity: z.uint32(), price: number, discount: z.nullable(number) }),
+    ),
     tags: z.array(text),
     note: z.optional(text),
   }),

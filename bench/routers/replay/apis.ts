@@ -54,7 +54,9 @@ function createMessagesApi(mark: object): Api {
     tokenEvent: toNamedEvent('content_block_delta', { index: 0, delta: { type: 'text_delta', text: ' word' } }),
     endEvents: toNamedEvent('message_stop', {}),
     toBody: ({ system, tools, texts }) => ({
-      messages: toMessages(texts.map((text, index) => [{ type: 'text', text, ...(index === texts.length - 1 ? mark : {}) }])),
+      messages: toMessages(
+        texts.map((text, index) => [{ type: 'text', text, ...(index === texts.length - 1 ? mark : {}) }]),
+      ),
       system,
       tools: tools?.map((tool) => ({ ...tool, input_schema: SCHEMA })),
     }),

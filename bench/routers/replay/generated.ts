@@ -2,7 +2,15 @@
 import { sum } from '../figures.ts';
 import { createRandom, logNormal, type Random, TOKEN_LENGTH } from '../text.ts';
 import { type Api, CHAT, MARKED_MESSAGES, MESSAGES, RESPONSES } from './apis.ts';
-import { BLOCK_TOKENS, type Block, type ServerSettings, type Turn, toText, type User, type Workload } from './workload.ts';
+import {
+  BLOCK_TOKENS,
+  type Block,
+  type ServerSettings,
+  type Turn,
+  toText,
+  type User,
+  type Workload,
+} from './workload.ts';
 
 interface Shape extends ServerSettings {
   readonly api: Api;
@@ -81,7 +89,15 @@ const SHAPES: Readonly<Record<string, Shape>> = {
   'short-chat': SHORT_CHAT,
   'one-prompt': { ...APPS, slots: 16, users: 80, turnsPerUser: 12, apps: 1, systemBytes: 60_000, firstBytes: 100 },
   window: { ...SHORT_CHAT, users: 80, turnsPerUser: 12, firstMessages: 3, turnsPerConversation: () => 1 },
-  'one-slot': { ...SHORT_CHAT, slots: 1, cacheTokens: 16_000, prefillMs: 1, users: 5, turnsPerUser: 120, pauseMs: 3_000 },
+  'one-slot': {
+    ...SHORT_CHAT,
+    slots: 1,
+    cacheTokens: 16_000,
+    prefillMs: 1,
+    users: 5,
+    turnsPerUser: 120,
+    pauseMs: 3_000,
+  },
   'one-slow': { ...SHORT_CHAT, slots: 4, lastSlowdown: 4, users: 18, turnsPerUser: 60 },
 };
 
@@ -135,7 +151,8 @@ class UserGenerator {
   }
 
   *#converse(maxTurns: number): Generator<Turn> {
-    const { api, apps, firstMessages, firstBytes, laterBytes, responseBytes, pauseMs, turnsPerConversation } = this.#shape;
+    const { api, apps, firstMessages, firstBytes, laterBytes, responseBytes, pauseMs, turnsPerConversation } =
+      this.#shape;
     const random = this.#random;
     // The popularity of applications follows Zipf's law.
     const app = this.#apps[Math.floor((apps + 1) ** random()) - 1] as App;

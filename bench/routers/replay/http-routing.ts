@@ -50,7 +50,12 @@ export class HttpRouting implements Routing {
   async start(index: number): Promise<void> {
     const { serverCount, capacity, ...setup } = this.#options;
     while (this.#servers.size < serverCount) await this.#listen(this.#servers.size);
-    const router = await startRouter(this.#contender, { ...setup, part: 'chat', servers: [...this.#servers.keys()], capacity });
+    const router = await startRouter(this.#contender, {
+      ...setup,
+      part: 'chat',
+      servers: [...this.#servers.keys()],
+      capacity,
+    });
     this.#fronts.push({ ...router, index, freeSlots: serverCount * (capacity ?? Number.POSITIVE_INFINITY) });
   }
 
@@ -59,7 +64,14 @@ export class HttpRouting implements Routing {
     this.#calls.set(id, { api, front });
     const headers = { 'content-type': 'application/json' };
     const fail = (error: Error): void => this.#failure.abort(error);
-    const outgoing = request({ host: '127.0.0.1', port: front.port, path: api.path, method: 'POST', headers, agent: this.#agent });
+    const outgoing = request({
+      host: '127.0.0.1',
+      port: front.port,
+      path: api.path,
+      method: 'POST',
+      headers,
+      agent: this.#agent,
+    });
     outgoing.on('error', fail).on('response', (response) => {
       if (response.statusCode === 404) fail(new UnknownPathError(`it does not serve ${api.path}`));
       else if (response.statusCode !== 200) fail(new Error(`Request ${id} got status ${response.statusCode}`));
@@ -94,7 +106,10 @@ export class HttpRouting implements Routing {
 
   async #waitFor(event: string): Promise<Arrival | undefined> {
     const { signal } = this.#failure;
-    const timer = setTimeout(() => this.#failure.abort(new Error(`The router passed on no ${event} in ${PATIENCE_MS} ms`)), PATIENCE_MS);
+    const timer = setTimeout(
+      () => this.#failure.abort(new Error(`The router passed on no ${event} in ${PATIENCE_MS} ms`)),
+      PATIENCE_MS,
+    );
     try {
       return (await once(this.#events, event, { signal }))[0];
     } catch {

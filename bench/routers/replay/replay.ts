@@ -116,7 +116,9 @@ export class Replay {
     const cached = sum(counted.map(({ cachedTokens }) => cachedTokens));
     const ideal = sum(counted.map(({ idealTokens }) => idealTokens));
     const waits = counted.map(({ firstTokenMs }) => firstTokenMs);
-    const loads = this.#servers.map((server) => sum(calls.filter((call) => call.server === server).map(({ totalMs }) => totalMs)));
+    const loads = this.#servers.map((server) =>
+      sum(calls.filter((call) => call.server === server).map(({ totalMs }) => totalMs)),
+    );
     return {
       'cache hits, %': (100 * cached) / tokens,
       'ideal, %': (100 * ideal) / tokens,

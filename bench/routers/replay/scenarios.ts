@@ -39,7 +39,8 @@ export function parseScenarios(names: readonly string[], traceFiles: readonly st
     const trace = parse(file)
       .name.replace(/_trace$/, '')
       .replace(/[:,]/g, '-');
-    if (workloads.has(trace)) throw new Error(`Two workloads are named "${trace}". Rename ${file}, or give it only once.`);
+    if (workloads.has(trace))
+      throw new Error(`Two workloads are named "${trace}". Rename ${file}, or give it only once.`);
     workloads.set(trace, (seed) => fromTrace(rows, seed));
     if (!names.some((name) => name.split(':')[0] === trace)) unlisted.push(trace);
   }
@@ -47,9 +48,12 @@ export function parseScenarios(names: readonly string[], traceFiles: readonly st
     const [workload = '', ...modes] = name.split(':');
     const createWorkload = workloads.get(workload);
     if (!createWorkload)
-      throw new Error(`Expected one of ${[...workloads.keys()].join(', ')}, got "${workload}". Add a trace with --trace FILE.`);
+      throw new Error(
+        `Expected one of ${[...workloads.keys()].join(', ')}, got "${workload}". Add a trace with --trace FILE.`,
+      );
     const unknown = modes.find((mode) => !MODES.includes(mode));
-    if (unknown !== undefined) throw new Error(`Expected one of the modes ${MODES.join(', ')}, got "${unknown}" in "${name}"`);
+    if (unknown !== undefined)
+      throw new Error(`Expected one of the modes ${MODES.join(', ')}, got "${unknown}" in "${name}"`);
     return {
       name,
       createWorkload,

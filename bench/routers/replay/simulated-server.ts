@@ -50,7 +50,10 @@ export class SimulatedServer {
       read += tokens;
     }
     const { length } = this.#batch;
-    this.dueAt = length === 0 ? Number.POSITIVE_INFINITY : now + this.#slowdown * (STEP_MS + STEP_MS_PER_JOB * length + prefillMs * read);
+    this.dueAt =
+      length === 0
+        ? Number.POSITIVE_INFINITY
+        : now + this.#slowdown * (STEP_MS + STEP_MS_PER_JOB * length + prefillMs * read);
   }
 
   /** Returns the jobs that got a token. Call `beginStep` next. */

@@ -10,7 +10,8 @@ export interface TraceRow {
   readonly blockIds: readonly number[];
 }
 
-const ADVICE = 'Write one request on each line, such as {"timestamp":0,"input_length":600,"output_length":50,"hash_ids":[0,1]}';
+const ADVICE =
+  'Write one request on each line, such as {"timestamp":0,"input_length":600,"output_length":50,"hash_ids":[0,1]}';
 
 /** Returns the requests in order of time. @throws Error if the file is unreadable, empty or has a bad line */
 export function readTrace(file: string): TraceRow[] {
@@ -32,7 +33,9 @@ function readLines(file: string): string[] {
       .split('\n')
       .map((line) => line.trim());
   } catch (error) {
-    throw new Error(`Cannot read ${file} (${(error as NodeJS.ErrnoException).code}). Give --trace the path of a .jsonl file.`);
+    throw new Error(
+      `Cannot read ${file} (${(error as NodeJS.ErrnoException).code}). Give --trace the path of a .jsonl file.`,
+    );
   }
 }
 
@@ -47,7 +50,12 @@ function parseRow(line: string): TraceRow {
   // A trace may leave out the block that is not full.
   if (Math.abs(ids.length - blocks) > 1)
     throw mismatch(`${Math.ceil(blocks)} hash_ids, one for every ${BLOCK_TOKENS} of ${inputTokens} tokens`, ids.length);
-  return { atMs: timestamp, inputTokens, outputTokens, blockIds: ids.map((id, index) => parseInteger(`hash_ids[${index}]`, id, 0)) };
+  return {
+    atMs: timestamp,
+    inputTokens,
+    outputTokens,
+    blockIds: ids.map((id, index) => parseInteger(`hash_ids[${index}]`, id, 0)),
+  };
 }
 
 function parseObject(line: string): Record<string, unknown> {

@@ -19,7 +19,14 @@ export function fromTrace(rows: readonly TraceRow[], seed: number): Workload {
       const system = hasSystem && parts.length > 1 ? parts.shift() : undefined;
       return CHAT.toBody({ system, texts: parts.join('').split(BOUNDARY) });
     };
-    const turn = { api: CHAT, prompt: toBlocks(row), written: [], outputTokens: Math.max(1, row.outputTokens), pauseMs: 0, toBody };
+    const turn = {
+      api: CHAT,
+      prompt: toBlocks(row),
+      written: [],
+      outputTokens: Math.max(1, row.outputTokens),
+      pauseMs: 0,
+      toBody,
+    };
     return { startMs: times[index] as number, turns: [turn] };
   });
   return { serverCount: 8, server: SERVER, users };
@@ -38,7 +45,9 @@ function writeBlocks(rows: readonly TraceRow[], hasSystem: boolean, seed: number
       const earlier = index > (hasSystem ? 1 : 0) ? byLastFullBlock.get(row.blockIds[index - 1]) : undefined;
       const isNextTurn = earlier !== undefined && row.inputTokens > earlier.inputTokens + earlier.outputTokens / 2;
       const textId = seed * 1e6 + texts.size;
-      const history = isNextTurn ? [texts.get(earlier.blockIds.at(-1) as number), toText(textId, 16), ''].join(BOUNDARY) : '';
+      const history = isNextTurn
+        ? [texts.get(earlier.blockIds.at(-1) as number), toText(textId, 16), ''].join(BOUNDARY)
+        : '';
       texts.set(id, history + toText(textId, tokens - history.length));
     }
     byLastFullBlock.set(row.blockIds.at(-2), row);
@@ -56,5 +65,8 @@ function spreadTimes(rows: readonly TraceRow[], seed: number): number[] {
 }
 
 function toBlocks({ blockIds, inputTokens }: TraceRow): Block[] {
-  return blockIds.map((id, index) => ({ id, tokens: Math.max(1, Math.min(BLOCK_TOKENS, inputTokens - BLOCK_TOKENS * index)) }));
+  return blockIds.map((id, index) => ({
+    id,
+    tokens: Math.max(1, Math.min(BLOCK_TOKENS, inputTokens - BLOCK_TOKENS * index)),
+  }));
 }

@@ -113,10 +113,15 @@ export class ProgramProcess {
       const check = (): void => {
         const found = find();
         if (found !== undefined) settle(() => resolve(found));
-        else if (this.#signal?.aborted) settle(() => reject(new Error(`Stopped while waiting for ${what} of ${this.name}`)));
-        else if (this.hasEnded) settle(() => reject(new Error(`${this.name} ended with ${this.#end} and never had ${what}`)));
+        else if (this.#signal?.aborted)
+          settle(() => reject(new Error(`Stopped while waiting for ${what} of ${this.name}`)));
+        else if (this.hasEnded)
+          settle(() => reject(new Error(`${this.name} ended with ${this.#end} and never had ${what}`)));
       };
-      const timer = setTimeout(() => settle(() => reject(new Error(`${this.name} did not have ${what} within ${LIMIT_MS} ms`))), LIMIT_MS);
+      const timer = setTimeout(
+        () => settle(() => reject(new Error(`${this.name} did not have ${what} within ${LIMIT_MS} ms`))),
+        LIMIT_MS,
+      );
       this.#watchers.add(check);
       this.#signal?.addEventListener('abort', check);
       check();

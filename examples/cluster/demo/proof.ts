@@ -24,7 +24,12 @@ export function prove(observations: Observations): readonly Proof[] {
     exactly('tasks lost', lost, 0),
     exactly('workers that completed tasks', workers.size, 2),
     poolSizes(observations.poolSizes),
-    { what: 'failed calls while the other worker shut down', seen: failures[0] ?? '0', expected: '0', holds: failures.length === 0 },
+    {
+      what: 'failed calls while the other worker shut down',
+      seen: failures[0] ?? '0',
+      expected: '0',
+      holds: failures.length === 0,
+    },
     exactly('exit code of the worker that shut down', observations.interruptedExit, 0),
     exactly('what the director reported about it', observations.interruptedLeft ? 'left' : 'failed', 'left'),
     {

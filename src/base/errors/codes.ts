@@ -47,4 +47,6 @@ export function codeFromNumber(value: number): ErrorCode {
   return CODES.get(value) ?? 'UNKNOWN';
 }
 
-const CODES: ReadonlyMap<number, ErrorCode> = new Map(Object.entries(ERROR_CODES).map(([code, value]) => [value, code as ErrorCode]));
+const CODES: ReadonlyMap<number, ErrorCode> = new Map(
+  Object.entries(ERROR_CODES).map(([code, value]) => [value, code as ErrorCode]),
+);

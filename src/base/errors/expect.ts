@@ -24,14 +24,21 @@ export function expectText(name: string, value: unknown): asserts value is strin
  * `path` is where the object stands among the options, such as `tuning`; empty for the options themselves.
  */
 export function expectNames(path: string, value: unknown, known: object): asserts value is object {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalidArgument(path || 'the options', 'an object', value);
+  if (typeof value !== 'object' || value === null || Array.isArray(value))
+    throw invalidArgument(path || 'the options', 'an object', value);
   // A promise has no keys, so it would pass for all defaults.
   if (value instanceof Promise)
-    throw new RpcError('INVALID_ARGUMENT', `Expected ${path || 'the options'} to be an object, got a promise: await it first`);
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `Expected ${path || 'the options'} to be an object, got a promise: await it first`,
+    );
   for (const [key, given] of Object.entries(value)) {
     const name = path === '' ? key : `${path}.${key}`;
     if (!Object.hasOwn(known, key))
-      throw new RpcError('INVALID_ARGUMENT', `Unknown option \`${name}\`. Known options: ${Object.keys(known).join(', ')}`);
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `Unknown option \`${name}\`. Known options: ${Object.keys(known).join(', ')}`,
+      );
     if (given === null) throw invalidArgument(name, 'omitted or to have a value', given);
   }
 }
@@ -43,7 +50,10 @@ export function invalidArgument(name: string, expected: string, got: unknown): R
 
 /** The error for a wrong argument that may be secret: its value is not shown. */
 export function invalidSecret(name: string, expected: string): RpcError {
-  return new RpcError('INVALID_ARGUMENT', `Expected ${name} to be ${expected}. The value is not shown because it may be secret`);
+  return new RpcError(
+    'INVALID_ARGUMENT',
+    `Expected ${name} to be ${expected}. The value is not shown because it may be secret`,
+  );
 }
 
 /** Names a value in an error: strings and numbers as they are, objects and keys by their kind. */

@@ -29,8 +29,12 @@ function linesOf(thrown: unknown, seen: Set<unknown>): string[] {
       linesOf(error, seen).map((line, i) => `  ${i === 0 ? `${label}: ` : ''}${line}`);
     return [
       ...(typeof stack === 'string' ? stack.split('\n') : [fieldsOf(thrown)]),
-      ...(typeof stack === 'string' && (typeof code === 'string' || typeof code === 'number') ? [`  code: ${code}`] : []),
-      ...(Array.isArray(errors) ? errors.slice(0, MAX_ERRORS).flatMap((error, index) => below(`errors[${index}]`, error)) : []),
+      ...(typeof stack === 'string' && (typeof code === 'string' || typeof code === 'number')
+        ? [`  code: ${code}`]
+        : []),
+      ...(Array.isArray(errors)
+        ? errors.slice(0, MAX_ERRORS).flatMap((error, index) => below(`errors[${index}]`, error))
+        : []),
       ...(cause === undefined ? [] : below('cause', cause)),
     ];
   } catch {
@@ -42,7 +46,11 @@ function linesOf(thrown: unknown, seen: Set<unknown>): string[] {
 /** An object that is no error: its texts and numbers, and those of the objects directly in it. */
 function fieldsOf(value: object, isNested = false): string {
   const show = (field: unknown): string =>
-    typeof field === 'object' && field !== null ? (isNested ? '…' : fieldsOf(field, true)) : textOf(field).slice(0, MAX_FIELD_LENGTH);
+    typeof field === 'object' && field !== null
+      ? isNested
+        ? '…'
+        : fieldsOf(field, true)
+      : textOf(field).slice(0, MAX_FIELD_LENGTH);
   const fields = Object.entries(value).filter(([name]) => name !== 'cause' && name !== 'errors');
   if (fields.length === 0) return textOf(value);
   return `{ ${fields

@@ -75,7 +75,8 @@ export class RpcError extends Error {
   static from(thrown: unknown, fallback: ErrorCode = 'INTERNAL'): RpcError {
     try {
       if (thrown instanceof RpcError) return thrown;
-      if (isError(thrown)) return new RpcError(CODES_BY_NAME.get(thrown.name) ?? fallback, textOf(thrown.message), { cause: thrown });
+      if (isError(thrown))
+        return new RpcError(CODES_BY_NAME.get(thrown.name) ?? fallback, textOf(thrown.message), { cause: thrown });
     } catch {
       // The thrown value has a getter that throws.
     }
@@ -95,7 +96,11 @@ export class RpcError extends Error {
 
 /** Returns a copy with some parts changed. Calls on one connection may share an error, so it never changes itself. */
 export function changedError(error: RpcError, changes: RpcErrorOptions & { readonly message?: string }): RpcError {
-  const changed = new RpcError(error.code, changes.message ?? error.message, { cause: error.cause, ...error, ...changes });
+  const changed = new RpcError(error.code, changes.message ?? error.message, {
+    cause: error.cause,
+    ...error,
+    ...changes,
+  });
   if (!changed.notTaken && isFromNoHandler(error)) FORMER_REFUSALS.add(changed);
   if (isFromShutdown(error)) SHUTDOWNS.add(changed);
   return changed;
@@ -124,7 +129,11 @@ export function isRelayRefusal(error: RpcError): boolean {
 /** Whether a worker has refused a call because it could not read the request. */
 export function isUnreadable(error: RpcError): boolean {
   const { code, details } = error;
-  return code === 'INVALID_ARGUMENT' && isFromNoHandler(error) && (details as { reason?: unknown } | undefined)?.reason === UNREADABLE;
+  return (
+    code === 'INVALID_ARGUMENT' &&
+    isFromNoHandler(error) &&
+    (details as { reason?: unknown } | undefined)?.reason === UNREADABLE
+  );
 }
 
 /** The reason in the details of such a refusal. */

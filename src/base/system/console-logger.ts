@@ -84,9 +84,13 @@ class ConsoleLogger implements Logger {
         format: format ?? (isLogFormat(formatText) ? formatText : 'text'),
       };
       if (level === undefined && levelText !== undefined && !isLogLevel(levelText))
-        this.#writeLine('warn', `RPCNET_LOG is not a log level, using "warn"; set it to ${LEVELS_TEXT}`, { RPCNET_LOG: levelText });
+        this.#writeLine('warn', `RPCNET_LOG is not a log level, using "warn"; set it to ${LEVELS_TEXT}`, {
+          RPCNET_LOG: levelText,
+        });
       if (format === undefined && formatText !== undefined && !isLogFormat(formatText))
-        this.#writeLine('warn', `RPCNET_LOG_FORMAT is unknown, using "text"; set it to ${FORMATS_TEXT}`, { RPCNET_LOG_FORMAT: formatText });
+        this.#writeLine('warn', `RPCNET_LOG_FORMAT is unknown, using "text"; set it to ${FORMATS_TEXT}`, {
+          RPCNET_LOG_FORMAT: formatText,
+        });
     }
     return this.#settings;
   }

@@ -95,7 +95,8 @@ export class ProcessShutdown {
     });
     void closed.then(() => this.#clock.schedule(OWN_SHUTDOWN_MS, () => this.#exit(started), { unref: true }));
     // One more iteration of the event loop delivers a signal that the program has sent as its last act.
-    if (hasOwnListener) this.#process.once('beforeExit', () => this.#clock.afterInput(() => this.#programDone.resolve()));
+    if (hasOwnListener)
+      this.#process.once('beforeExit', () => this.#clock.afterInput(() => this.#programDone.resolve()));
     else void this.#end(started);
   }
 
@@ -107,7 +108,9 @@ export class ProcessShutdown {
     await started.closed;
     this.#setStatus(started);
     const listeners = this.#process.rawListeners('beforeExit');
-    await Promise.allSettled(listeners.map(async (listener) => listener.call(this.#process, Number(this.#process.exitCode ?? 0))));
+    await Promise.allSettled(
+      listeners.map(async (listener) => listener.call(this.#process, Number(this.#process.exitCode ?? 0))),
+    );
     this.#exit(started);
   }
 
@@ -133,7 +136,10 @@ export class ProcessShutdown {
   }
 }
 
-type Target = Pick<NodeJS.Process, 'env' | 'prependListener' | 'once' | 'off' | 'exit' | 'exitCode' | 'listenerCount' | 'rawListeners'>;
+type Target = Pick<
+  NodeJS.Process,
+  'env' | 'prependListener' | 'once' | 'off' | 'exit' | 'exitCode' | 'listenerCount' | 'rawListeners'
+>;
 
 /**
  * Must not reject. Gets `programDone` if the program listens for the signal too: that resolves when the program sends the signal again,
@@ -181,7 +187,8 @@ const SAME_SIGNAL_MS = 500;
 
 /** Raise the number when the public methods of the class change. */
 const SHARED = Symbol.for('rpcnet.shutdown.1');
-if (!(SHARED in globalThis)) Reflect.defineProperty(globalThis, SHARED, { value: new ProcessShutdown(process, systemClock) });
+if (!(SHARED in globalThis))
+  Reflect.defineProperty(globalThis, SHARED, { value: new ProcessShutdown(process, systemClock) });
 
 /** Shared by all copies of this package in a process, which would otherwise take each other's listeners for the program's. */
 export const systemShutdown: ProcessShutdown = Reflect.get(globalThis, SHARED);

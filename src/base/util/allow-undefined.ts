@@ -14,6 +14,8 @@ type OptionGroup = 'closeOnSignal' | 'connection' | 'identity' | 'phi' | 'server
 type InEach<TList> = TList extends readonly (infer Item)[] ? readonly AllowUndefined<Item>[] : never;
 
 /** Returns the options that have a value, so that they can be spread over defaults. @internal */
-export function withoutUndefined<T extends object>(options: T | undefined): { [K in keyof T]?: Exclude<T[K], undefined> } {
+export function withoutUndefined<T extends object>(
+  options: T | undefined,
+): { [K in keyof T]?: Exclude<T[K], undefined> } {
   return Object.fromEntries(Object.entries(options ?? {}).filter(([, value]) => value !== undefined)) as never;
 }

@@ -109,7 +109,8 @@ export class ByteReader {
   /** Skips the next `length` bytes and returns where they start. */
   skip(length: number): number {
     const start = this.position;
-    if (length > this.end - start) throw new MalformedBytesError(`expected ${length} more bytes, found ${this.end - start}`);
+    if (length > this.end - start)
+      throw new MalformedBytesError(`expected ${length} more bytes, found ${this.end - start}`);
     this.position = start + length;
     return start;
   }
@@ -194,7 +195,8 @@ export class ByteReader {
    */
   readCount(minItemBytes = 1, itemMemory = 8, _unused?: number): number {
     const count = this.readVarint();
-    if (count * minItemBytes > this.remaining) throw new MalformedBytesError(`a list claims ${count} items in ${this.remaining} bytes`);
+    if (count * minItemBytes > this.remaining)
+      throw new MalformedBytesError(`a list claims ${count} items in ${this.remaining} bytes`);
     this.take((count + 6) * itemMemory);
     return count;
   }

@@ -91,7 +91,10 @@ export class Queue<T> {
 const COMPACT_ABOVE = 1_024;
 
 /** Sets an entry of a map as its newest, and removes the oldest entries above the limit. */
-export function keepRecent<T>(map: Map<string, T>, entry: { readonly key: string; readonly value: T; readonly limit: number }): void {
+export function keepRecent<T>(
+  map: Map<string, T>,
+  entry: { readonly key: string; readonly value: T; readonly limit: number },
+): void {
   map.delete(entry.key);
   map.set(entry.key, entry.value);
   for (const oldest of map.keys()) {

@@ -8,7 +8,9 @@ export function nodeName(nodeId: string): string {
 
 /** Whether a certificate with these subject names belongs to the node. */
 export function namesNode(certificate: Named, nodeId: string): boolean {
-  return nodeNamesIn(certificate).some((name) => name === `URI:${nodeName(nodeId)}` || name === `URI:${nodeName(ANY_NODE)}`);
+  return nodeNamesIn(certificate).some(
+    (name) => name === `URI:${nodeName(nodeId)}` || name === `URI:${nodeName(ANY_NODE)}`,
+  );
 }
 
 /** Whether a certificate with these subject names belongs to any node at all. */
@@ -19,7 +21,10 @@ export function namesAnyNode(certificate: Named): boolean {
 /** Whether a certificate with these subject names belongs to some of these nodes, and to no other. */
 export function namesOnly(certificate: Named, nodeIds: readonly string[]): boolean {
   const names = nodeNamesIn(certificate);
-  return names.length > 0 && names.every((name) => nodeIds.some((nodeId) => nodeId !== ANY_NODE && name === `URI:${nodeName(nodeId)}`));
+  return (
+    names.length > 0 &&
+    names.every((name) => nodeIds.some((nodeId) => nodeId !== ANY_NODE && name === `URI:${nodeName(nodeId)}`))
+  );
 }
 
 /** The node that a certificate with these subject names belongs to; undefined when it is not a node's. */

@@ -29,13 +29,17 @@ export interface WaitLimits {
  * @example
  * if ((await waitFor(ready.promise, { clock, ms: timeoutMs, signal })) === 'timeout') throw tooLate();
  */
-export async function waitFor(promise: Promise<unknown> | undefined, limits: WaitLimits): Promise<'done' | 'timeout' | 'aborted'> {
+export async function waitFor(
+  promise: Promise<unknown> | undefined,
+  limits: WaitLimits,
+): Promise<'done' | 'timeout' | 'aborted'> {
   const { clock, ms = Number.POSITIVE_INFINITY, signal } = limits;
   const outcome = new Deferred<'done' | 'timeout' | 'aborted'>();
   if (signal?.aborted) outcome.resolve('aborted');
   const callOff = signal && onAbort(signal, () => outcome.resolve('aborted'));
   promise?.then(() => outcome.resolve('done'), outcome.reject);
-  const timer = ms === Number.POSITIVE_INFINITY ? undefined : clock.schedule(Math.max(0, ms), () => outcome.resolve('timeout'));
+  const timer =
+    ms === Number.POSITIVE_INFINITY ? undefined : clock.schedule(Math.max(0, ms), () => outcome.resolve('timeout'));
   try {
     return await outcome.promise;
   } finally {

@@ -32,11 +32,15 @@ interface BenchFlags extends PreparedCallFlags {
 /** `rpcnet bench`: calls a method again and again, and says how long the calls took. */
 export function benchCommand(): Command {
   return withCallOptions(new Command('bench'))
-    .description('Measure how long calls take and how many are possible. Exit code 1: a limit of --fail-if was crossed.')
+    .description(
+      'Measure how long calls take and how many are possible. Exit code 1: a limit of --fail-if was crossed.',
+    )
     .usage('[options] ADDRESS Service.method [name=value ... | JSON | -]')
     .argument('[arguments...]')
     .addOption(
-      new Option('--rate <calls>', 'calls to begin each second, however long they take').argParser(readNumber).conflicts('inFlight'),
+      new Option('--rate <calls>', 'calls to begin each second, however long they take')
+        .argParser(readNumber)
+        .conflicts('inFlight'),
     )
     .option('--in-flight <calls>', 'calls under way at any time, without --rate', readWhole, 64)
     .option('--seconds <seconds>', 'how long it lasts', readNumber, 10)
@@ -46,8 +50,16 @@ export function benchCommand(): Command {
         .choices(['auto', 'quic', 'tls'])
         .default('auto'),
     )
-    .option('--to <key=value>', 'call all nodes with this tag, found through the one at ADDRESS; may be given several times', readTag)
-    .option('--fail-if <limits>', "for example 'p99>50ms,failed>0.1%,rate<1000'; also p50, p90, p99.9 and slowest", readLimits)
+    .option(
+      '--to <key=value>',
+      'call all nodes with this tag, found through the one at ADDRESS; may be given several times',
+      readTag,
+    )
+    .option(
+      '--fail-if <limits>',
+      "for example 'p99>50ms,failed>0.1%,rate<1000'; also p50, p90, p99.9 and slowest",
+      readLimits,
+    )
     .option('-y, --yes', 'also call servers on other machines')
     .option(
       '--json',
@@ -75,7 +87,10 @@ async function runBench(args: readonly string[], flags: BenchFlags): Promise<voi
   const targets = flags.to === undefined ? [{ address }] : await findWorkers(address, identity, flags.to);
   const foreign = targets.find((target) => !isHere(target.address));
   if (foreign !== undefined && !flags.yes)
-    throw new RpcError('FAILED_PRECONDITION', `${foreign.address} is on another machine, and this can overload it: add --yes if it may`);
+    throw new RpcError(
+      'FAILED_PRECONDITION',
+      `${foreign.address} is on another machine, and this can overload it: add --yes if it may`,
+    );
   const [{ Client }, { guardedTransport }, { chooseTransport, resolveRuntime }] = await Promise.all([
     import('../../rpc/client/client.ts'),
     import('../../rpc/client/connection-pool.ts'),
@@ -106,7 +121,10 @@ async function benchMethod(
   const served = await findMethod(client, name);
   const { kind } = served.method;
   if (kind === 'clientStreaming' || kind === 'bidirectional')
-    throw new RpcError('INVALID_ARGUMENT', `${name} takes a stream of requests, and bench only calls methods that take one`);
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `${name} takes a stream of requests, and bench only calls methods that take one`,
+    );
   const writer = new ByteWriter(1_024);
   toDynamicMethod(served).request.encode(readArguments(args, served, flags), writer);
   const request = writer.take();

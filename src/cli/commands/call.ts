@@ -48,7 +48,9 @@ async function printMethods(client: Client, part: string, isJson: boolean): Prom
   else for (const method of methods) console.log(lineText(signatureText(method.name, method.kind, method)));
   if (methods.length > 0 || isJson) return;
   console.error(
-    part === '' ? `${client.address} has no methods` : `${client.address} has no method with ${JSON.stringify(part)} in its name`,
+    part === ''
+      ? `${client.address} has no methods`
+      : `${client.address} has no method with ${JSON.stringify(part)} in its name`,
   );
 }
 
@@ -76,11 +78,17 @@ export function callCommand(): Command {
       const { address, rest } = splitAddress(args);
       const [name, ...request] = rest;
       if (name === undefined)
-        throw new RpcError('INVALID_ARGUMENT', `expected a method after ${address}; rpcnet methods ${address} lists them`);
+        throw new RpcError(
+          'INVALID_ARGUMENT',
+          `expected a method after ${address}; rpcnet methods ${address} lists them`,
+        );
       const startedAt = performance.now();
       const identity = await readIdentity(flags);
-      const client = await (flags.to === undefined ? connect(address, identity) : connectToWorker(address, identity, flags.to));
-      if (flags.verbose) console.error(`connected to ${client.address} in ${(performance.now() - startedAt).toFixed(1)} ms`);
+      const client = await (flags.to === undefined
+        ? connect(address, identity)
+        : connectToWorker(address, identity, flags.to));
+      if (flags.verbose)
+        console.error(`connected to ${client.address} in ${(performance.now() - startedAt).toFixed(1)} ms`);
       try {
         await callMethod(client, await findMethod(client, name), { request, flags });
       } finally {
@@ -143,7 +151,8 @@ async function callMethod(
   };
   const startedAt = performance.now();
   try {
-    if (kind === 'unary' || kind === 'clientStreaming') printResponse(await client.unary(method, request, options), flags);
+    if (kind === 'unary' || kind === 'clientStreaming')
+      printResponse(await client.unary(method, request, options), flags);
     else await printItems(client.stream(method, request, options));
   } catch (thrown) {
     const error = RpcError.from(thrown);
@@ -165,7 +174,10 @@ function readUpload(
 ): unknown {
   const { path, others } = splitFiles(flags.file ?? [], upload);
   if (path === undefined && args[0] === '-')
-    throw new RpcError('INVALID_ARGUMENT', 'standard input cannot be both the parameters and the stream: add --file name=path');
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      'standard input cannot be both the parameters and the stream: add --file name=path',
+    );
   const parameters = readArguments(args, { ...served, layout: upload.parameters }, { ...flags, file: others });
   toDynamicMethod(served).request.encode({ $parameters: parameters }, new ByteWriter(1_024));
   const input = path === undefined ? process.stdin : openFile(path);
@@ -193,20 +205,27 @@ function printMetadata(metadata: Metadata): void {
 
 /** Bytes of a raw method are written as they are, but nothing that could steer a terminal is written to one. On a terminal JSON is indented. */
 function printResponse(value: unknown, { json }: { readonly json?: true }): void {
-  if (value instanceof Uint8Array) process.stdout.write(process.stdout.isTTY ? printable(Buffer.from(value).toString()) : value);
+  if (value instanceof Uint8Array)
+    process.stdout.write(process.stdout.isTTY ? printable(Buffer.from(value).toString()) : value);
   else if (value !== undefined) console.log(jsonText(value, json || !process.stdout.isTTY ? 'line' : 'indented'));
 }
 
 async function* readLines({ layout }: ServedLayout, source: Readable = process.stdin): AsyncGenerator<unknown> {
-  if (source === process.stdin && process.stdin.isTTY) console.error('reading requests, one JSON value a line; Ctrl+D ends them');
+  if (source === process.stdin && process.stdin.isTTY)
+    console.error('reading requests, one JSON value a line; Ctrl+D ends them');
   // The lines for a raw method are bytes, and need not be text.
   const input = layout === undefined ? source : source.pipe(fromUtf16());
   if (input !== source) source.once('error', (error) => input.destroy(error));
   let number = 0;
-  for await (const line of createInterface({ input: input.setEncoding('latin1'), crlfDelay: Number.POSITIVE_INFINITY })) {
+  for await (const line of createInterface({
+    input: input.setEncoding('latin1'),
+    crlfDelay: Number.POSITIVE_INFINITY,
+  })) {
     const bytes = Buffer.from(line, 'latin1');
     const text =
-      layout === undefined ? line : decodeFile(bytes, `line ${++number} of ${source === process.stdin ? 'standard input' : 'the file'}`);
+      layout === undefined
+        ? line
+        : decodeFile(bytes, `line ${++number} of ${source === process.stdin ? 'standard input' : 'the file'}`);
     if (/[^ \t]/.test(text)) yield layout === undefined ? bytes : parseJson(text);
   }
 }

@@ -16,7 +16,9 @@ import { certificateFileName } from '../../transports/certs/load-identity.ts';
 /** `rpcnet certs`: writes a certificate authority for development, and certificates that it signed. */
 export function certsCommand(): Command {
   return new Command('certs')
-    .description('Create certificates for development: a certificate authority, and a certificate for all nodes that it signed.')
+    .description(
+      'Create certificates for development: a certificate authority, and a certificate for all nodes that it signed.',
+    )
     .option('--out <folder>', 'where to write the files', 'certs')
     .option(
       '--node <id...>',
@@ -90,7 +92,10 @@ function wantedCertificates({
   // Some file systems ignore case.
   const twice = names.find((name, at) => names.findIndex((other) => other.toLowerCase() === name.toLowerCase()) < at);
   if (twice !== undefined)
-    throw new RpcError('INVALID_ARGUMENT', `two certificates would be written to ${twice}_cert.pem; choose another name for one of them`);
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `two certificates would be written to ${twice}_cert.pem; choose another name for one of them`,
+    );
   return new Map<string, DevelopmentCertificateOptions>([
     ...node.map((nodeId) => [fileName(nodeId), { nodeId, hosts, days }] as const),
     ...client.map((commonName) => [fileName(commonName), { commonName, isClient: true, days }] as const),
@@ -134,7 +139,8 @@ async function exists(path: string): Promise<boolean> {
     return true;
   } catch (error) {
     // The folder itself may be missing, too.
-    if (error instanceof Error && 'code' in error && (error.code === 'ENOENT' || error.code === 'ENOTDIR')) return false;
+    if (error instanceof Error && 'code' in error && (error.code === 'ENOENT' || error.code === 'ENOTDIR'))
+      return false;
     throw error;
   }
 }

@@ -35,7 +35,15 @@ import type { Client } from '../../rpc/client/client.ts';
 import type { ClientOptions } from '../../rpc/client/client-options.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
 import type { MethodDescriptor } from '../../rpc/wire/method.ts';
-import { type CheckedNode, countOf, nodeRows, problemsIn, rateRows, serviceRows, summaryText } from '../cluster-text.ts';
+import {
+  type CheckedNode,
+  countOf,
+  nodeRows,
+  problemsIn,
+  rateRows,
+  serviceRows,
+  summaryText,
+} from '../cluster-text.ts';
 import { type ConnectionFlags, readIdentity, splitAddress, withConnectionOptions } from '../connect.ts';
 import { connectAsOperator, hasTags, type OperatorFlags, operatorOptions, readTag } from '../operator.ts';
 import { ProblemFound } from '../run-command.ts';
@@ -121,7 +129,8 @@ interface NodesFlags extends ClusterFlags {
 }
 
 function nodesCommand(): Command {
-  const json = '{"seenBy","nodes":[{"nodeId","state","address","tags","services","load","seenMsAgo"}],"hasQuorum","security"}';
+  const json =
+    '{"seenBy","nodes":[{"nodeId","state","address","tags","services","load","seenMsAgo"}],"hasQuorum","security"}';
   return operatorCommand<NodesFlags>('nodes', { json }, async ({ client, options, flags }) => {
     const status = await client.unary(viewMethod, '', options);
     const { tag, state, expect = 0 } = flags;
@@ -130,7 +139,10 @@ function nodesCommand(): Command {
       .filter(({ tags }) => hasTags(tags, tag))
       .sort((a, b) => a.nodeId.localeCompare(b.nodeId, 'en', { numeric: true }));
     if (flags.json) console.log(jsonText({ ...status, nodes }));
-    else console.log([...tableLines(nodeRows(nodes, status.seenBy), paintForOutput), '', lineText(summaryText(status))].join('\n'));
+    else
+      console.log(
+        [...tableLines(nodeRows(nodes, status.seenBy), paintForOutput), '', lineText(summaryText(status))].join('\n'),
+      );
     const alive = countOf(nodes, 'alive');
     if (alive >= expect) return;
     console.error(`expected ${expect} nodes alive, found ${alive}`);
@@ -172,7 +184,9 @@ function statCommand(): Command {
       console.log(flags.json ? jsonText(figures) : statText(figures));
     } while (flags.watch);
   })
-    .description('Show how full each service is, and calls a second, failures and times by method and node, over 2 seconds.')
+    .description(
+      'Show how full each service is, and calls a second, failures and times by method and node, over 2 seconds.',
+    )
     .option('--method <text>', 'only methods with this text in their name, and their services')
     .option('--node <node>', 'only this node')
     .option('-w, --watch', 'go on until interrupted')
@@ -231,13 +245,19 @@ function figuresBetween(before: Sample, { nodes, reports }: Sample, wanted = '')
   const made = reports.flatMap((report) => report.made);
   const correct = withGatewayFailures(pairs.flatMap(([first, last]) => madeBetween(first, last)));
   const ofMethods = new Set(
-    reports.flatMap(({ methods }) => methods.filter(({ name }) => name.includes(wanted)).map(({ name }) => serviceOf(name))),
+    reports.flatMap(({ methods }) =>
+      methods.filter(({ name }) => name.includes(wanted)).map(({ name }) => serviceOf(name)),
+    ),
   );
   const ofNodes = servicesOfNodes(nodes, reported, made);
   return {
     // A service without workers has no methods to go by.
-    services: serviceRates(ofNodes).filter(({ name }) => ofMethods.has(name) || name.includes(wanted) || wanted.startsWith(`${name}.`)),
-    methods: pairs.flatMap(([first, last]) => ratesBetween(first, last, correct)).filter(({ method }) => method.includes(wanted)),
+    services: serviceRates(ofNodes).filter(
+      ({ name }) => ofMethods.has(name) || name.includes(wanted) || wanted.startsWith(`${name}.`),
+    ),
+    methods: pairs
+      .flatMap(([first, last]) => ratesBetween(first, last, correct))
+      .filter(({ method }) => method.includes(wanted)),
     avoided: [...avoidedWorkers(ofNodes)].map(([nodeId, by]) => ({ nodeId, by })),
   };
 }
@@ -259,7 +279,10 @@ export function activeIn({ nodes }: ClusterStatus): readonly string[] {
 }
 
 /** Asks for each node, a few at a time. The answers are in the order of the nodes. */
-export async function askEach<T>(nodeIds: readonly string[], ask: (nodeId: string) => Promise<T>): Promise<readonly T[]> {
+export async function askEach<T>(
+  nodeIds: readonly string[],
+  ask: (nodeId: string) => Promise<T>,
+): Promise<readonly T[]> {
   const answers: T[] = [];
   const queue = [...nodeIds.entries()];
   const askNext = async (): Promise<void> => {
@@ -273,7 +296,8 @@ function watchCommand(): Command {
   return operatorCommand('watch', { json: 'one event a line' }, async ({ client, options, flags }) => {
     for await (const event of client.stream(watchMethod, undefined, options)) {
       if (flags.json) console.log(jsonText(event));
-      else console.log(`${paintForOutput(new Date().toTimeString().slice(0, 8), 'quiet')} ${lineText(eventText(event))}`);
+      else
+        console.log(`${paintForOutput(new Date().toTimeString().slice(0, 8), 'quiet')} ${lineText(eventText(event))}`);
     }
   }).description('Print joins, failures and other events as they happen.');
 }
@@ -287,12 +311,16 @@ function checkCommand(): Command {
     const answered = checked.filter((node) => node.status !== undefined).length;
     if (flags.json) console.log(jsonText({ answered, asked: active.length, problems }));
     else {
-      console.log(`${answered} of ${active.length} nodes answered; ${problems.length === 0 ? 'all agree' : 'problems:'}`);
+      console.log(
+        `${answered} of ${active.length} nodes answered; ${problems.length === 0 ? 'all agree' : 'problems:'}`,
+      );
       for (const problem of problems) console.log(lineText(`  ${problem}`));
     }
     if (problems.length > 0) throw new ProblemFound();
   })
-    .description('Ask every node what it sees, and say where they differ. Exit code 1: they do, or something will soon be wrong.')
+    .description(
+      'Ask every node what it sees, and say where they differ. Exit code 1: they do, or something will soon be wrong.',
+    )
     .addHelpText('after', CHECK_HELP);
 }
 
@@ -308,22 +336,32 @@ export async function checkNode(client: Client, nodeId: string, options: CallOpt
   try {
     const status = await client.unary(viewMethod, nodeId, options);
     // A node must not speak for another one.
-    return { nodeId, status: { ...status, seenBy: nodeId }, clockAheadMs: status.timeMs - (startedAt + Date.now()) / 2 };
+    return {
+      nodeId,
+      status: { ...status, seenBy: nodeId },
+      clockAheadMs: status.timeMs - (startedAt + Date.now()) / 2,
+    };
   } catch (error) {
     return { nodeId, error: RpcError.from(error).message };
   }
 }
 
 function tagCommand(): Command {
-  return operatorCommand('tag', { usage: ' NODE key=value ...', json: 'the tags that the node has now' }, async (operator) => {
-    const [nodeId, ...changes] = operator.args;
-    if (nodeId === undefined || changes.length === 0)
-      throw new RpcError('INVALID_ARGUMENT', 'expected a node and its new tags, for example worker-1 role=worker');
-    const given = changes.reduce<Tags>((tags, change) => readTag(change, tags), {});
-    const tags = Object.fromEntries(Object.entries(given).map(([key, value]) => [key, value === '' ? null : value]));
-    const now = await changeNode(operator, nodeId, { method: tagMethod, request: tags });
-    console.log(operator.flags.json ? jsonText(now) : lineText(`${nodeId}: ${tagsText(now) || 'no tags'}`));
-  }).description('Set tags of a node until it restarts; key= removes one. Without its role, a worker gets no new calls.');
+  return operatorCommand(
+    'tag',
+    { usage: ' NODE key=value ...', json: 'the tags that the node has now' },
+    async (operator) => {
+      const [nodeId, ...changes] = operator.args;
+      if (nodeId === undefined || changes.length === 0)
+        throw new RpcError('INVALID_ARGUMENT', 'expected a node and its new tags, for example worker-1 role=worker');
+      const given = changes.reduce<Tags>((tags, change) => readTag(change, tags), {});
+      const tags = Object.fromEntries(Object.entries(given).map(([key, value]) => [key, value === '' ? null : value]));
+      const now = await changeNode(operator, nodeId, { method: tagMethod, request: tags });
+      console.log(operator.flags.json ? jsonText(now) : lineText(`${nodeId}: ${tagsText(now) || 'no tags'}`));
+    },
+  ).description(
+    'Set tags of a node until it restarts; key= removes one. Without its role, a worker gets no new calls.',
+  );
 }
 
 interface DrillFlags extends ActFlags {
@@ -332,16 +370,23 @@ interface DrillFlags extends ActFlags {
 }
 
 function drillCommand(): Command {
-  return operatorCommand<DrillFlags>('drill', { usage: ' NODE', json: '{"nodeId","kind","forMs","delayMs"}' }, async (operator) => {
-    const { args, flags } = operator;
-    expectNodes(args, 1);
-    const [nodeId = ''] = args;
-    const forMs = 1_000 * flags.seconds;
-    const drill: DrillOptions = flags.slow === undefined ? { kind: 'dead', forMs } : { kind: 'slow', forMs, delayMs: flags.slow };
-    await confirm(`Have ${nodeId} play ${drill.kind} for ${flags.seconds} s? A drill cannot be stopped.`, flags);
-    await changeNode(operator, nodeId, { method: drillMethod, request: drill });
-    console.log(flags.json ? jsonText({ nodeId, ...drill }) : lineText(`${nodeId} plays ${drill.kind} for ${flags.seconds} s`));
-  })
+  return operatorCommand<DrillFlags>(
+    'drill',
+    { usage: ' NODE', json: '{"nodeId","kind","forMs","delayMs"}' },
+    async (operator) => {
+      const { args, flags } = operator;
+      expectNodes(args, 1);
+      const [nodeId = ''] = args;
+      const forMs = 1_000 * flags.seconds;
+      const drill: DrillOptions =
+        flags.slow === undefined ? { kind: 'dead', forMs } : { kind: 'slow', forMs, delayMs: flags.slow };
+      await confirm(`Have ${nodeId} play ${drill.kind} for ${flags.seconds} s? A drill cannot be stopped.`, flags);
+      await changeNode(operator, nodeId, { method: drillMethod, request: drill });
+      console.log(
+        flags.json ? jsonText({ nodeId, ...drill }) : lineText(`${nodeId} plays ${drill.kind} for ${flags.seconds} s`),
+      );
+    },
+  )
     .description('Have a node play dead or slow for a while, to see how the others cope.')
     .option('--seconds <number>', 'how long, at most 600', readCount, 10)
     .option('--slow <ms>', 'delay everything by this many milliseconds instead of playing dead', readCount)
@@ -357,7 +402,10 @@ async function changeNode<TRequest, TResponse>(
   const { nodes, seenBy } = await client.unary(viewMethod, '', options);
   const node = nodes.find((one) => one.nodeId === nodeId);
   if (node === undefined)
-    throw new RpcError('NOT_FOUND', `${seenBy} knows no node ${nodeId}: it knows ${nodes.map((one) => one.nodeId).join(', ')}`);
+    throw new RpcError(
+      'NOT_FOUND',
+      `${seenBy} knows no node ${nodeId}: it knows ${nodes.map((one) => one.nodeId).join(', ')}`,
+    );
   const owner = await connectAsOperator(node, identity, flags);
   try {
     return await owner.unary(method, request, { metadata: { ...changing.metadata, [TARGET_ID_KEY]: nodeId } });
@@ -403,25 +451,40 @@ interface PlannedAction {
   readonly done: string;
 }
 
-function actCommand(name: string, usage: string, plan: (args: readonly string[], flags: ActFlags) => PlannedAction): Command {
-  return operatorCommand<ActFlags>(name, { usage, json: '{"confirmed","unreached":["…"]}' }, async ({ client, changing, flags, args }) => {
-    expectNodes(args, usage === '' ? 0 : 1);
-    const { action, question, done } = plan(args, flags);
-    await confirm(question, flags);
-    const { confirmed, unreached } = await client.unary(actMethod, action, { ...changing, timeoutMs: ACT_TIMEOUT_MS });
-    if (flags.json) console.log(jsonText({ confirmed, unreached }));
-    else
-      console.log(
-        printable(confirmed === 0 ? done : `${done}: ${confirmed} other ${confirmed === 1 ? 'node has' : 'nodes have'} confirmed`),
-      );
-    if (unreached.length === 0) return;
-    const outlook =
-      name === 'expel'
-        ? 'repeat this on a second node, because a node follows only two expulsions an hour on the word of one'
-        : 'they hear of it from other nodes';
-    if (!flags.json) console.error(printable(`not confirmed yet by ${unreached.join(', ')}: ${outlook}`));
-    throw new ProblemFound();
-  }).option('-y, --yes', 'do not ask first');
+function actCommand(
+  name: string,
+  usage: string,
+  plan: (args: readonly string[], flags: ActFlags) => PlannedAction,
+): Command {
+  return operatorCommand<ActFlags>(
+    name,
+    { usage, json: '{"confirmed","unreached":["…"]}' },
+    async ({ client, changing, flags, args }) => {
+      expectNodes(args, usage === '' ? 0 : 1);
+      const { action, question, done } = plan(args, flags);
+      await confirm(question, flags);
+      const { confirmed, unreached } = await client.unary(actMethod, action, {
+        ...changing,
+        timeoutMs: ACT_TIMEOUT_MS,
+      });
+      if (flags.json) console.log(jsonText({ confirmed, unreached }));
+      else
+        console.log(
+          printable(
+            confirmed === 0
+              ? done
+              : `${done}: ${confirmed} other ${confirmed === 1 ? 'node has' : 'nodes have'} confirmed`,
+          ),
+        );
+      if (unreached.length === 0) return;
+      const outlook =
+        name === 'expel'
+          ? 'repeat this on a second node, because a node follows only two expulsions an hour on the word of one'
+          : 'they hear of it from other nodes';
+      if (!flags.json) console.error(printable(`not confirmed yet by ${unreached.join(', ')}: ${outlook}`));
+      throw new ProblemFound();
+    },
+  ).option('-y, --yes', 'do not ask first');
 }
 
 /** Checks how many nodes are named after the address. @throws RpcError `INVALID_ARGUMENT` */

@@ -16,26 +16,32 @@ interface DebugFlags extends ClusterFlags {
 
 /** `rpcnet debug`: collects what all nodes know in one file. */
 export function debugCommand(): Command {
-  return operatorCommand<DebugFlags>('debug', { json: '{"file","nodes","problems":["…"]}' }, async ({ client, options, flags, args }) => {
-    expectNodes(args, 0);
-    const ask = <T>(method: MethodDescriptor<string, T>, nodeId: string): Promise<unknown> =>
-      client.unary(method, nodeId, options).catch((error: unknown) => ({ error: RpcError.from(error).message }));
-    const nodeIds = activeIn(await client.unary(viewMethod, '', options));
-    // Nodes without metrics only begin to count when they are asked.
-    await askEach(nodeIds, (nodeId) => ask(reportMethod, nodeId));
-    await sleep(COUNTED_MS);
-    const nodes = await askEach(nodeIds, async (nodeId) => {
-      const checked = await checkNode(client, nodeId, options);
-      if (checked.status === undefined) return checked;
-      return { ...checked, settings: await ask(settingsMethod, nodeId), report: await ask(reportMethod, nodeId) };
-    });
-    const problems = problemsIn(nodes, Date.now());
-    const text = jsonText({ date: new Date(), version: VERSION, problems, nodes }, 'indented');
-    await writeFile(flags.out, `${text}\n`).catch((cause) => Promise.reject(cannotWrite(flags.out, cause, 'choose another --out')));
-    if (flags.json) return console.log(jsonText({ file: flags.out, nodes: nodes.length, problems }));
-    for (const problem of problems) console.log(lineText(problem));
-    console.log(`wrote ${flags.out}: it has names, addresses and tags, but no keys, tokens or messages`);
-  })
+  return operatorCommand<DebugFlags>(
+    'debug',
+    { json: '{"file","nodes","problems":["…"]}' },
+    async ({ client, options, flags, args }) => {
+      expectNodes(args, 0);
+      const ask = <T>(method: MethodDescriptor<string, T>, nodeId: string): Promise<unknown> =>
+        client.unary(method, nodeId, options).catch((error: unknown) => ({ error: RpcError.from(error).message }));
+      const nodeIds = activeIn(await client.unary(viewMethod, '', options));
+      // Nodes without metrics only begin to count when they are asked.
+      await askEach(nodeIds, (nodeId) => ask(reportMethod, nodeId));
+      await sleep(COUNTED_MS);
+      const nodes = await askEach(nodeIds, async (nodeId) => {
+        const checked = await checkNode(client, nodeId, options);
+        if (checked.status === undefined) return checked;
+        return { ...checked, settings: await ask(settingsMethod, nodeId), report: await ask(reportMethod, nodeId) };
+      });
+      const problems = problemsIn(nodes, Date.now());
+      const text = jsonText({ date: new Date(), version: VERSION, problems, nodes }, 'indented');
+      await writeFile(flags.out, `${text}\n`).catch((cause) =>
+        Promise.reject(cannotWrite(flags.out, cause, 'choose another --out')),
+      );
+      if (flags.json) return console.log(jsonText({ file: flags.out, nodes: nodes.length, problems }));
+      for (const problem of problems) console.log(lineText(problem));
+      console.log(`wrote ${flags.out}: it has names, addresses and tags, but no keys, tokens or messages`);
+    },
+  )
     .description('Write the views, events, counters, settings and versions of all nodes to one file, for a bug report.')
     .option('--out <file>', 'where to write it', 'rpcnet-debug.json');
 }

@@ -3,7 +3,13 @@ import { Command, Option } from 'commander';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { type CheckBreakingResult, checkBreaking } from '../../codegen/api/check-breaking.ts';
 import { loadConfig } from '../../codegen/api/config-file.ts';
-import { DEFAULT_OUTPUT, GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generate } from '../../codegen/api/generate.ts';
+import {
+  DEFAULT_OUTPUT,
+  GENERATE_OPTIONS,
+  type GenerateOptions,
+  type GenerateResult,
+  generate,
+} from '../../codegen/api/generate.ts';
 import { watchDefinitions } from '../../codegen/api/watch.ts';
 import { type Diagnostic, type DiagnosticStyle, formatDiagnostic, printable } from '../../codegen/diagnostic.ts';
 import { changeText } from '../../codegen/evolution/compare-services.ts';
@@ -29,7 +35,9 @@ export async function runGenerate(args: readonly string[], surroundings: Generat
   const command = createGenerateCommand().action(async (flags: GenerateFlags) => {
     const report = new Report(surroundings, flags.json === true, surroundings.color === true ? 'color' : 'plain');
     try {
-      exitCode = await (flags.watch === true ? watch(flags, surroundings, report) : runOnce(flags, surroundings.cwd, report));
+      exitCode = await (flags.watch === true
+        ? watch(flags, surroundings, report)
+        : runOnce(flags, surroundings.cwd, report));
     } catch (error) {
       exitCode = report.failure(RpcError.from(error));
     }
@@ -56,9 +64,19 @@ export function createGenerateCommand(): Command {
     )
     .option('-o, --output <folder>', `where the service folders go (default: ${DEFAULT_OUTPUT})`)
     .option('-c, --config <file>', 'configuration file (default: rpcnet.config.json, .js or .mjs in this package)')
-    .addOption(new Option('--server-only', 'only what a server needs').implies({ only: 'server' }).conflicts(['clientOnly', 'typesOnly']))
-    .addOption(new Option('--client-only', 'only what a client needs').implies({ only: 'client' }).conflicts(['serverOnly', 'typesOnly']))
-    .addOption(new Option('--types-only', 'only the types').implies({ only: 'types' }).conflicts(['serverOnly', 'clientOnly']))
+    .addOption(
+      new Option('--server-only', 'only what a server needs')
+        .implies({ only: 'server' })
+        .conflicts(['clientOnly', 'typesOnly']),
+    )
+    .addOption(
+      new Option('--client-only', 'only what a client needs')
+        .implies({ only: 'client' })
+        .conflicts(['serverOnly', 'typesOnly']),
+    )
+    .addOption(
+      new Option('--types-only', 'only the types').implies({ only: 'types' }).conflicts(['serverOnly', 'clientOnly']),
+    )
     .option('--openapi <file>', 'also write an OpenAPI document of the services, as rpcnet/http serves them')
     .addOption(
       new Option('--import-extension <ending>', 'how relative imports end (default: what fits tsconfig.json)').choices([
@@ -67,7 +85,9 @@ export function createGenerateCommand(): Command {
         'none',
       ]),
     )
-    .addOption(new Option('--check', 'write nothing; fail if generated files are out of date').conflicts(['watch', 'prune']))
+    .addOption(
+      new Option('--check', 'write nothing; fail if generated files are out of date').conflicts(['watch', 'prune']),
+    )
     .addOption(
       new Option(
         '--check-breaking [revision]',
@@ -82,11 +102,16 @@ export function createGenerateCommand(): Command {
 async function runOnce(flags: GenerateFlags, cwd: string, report: Report): Promise<number> {
   const { options } = await optionsFor(flags, cwd);
   const { checkBreaking: against } = flags;
-  if (against === undefined) return report.generated(await generate(options), options.check === true ? 'check' : 'once');
+  if (against === undefined)
+    return report.generated(await generate(options), options.check === true ? 'check' : 'once');
   return report.changes(await checkBreaking({ ...options, ...(against === true ? {} : { against }) }));
 }
 
-async function watch(flags: GenerateFlags, { cwd, print, untilInterrupted }: GenerateSurroundings, report: Report): Promise<number> {
+async function watch(
+  flags: GenerateFlags,
+  { cwd, print, untilInterrupted }: GenerateSurroundings,
+  report: Report,
+): Promise<number> {
   // Read once before watching: a wrong command line ends the command.
   const { configPath } = await optionsFor(flags, cwd);
   let isFirst = true;
@@ -96,7 +121,8 @@ async function watch(flags: GenerateFlags, { cwd, print, untilInterrupted }: Gen
     signal: untilInterrupted?.() ?? new AbortController().signal,
     onResult: (result) => {
       report.generated(result, isFirst ? 'once' : 'again');
-      if (isFirst && flags.json !== true) print(`watching ${counted(result.sources.length, 'file')}; press Ctrl+C to stop`);
+      if (isFirst && flags.json !== true)
+        print(`watching ${counted(result.sources.length, 'file')}; press Ctrl+C to stop`);
       isFirst = false;
     },
     onError: (error) => report.failure(error),
@@ -110,10 +136,13 @@ async function optionsFor(
   cwd: string,
 ): Promise<{ readonly options: GenerateOptions; readonly configPath: string | undefined }> {
   const config = await loadConfig({ cwd, ...(flags.config === undefined ? {} : { path: flags.config }) });
-  const own: Partial<GenerateOptions> = Object.fromEntries(Object.entries(flags).filter(([name]) => Object.hasOwn(GENERATE_OPTIONS, name)));
+  const own: Partial<GenerateOptions> = Object.fromEntries(
+    Object.entries(flags).filter(([name]) => Object.hasOwn(GENERATE_OPTIONS, name)),
+  );
   const { input, ...others } = { ...config?.settings, ...own };
   if (input !== undefined) return { options: { ...others, input, cwd }, configPath: config?.path };
-  const place = config === undefined ? 'or write a rpcnet.config.json' : `or as 'input' in ${relative(cwd, config.path)}`;
+  const place =
+    config === undefined ? 'or write a rpcnet.config.json' : `or as 'input' in ${relative(cwd, config.path)}`;
   throw new RpcError('INVALID_ARGUMENT', `no input: name definitions with --input, ${place}`);
 }
 
@@ -132,7 +161,8 @@ class Report {
   /** @param run `again` is a later run of a watch */
   generated(result: GenerateResult, run: 'once' | 'check' | 'again'): number {
     const { diagnostics, warnings, stale, missing, orphaned } = result;
-    if (!this.#json) for (const warning of warnings) this.#output.printError(formatDiagnostic(warning, warning.file, this.#style));
+    if (!this.#json)
+      for (const warning of warnings) this.#output.printError(formatDiagnostic(warning, warning.file, this.#style));
     const isOutdated = run === 'check' && stale.length + missing.length + orphaned.length > 0;
     return this.#finish(diagnostics.length > 0 || isOutdated ? 1 : 0, result, () =>
       run === 'check' ? this.#printCheck(result) : this.#printWritten(result, run === 'again'),
@@ -144,7 +174,8 @@ class Report {
     return this.#finish(diagnostics.length > 0 || isBreaking ? 1 : 0, result, () => {
       const { print, printError } = this.#output;
       for (const change of changes) (change.verdict === 'breaking' ? printError : print)(printable(changeText(change)));
-      if (isBreaking) printError(counted(changes.filter(({ verdict }) => verdict === 'breaking').length, 'breaking change'));
+      if (isBreaking)
+        printError(counted(changes.filter(({ verdict }) => verdict === 'breaking').length, 'breaking change'));
       else print(changes.length === 0 ? 'no changes' : 'no breaking changes');
     });
   }
@@ -161,9 +192,12 @@ class Report {
     if (this.#json) this.#output.print(JSON.stringify({ ok: exitCode === 0, ...result }));
     else if (diagnostics.length === 0) printText();
     else {
-      for (const diagnostic of diagnostics) this.#output.printError(formatDiagnostic(diagnostic, diagnostic.file, this.#style));
+      for (const diagnostic of diagnostics)
+        this.#output.printError(formatDiagnostic(diagnostic, diagnostic.file, this.#style));
       const files = new Set(diagnostics.map(({ file }) => file)).size;
-      this.#output.printError(`${counted(diagnostics.length, 'error')}${files === 1 ? '' : ` in ${files} files`}; nothing was written`);
+      this.#output.printError(
+        `${counted(diagnostics.length, 'error')}${files === 1 ? '' : ` in ${files} files`}; nothing was written`,
+      );
     }
     return exitCode;
   }
@@ -174,7 +208,8 @@ class Report {
       for (const path of paths) printError(printable(`${state}: ${path}`));
     const outdated = stale.length + missing.length;
     if (outdated > 0) printError(`${counted(outdated, 'file')} out of date: run rpcnet-gen again`);
-    if (orphaned.length > 0) printError(`${counted(orphaned.length, 'file')} no longer generated: delete, or run with --prune`);
+    if (orphaned.length > 0)
+      printError(`${counted(orphaned.length, 'file')} no longer generated: delete, or run with --prune`);
     if (outdated + orphaned.length === 0) print(`${counted(files.length, 'generated file')} up to date`);
   }
 
@@ -183,7 +218,8 @@ class Report {
     for (const file of written) print(printable(file));
     for (const file of removed) print(printable(`${file} (removed)`));
     if (removed.length === 0)
-      for (const file of orphaned) printError(printable(`warning: ${file} is no longer generated: delete it, or run with --prune`));
+      for (const file of orphaned)
+        printError(printable(`warning: ${file} is no longer generated: delete it, or run with --prune`));
     if (written.length + removed.length === 0)
       print(isAgain ? 'no errors, nothing to write' : `${counted(files.length, 'generated file')} up to date`);
   }

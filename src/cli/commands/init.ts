@@ -50,8 +50,16 @@ async function runInit(folder: string, { template, install, json }: InitOptions)
   await generate({ input: 'src', cwd: folder });
   if (!json) console.log(`wrote ${files.length} files, certificates and generated code to ${resolve(folder)}`);
   if (install) await installDependencies(folder, { print: !json });
-  const steps = [...(resolve(folder) === process.cwd() ? [] : [`cd ${quoted(folder)}`]), ...(install ? [] : ['npm install']), 'npm start'];
-  console.log(json ? JSON.stringify({ folder: resolve(folder), next: steps }) : `Next:\n${steps.map((step) => `  ${step}`).join('\n')}`);
+  const steps = [
+    ...(resolve(folder) === process.cwd() ? [] : [`cd ${quoted(folder)}`]),
+    ...(install ? [] : ['npm install']),
+    'npm start',
+  ];
+  console.log(
+    json
+      ? JSON.stringify({ folder: resolve(folder), next: steps })
+      : `Next:\n${steps.map((step) => `  ${step}`).join('\n')}`,
+  );
 }
 
 interface TemplateFile {

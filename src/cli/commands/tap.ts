@@ -4,7 +4,15 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import { tapMethod, viewMethod } from '../../cluster/admin/admin-protocol.ts';
 import type { TappedCall } from '../../rpc/meters/call-tap.ts';
 import { jsonText, lineText, paintForOutput } from '../screen.ts';
-import { activeIn, askEach, type ClusterFlags, expectNodes, type Operator, operatorCommand, readCount } from './cluster.ts';
+import {
+  activeIn,
+  askEach,
+  type ClusterFlags,
+  expectNodes,
+  type Operator,
+  operatorCommand,
+  readCount,
+} from './cluster.ts';
 
 interface TapFlags extends ClusterFlags {
   readonly method?: string;
@@ -17,16 +25,22 @@ type NodeCall = TappedCall & { readonly nodeId: string };
 
 /** `rpcnet tap`: prints the calls that the nodes of a cluster serve. */
 export function tapCommand(): Command {
-  return operatorCommand<TapFlags>('tap', { json: '{"atMs","nodeId","method","from","code","ms"} for each call' }, async (operator) => {
-    expectNodes(operator.args, 0);
-    const { json, count } = operator.flags;
-    let printed = 0;
-    for await (const call of followCalls(operator)) {
-      console.log(json ? jsonText(call) : callText(call));
-      if (++printed === count) return;
-    }
-  })
-    .description('Print the calls in a cluster as they end: node, method, caller, outcome and time, never their content.')
+  return operatorCommand<TapFlags>(
+    'tap',
+    { json: '{"atMs","nodeId","method","from","code","ms"} for each call' },
+    async (operator) => {
+      expectNodes(operator.args, 0);
+      const { json, count } = operator.flags;
+      let printed = 0;
+      for await (const call of followCalls(operator)) {
+        console.log(json ? jsonText(call) : callText(call));
+        if (++printed === count) return;
+      }
+    },
+  )
+    .description(
+      'Print the calls in a cluster as they end: node, method, caller, outcome and time, never their content.',
+    )
     .option('--method <text>', 'only methods with this text in their name')
     .option('--node <node>', 'only this node')
     .option('--failed', 'only calls that failed')
@@ -39,7 +53,11 @@ Above about 1,000 calls a second at one node, it says how many it skipped. It
 does not show refused calls, and may miss those that began before it. A
 cancelled call is no failure.`;
 
-async function* followCalls({ client, options, flags }: Operator & { readonly flags: TapFlags }): AsyncGenerator<NodeCall> {
+async function* followCalls({
+  client,
+  options,
+  flags,
+}: Operator & { readonly flags: TapFlags }): AsyncGenerator<NodeCall> {
   const { method = '', failed: failedOnly = false, node } = flags;
   const positions = new Map<string, number>();
   const silent = new Set<string>();
@@ -49,7 +67,8 @@ async function* followCalls({ client, options, flags }: Operator & { readonly fl
       const { calls, skipped, next } = await client.unary(tapMethod, query, options);
       positions.set(nodeId, next);
       silent.delete(nodeId);
-      if (skipped > 0) console.error(lineText(`${nodeId}: skipped ${skipped} calls; choose fewer with --method or --failed`));
+      if (skipped > 0)
+        console.error(lineText(`${nodeId}: skipped ${skipped} calls; choose fewer with --method or --failed`));
       return calls.map((call) => ({ ...call, nodeId }));
     } catch (error) {
       if (node !== undefined) throw error;

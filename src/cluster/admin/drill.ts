@@ -9,7 +9,10 @@ export type DrillOptions =
   | { readonly kind: 'slow'; readonly delayMs: number; readonly forMs: number };
 
 /** Blocks the event loop of this process. Resolves when the drill is over. @throws RpcError `INVALID_ARGUMENT` */
-export async function runDrill(options: DrillOptions, { clock, logger }: Pick<Runtime, 'clock' | 'logger'>): Promise<void> {
+export async function runDrill(
+  options: DrillOptions,
+  { clock, logger }: Pick<Runtime, 'clock' | 'logger'>,
+): Promise<void> {
   expectDrill(options);
   const { kind, forMs } = options;
   const stepMs = kind === 'dead' ? forMs : options.delayMs;
@@ -27,7 +30,8 @@ export function expectDrill(options: DrillOptions): void {
   if (kind !== 'dead' && kind !== 'slow') throw invalidArgument('kind', '"dead" or "slow"', kind);
   expectNames('', options, kind === 'dead' ? { kind, forMs } : { kind, forMs, delayMs: true });
   expectInteger('forMs', forMs, 1);
-  if (forMs > MAX_DRILL_MS) throw invalidArgument('forMs', `at most ${MAX_DRILL_MS}, because a drill cannot be stopped`, forMs);
+  if (forMs > MAX_DRILL_MS)
+    throw invalidArgument('forMs', `at most ${MAX_DRILL_MS}, because a drill cannot be stopped`, forMs);
   if (kind === 'slow') expectInteger('delayMs', options.delayMs, 1);
 }
 

@@ -82,7 +82,13 @@ export class EventHub {
       throw invalidArgument('capacity', `at most ${MAX_CAPACITY}, to limit the memory for a stuck reader`, capacity);
     expectCoalesceMs('coalesceMs', coalesceMs);
     const onClose = (): void => void this.#iterators.delete(iterator);
-    const iterator = new EventIterator({ clock: this.#runtime.clock, capacity, coalesceMs, snapshot: this.#snapshot, onClose });
+    const iterator = new EventIterator({
+      clock: this.#runtime.clock,
+      capacity,
+      coalesceMs,
+      snapshot: this.#snapshot,
+      onClose,
+    });
     if (this.#hasEndedIterators) iterator.close();
     else this.#iterators.add(iterator);
     return iterator;
@@ -114,7 +120,8 @@ export class EventHub {
 /** @throws RpcError `INVALID_ARGUMENT` */
 export function expectCoalesceMs(name: string, value: unknown): asserts value is number {
   expectNumber(name, value, 0);
-  if (value > MAX_COALESCE_MS) throw invalidArgument(name, `at most ${MAX_COALESCE_MS}, so that no change is held back for long`, value);
+  if (value > MAX_COALESCE_MS)
+    throw invalidArgument(name, `at most ${MAX_COALESCE_MS}, so that no change is held back for long`, value);
 }
 
 /** Calls a listener of the application. An exception is logged, so that the other listeners and the membership go on. */

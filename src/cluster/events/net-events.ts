@@ -71,7 +71,11 @@ function netOfLife(events: readonly NodeEvent[]): readonly NodeEvent[] {
   if (is === 'absent') return netOfEnd(events, was);
   const begin = beginning(events, was, is);
   const from = begin === undefined ? was : 'alive';
-  const kept = [begin, changeOf(events, from, is), begin === undefined || begin.kind === 'nodeRecovered' ? tagsOf(events, is) : undefined];
+  const kept = [
+    begin,
+    changeOf(events, from, is),
+    begin === undefined || begin.kind === 'nodeRecovered' ? tagsOf(events, is) : undefined,
+  ];
   const net = kept.filter((event) => event !== undefined);
   const { node } = events.at(-1) as NodeEvent;
   if (is === 'alive') return net.map((event) => ({ ...event, node }));
@@ -96,7 +100,8 @@ function netOfEnd(events: readonly NodeEvent[], was: Presence): readonly NodeEve
 function beginning(events: readonly NodeEvent[], was: Presence, is: Presence): NodeEvent | undefined {
   if (was === 'absent') return lastOf(events, 'nodeJoined');
   const restarted = lastOf(events, 'nodeRestarted');
-  if (restarted !== undefined) return { ...restarted, previous: firstOf(events, 'nodeRestarted')?.previous ?? restarted.previous };
+  if (restarted !== undefined)
+    return { ...restarted, previous: firstOf(events, 'nodeRestarted')?.previous ?? restarted.previous };
   const recovered = was === 'failed' && is !== 'failed' ? firstOf(events, 'nodeRecovered') : undefined;
   return recovered;
 }
@@ -125,7 +130,9 @@ function tagsOf(events: readonly NodeEvent[], is: Presence): NodeEvent | undefin
   if (last === undefined || is === 'absent' || !isActive(is)) return undefined;
   const previousTags = firstOf(events, 'nodeTagsUpdated')?.previousTags ?? last.previousTags;
   // An update that leaves the tags as they were has added a service.
-  const hasNewService = events.some((event) => event.kind === 'nodeTagsUpdated' && hasSameTags(event.previousTags, event.node.tags));
+  const hasNewService = events.some(
+    (event) => event.kind === 'nodeTagsUpdated' && hasSameTags(event.previousTags, event.node.tags),
+  );
   return hasSameTags(previousTags, last.node.tags) && !hasNewService ? undefined : { ...last, previousTags };
 }
 
@@ -155,10 +162,16 @@ function after(events: readonly NodeEvent[]): Presence {
   return event.kind === 'nodeReaped' ? 'absent' : event.node.state;
 }
 
-function lastOf<K extends NodeEvent['kind']>(events: readonly NodeEvent[], kind: K): Extract<NodeEvent, { readonly kind: K }> | undefined {
+function lastOf<K extends NodeEvent['kind']>(
+  events: readonly NodeEvent[],
+  kind: K,
+): Extract<NodeEvent, { readonly kind: K }> | undefined {
   return firstOf([...events].reverse(), kind);
 }
 
-function firstOf<K extends NodeEvent['kind']>(events: readonly NodeEvent[], kind: K): Extract<NodeEvent, { readonly kind: K }> | undefined {
+function firstOf<K extends NodeEvent['kind']>(
+  events: readonly NodeEvent[],
+  kind: K,
+): Extract<NodeEvent, { readonly kind: K }> | undefined {
   return events.find((event): event is Extract<NodeEvent, { readonly kind: K }> => event.kind === kind);
 }

@@ -88,7 +88,8 @@ export class PartitionDetector {
     if (threshold === 0 || reachable === expected || (lost === 0 && reachable > expected * threshold))
       return this.#beWhole(reachable, expected);
     this.#doubtfulSinceMs ??= nowMs;
-    if (this.#isPartitioned) return this.#isMinorityTold || !this.#isMinority(reachable, expected) ? undefined : this.#detect();
+    if (this.#isPartitioned)
+      return this.#isMinorityTold || !this.#isMinority(reachable, expected) ? undefined : this.#detect();
     if (lost > 0 && !this.#isSuspected) {
       this.#isSuspected = true;
       return { kind: 'suspected', lost, reachable, expected };
@@ -98,7 +99,9 @@ export class PartitionDetector {
 
   /** When to evaluate again even if nothing happens: the end of the grace time. */
   get deadlineMs(): number | undefined {
-    return this.#isPartitioned || this.#doubtfulSinceMs === undefined ? undefined : this.#doubtfulSinceMs + this.#settings.graceMs;
+    return this.#isPartitioned || this.#doubtfulSinceMs === undefined
+      ? undefined
+      : this.#doubtfulSinceMs + this.#settings.graceMs;
   }
 
   /** During a partition, no node stops being expected just because time passes. */
@@ -152,7 +155,13 @@ export interface PartitionSettings {
   readonly burstShare: number;
 }
 
-const DEFAULTS: PartitionSettings = { threshold: 0.5, graceMs: 30_000, expectForMs: 600_000, burstNodes: 3, burstShare: 0.2 };
+const DEFAULTS: PartitionSettings = {
+  threshold: 0.5,
+  graceMs: 30_000,
+  expectForMs: 600_000,
+  burstNodes: 3,
+  burstShare: 0.2,
+};
 
 /** A change of the verdict. `reachable` and `expected` include this node. `lost` is how many nodes were lost together. */
 export type PartitionChange =
@@ -232,7 +241,12 @@ class ExpectedNodes {
     this.#peak.note(this.reachable, nowMs);
     const lost = this.#lost.get(nodeId);
     this.#lost.delete(nodeId);
-    const arrival = { address, host: hostOf(address), sinceMs: lost?.sinceMs ?? nowMs, isReplacement: lost !== undefined };
+    const arrival = {
+      address,
+      host: hostOf(address),
+      sinceMs: lost?.sinceMs ?? nowMs,
+      isReplacement: lost !== undefined,
+    };
     this.#present.set(nodeId, arrival);
     if (lost === undefined) this.#replaceOne(arrival);
   }
@@ -378,7 +392,8 @@ class PeakSize {
 
   /** The cluster had `size` until now, and is about to change. */
   note(size: number, nowMs: number): void {
-    for (let last = this.#past.at(-1); last !== undefined && last.size <= size; last = this.#past.at(-1)) this.#past.pop();
+    for (let last = this.#past.at(-1); last !== undefined && last.size <= size; last = this.#past.at(-1))
+      this.#past.pop();
     this.#past.push({ size, untilMs: nowMs });
   }
 

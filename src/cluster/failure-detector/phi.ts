@@ -151,7 +151,8 @@ function defaultsFor(heartbeatIntervalMs: number): PhiSettings {
 }
 
 function checkEach(settings: PhiSettings): void {
-  const { threshold, windowSize, minDeviationMs, acceptablePauseMs, firstEstimateMs, watchCount, maxConnectedWatched } = settings;
+  const { threshold, windowSize, minDeviationMs, acceptablePauseMs, firstEstimateMs, watchCount, maxConnectedWatched } =
+    settings;
   expectNumber('phi.threshold', threshold, 0.1);
   expectInteger('phi.windowSize', windowSize, 2);
   expectNumber('phi.minDeviationMs', minDeviationMs, 1);
@@ -159,9 +160,14 @@ function checkEach(settings: PhiSettings): void {
   expectNumber('phi.firstEstimateMs', firstEstimateMs, 1);
   expectInteger('phi.watchCount', watchCount, 0);
   expectInteger('phi.maxConnectedWatched', maxConnectedWatched, 0);
-  if (threshold > 100) throw invalidArgument('phi.threshold', 'at most 100, because no silence is long enough to reach more', threshold);
+  if (threshold > 100)
+    throw invalidArgument('phi.threshold', 'at most 100, because no silence is long enough to reach more', threshold);
   if (windowSize > 10_000)
-    throw invalidArgument('phi.windowSize', 'at most 10000, because each interval takes 8 bytes for each watched peer', windowSize);
+    throw invalidArgument(
+      'phi.windowSize',
+      'at most 10000, because each interval takes 8 bytes for each watched peer',
+      windowSize,
+    );
   const expected = 'at most 1000, because each peer costs two datagrams a heartbeat';
   if (watchCount > 1000) throw invalidArgument('phi.watchCount', expected, watchCount);
   if (maxConnectedWatched > 1000) throw invalidArgument('phi.maxConnectedWatched', expected, maxConnectedWatched);
@@ -206,7 +212,8 @@ export class PhiAccrual {
   /** A heartbeat was answered. An interval that reached the threshold is not normal, so it is no sample. */
   heartbeat(nowMs: number): void {
     const last = this.#lastHeartbeatMs;
-    if (last !== undefined && nowMs > last && this.#phiAfter(nowMs - last) < this.#settings.threshold) this.#window.add(nowMs - last);
+    if (last !== undefined && nowMs > last && this.#phiAfter(nowMs - last) < this.#settings.threshold)
+      this.#window.add(nowMs - last);
     this.#lastHeartbeatMs = nowMs;
     this.contact(nowMs);
   }

@@ -66,7 +66,9 @@ export class Handoff {
     const { latest } = this.#releases;
     if (this.#served?.owns(hash) && (latest === this.#served || latest.holds(hash))) return 'run';
     if (!wantsKeys(this.phase)) return 'refuse';
-    return this.#peers.all.some((peer) => peer.isLastingRival && outranks(peer, this.#view.self, hash)) ? 'refuse' : 'hold';
+    return this.#peers.all.some((peer) => peer.isLastingRival && outranks(peer, this.#view.self, hash))
+      ? 'refuse'
+      : 'hold';
   }
 
   /** A handler or job begins. The reads of a worker that is cut off must not cost the majority its state. Needs no {@link poll}. */
@@ -154,7 +156,8 @@ export class Handoff {
   poll(now: number): readonly HandoffEffect[] {
     this.#checkFence(now);
     this.#dueAt = this.#peers.limitWaits(wantsKeys(this.phase), now, this.#effects);
-    if (this.#fence.kind === 'closed') this.#wakeAt(this.#fence.since + (this.#fence.isCutOff ? MAX_WAIT_MS : RESPONSE_MS));
+    if (this.#fence.kind === 'closed')
+      this.#wakeAt(this.#fence.since + (this.#fence.isCutOff ? MAX_WAIT_MS : RESPONSE_MS));
     this.#advance(now);
     this.#release();
     this.#send(now);
@@ -192,7 +195,8 @@ export class Handoff {
 
   /** Rule 4, confess. Each confession counts once, because the delay of a later message would make it look more recent. */
   #isConfession({ stoodInAt, sentAt, toEpoch }: Standing, peer: KeyPeer, now: number): boolean {
-    if (stoodInAt === undefined || stoodInAt === peer.standing?.stoodInAt || toEpoch !== this.#view.self.epoch) return false;
+    if (stoodInAt === undefined || stoodInAt === peer.standing?.stoodInAt || toEpoch !== this.#view.self.epoch)
+      return false;
     return now - (sentAt - stoodInAt) > (this.#tenure.since ?? Number.POSITIVE_INFINITY);
   }
 
@@ -213,16 +217,24 @@ export class Handoff {
     if (reach === 'majority') {
       this.#fence = { kind: 'open' };
       // A worker that has stayed in contact with all other workers cannot have been replaced.
-      const wasInContact = fence.kind === 'open' || (fence.kind === 'lifted' && fence.harmlessCount === fence.lostCount);
+      const wasInContact =
+        fence.kind === 'open' || (fence.kind === 'lifted' && fence.harmlessCount === fence.lostCount);
       if (!wasInContact) this.#ask(this.#peers.all);
       // The wait for the answers continues that of the fence.
-      const since = fence.kind === 'closed' && fence.isCutOff ? Math.max(fence.since, now + MIN_ANSWER_MS - MAX_WAIT_MS) : undefined;
+      const since =
+        fence.kind === 'closed' && fence.isCutOff
+          ? Math.max(fence.since, now + MIN_ANSWER_MS - MAX_WAIT_MS)
+          : undefined;
       if (since !== undefined) for (const peer of this.#peers.all) peer.continueWait(since);
-    } else if (fence.kind === 'open' || (fence.kind === 'lifted' && isHalf(lostCount - fence.harmlessCount, heardCount)))
+    } else if (
+      fence.kind === 'open' ||
+      (fence.kind === 'lifted' && isHalf(lostCount - fence.harmlessCount, heardCount))
+    )
       this.#fence = { kind: 'closed', ...this.#contact(workers, now), isCutOff: false };
     // The death of many callers is noticed bit by bit, and must not add up to a reason to close
     // again.
-    else if (fence.kind === 'lifted' && lostCount !== fence.lostCount) this.#fence = { ...fence, ...this.#contact(workers, now) };
+    else if (fence.kind === 'lifted' && lostCount !== fence.lostCount)
+      this.#fence = { ...fence, ...this.#contact(workers, now) };
   }
 
   #contact(workers: readonly KeyPeer[], now: number): Contact {
@@ -267,7 +279,8 @@ export class Handoff {
     if (this.phase !== 'claiming' || this.#isInDoubt || this.#releases.isStale || this.#peers.owes('release')) return;
     // A serving peer has named all other holders. Without one, only gossip can.
     const knowsAll =
-      this.#view.nodes.size === 0 || this.#peers.all.some(({ state, standing }) => state === 'open' && standing?.phase === 'serving');
+      this.#view.nodes.size === 0 ||
+      this.#peers.all.some(({ state, standing }) => state === 'open' && standing?.phase === 'serving');
     const readyAt = this.#state.since + this.#options.gossipMs;
     if (!knowsAll && now < readyAt) return this.#wakeAt(readyAt);
     this.#state = { phase: 'serving', since: now };
@@ -297,7 +310,11 @@ export class Handoff {
     for (const peer of this.#peers.all) {
       if (!peer.takesPart) continue;
       const standing = this.#standingFor(peer, holders, now);
-      const dueAt = peer.outbox.dueAt(standing, peer.silentSince !== undefined, (hash) => this.#releases.latest.ownerOf(hash) === peer);
+      const dueAt = peer.outbox.dueAt(
+        standing,
+        peer.silentSince !== undefined,
+        (hash) => this.#releases.latest.ownerOf(hash) === peer,
+      );
       if (dueAt > now) this.#wakeAt(dueAt);
       else {
         peer.outbox.noteRequest(standing);

@@ -96,7 +96,9 @@ export class KeyPeer implements Rival {
 
   /** When to call {@link followSilence} again. */
   get silenceDueAt(): number {
-    return this.#silence ? this.#silence.since + (this.#silence.isLogged ? MAX_WAIT_MS : WARN_AFTER_MS) : Number.POSITIVE_INFINITY;
+    return this.#silence
+      ? this.#silence.since + (this.#silence.isLogged ? MAX_WAIT_MS : WARN_AFTER_MS)
+      : Number.POSITIVE_INFINITY;
   }
 
   /** When to call {@link needsViewSync} again. */
@@ -139,12 +141,19 @@ export class KeyPeer implements Rival {
 
   /** Whether it has keys that callers may already send elsewhere. */
   get isReleasing(): boolean {
-    return this.#state === 'open' && (this.busy.length > 0 || (this.#claims && (this.#sight !== 'ready' || !this.isLastingRival)));
+    return (
+      this.#state === 'open' &&
+      (this.busy.length > 0 || (this.#claims && (this.#sight !== 'ready' || !this.isLastingRival)))
+    );
   }
 
   /** Whether gossip and its own standing disagree on whether it is ready. */
   get isAheadOfGossip(): boolean {
-    return this.#state === 'open' && this.#standing !== undefined && wantsKeys(this.#standing.phase) !== (this.#sight === 'ready');
+    return (
+      this.#state === 'open' &&
+      this.#standing !== undefined &&
+      wantsKeys(this.#standing.phase) !== (this.#sight === 'ready')
+    );
   }
 
   /** Whether the peer has been heard at or after `time`. An untagged peer is never waited for. */
@@ -160,7 +169,8 @@ export class KeyPeer implements Rival {
     // A peer that has just been answered relies on that, and gossip may only be late with its refutation. So it is asked once more.
     if (sight === 'failed' && state === 'open' && now - this.#heardAt < LATE_GOSSIP_MS) this.outbox.refresh();
     else if (sight === 'failed') this.#giveUp('failed');
-    else if (sight === 'ready' || state === 'failed' || (state === 'unreachable' && before === 'ready')) this.presumeClaim();
+    else if (sight === 'ready' || state === 'failed' || (state === 'unreachable' && before === 'ready'))
+      this.presumeClaim();
     return state === 'failed' && this.#state === 'open';
   }
 
@@ -228,7 +238,8 @@ export class KeyPeer implements Rival {
 
   /** Gives the peer up if it has not responded to the open question. */
   giveUpIfUnanswered(): void {
-    if (this.#question && this.#standing?.answers !== this.#question.id) this.#giveUp(this.#sight === 'failed' ? 'failed' : 'unreachable');
+    if (this.#question && this.#standing?.answers !== this.#question.id)
+      this.#giveUp(this.#sight === 'failed' ? 'failed' : 'unreachable');
   }
 
   /** This worker did not run for `pausedMs`, so that time does not count as the peer's silence. */

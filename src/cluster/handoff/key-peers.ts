@@ -44,10 +44,14 @@ export class KeyPeers {
   }
 
   /** Applies a view. Returns the peers that have begun to take part, and those of them that are back from a failure. */
-  follow(view: HandoffView, now: number): { readonly added: readonly KeyPeer[]; readonly returned: readonly KeyPeer[] } {
+  follow(
+    view: HandoffView,
+    now: number,
+  ): { readonly added: readonly KeyPeer[]; readonly returned: readonly KeyPeer[] } {
     const before = new Set(this.all.filter(({ takesPart }) => takesPart));
     const returned: KeyPeer[] = [];
-    for (const node of view.nodes.values()) if (node.sight === 'ready' || node.sight === 'unready') this.meet(node, view, now);
+    for (const node of view.nodes.values())
+      if (node.sight === 'ready' || node.sight === 'unready') this.meet(node, view, now);
     for (const peer of this.all) {
       const sight = sightOf(peer, view);
       if (sight === 'left' || (sight === 'unknown' && peer.sight !== 'unknown')) this.forget(peer);

@@ -49,7 +49,12 @@ export class Outbox {
 }
 
 function isNews(next: Standing, last: Standing, isItsKey: (hash: number) => boolean): boolean {
-  if (next.claims !== last.claims || wantsKeys(next.phase) !== wantsKeys(last.phase) || next.stoodInAt !== last.stoodInAt) return true;
+  if (
+    next.claims !== last.claims ||
+    wantsKeys(next.phase) !== wantsKeys(last.phase) ||
+    next.stoodInAt !== last.stoodInAt
+  )
+    return true;
   if (next.question !== 0 && next.question !== last.question) return true;
   if (next.answers !== 0 && (next.answers !== last.answers || (next.hasReleased && !last.hasReleased))) return true;
   if (last.busy.length === 0) return false;

@@ -98,7 +98,8 @@ export class ExchangeQueue {
     const pauseMs = await this.#options.exchange(to);
     this.#running.delete(key);
     if (pauseMs !== undefined && refusals < MAX_REFUSALS) this.#pause(key, pauseMs, turn);
-    else if (turn.isAskedAgain && repeats < MAX_REPEATS) this.#enqueueAgain({ ...turn, repeats: repeats + 1, refusals: 0 });
+    else if (turn.isAskedAgain && repeats < MAX_REPEATS)
+      this.#enqueueAgain({ ...turn, repeats: repeats + 1, refusals: 0 });
     this.#startWaiting();
   }
 

@@ -59,7 +59,9 @@ export class GossipFallback {
         path.packets--;
         this.#sending.delete(sending);
       };
-      const sending: Promise<void> = this.#options.calls.call(this.#calleeOf(path), gossipMethod, packet).then(onEnd, onEnd);
+      const sending: Promise<void> = this.#options.calls
+        .call(this.#calleeOf(path), gossipMethod, packet)
+        .then(onEnd, onEnd);
       this.#sending.add(sending);
     }
   }
@@ -74,7 +76,8 @@ export class GossipFallback {
   noteMember({ nodeId, epoch, state }: Pick<NodeInfo, 'nodeId' | 'epoch' | 'state'>): void {
     const isMostlyBlocked = 2 * this.#blocked.size > this.#paths.size;
     const known = this.#paths.get(nodeId);
-    if (known && (known.node.epoch !== epoch || state === 'left' || (state === 'failed' && !this.#blocked.has(known)))) this.forget(nodeId);
+    if (known && (known.node.epoch !== epoch || state === 'left' || (state === 'failed' && !this.#blocked.has(known))))
+      this.forget(nodeId);
     if (isMostlyBlocked && state === 'alive' && !this.#paths.has(nodeId)) this.test(nodeId);
   }
 
@@ -89,7 +92,8 @@ export class GossipFallback {
   /** Serves `udpMethod`. @throws RpcError `FAILED_PRECONDITION` */
   handleState(nodeId: string, state: UdpState): void {
     const path = this.#pathOf(nodeId);
-    if (path === undefined) throw new RpcError('FAILED_PRECONDITION', `Node ${JSON.stringify(nodeId)} cannot gossip over a link here`);
+    if (path === undefined)
+      throw new RpcError('FAILED_PRECONDITION', `Node ${JSON.stringify(nodeId)} cannot gossip over a link here`);
     if (state !== 'unknown') this.#setState(path, state);
   }
 
@@ -102,7 +106,8 @@ export class GossipFallback {
   /** Waits for the packets that are under way, such as a goodbye. */
   async flush(): Promise<void> {
     const { runtime, settings } = this.#options;
-    if (this.#sending.size > 0) await waitFor(Promise.all(this.#sending), { clock: runtime.clock, ms: settings.leaveLingerMs });
+    if (this.#sending.size > 0)
+      await waitFor(Promise.all(this.#sending), { clock: runtime.clock, ms: settings.leaveLingerMs });
   }
 
   /** Idempotent. */
@@ -114,7 +119,8 @@ export class GossipFallback {
 
   #pathOf(nodeId: string): Path | undefined {
     const node = this.#options.swim.node(nodeId);
-    if (this.#isClosed || !this.#options.settings.reliablePing || !node || node.isLocal || node.state === 'left') return undefined;
+    if (this.#isClosed || !this.#options.settings.reliablePing || !node || node.isLocal || node.state === 'left')
+      return undefined;
     if (this.#paths.get(nodeId)?.node.epoch !== node.epoch) this.forget(nodeId);
     const path = this.#paths.get(nodeId) ?? { node, packets: 0, testedAt: Number.NEGATIVE_INFINITY };
     this.#paths.set(nodeId, path);
@@ -150,9 +156,14 @@ export class GossipFallback {
     const { swim, runtime } = this.#options;
     const isDue = ({ nodeId, state, isLocal }: NodeInfo): boolean => {
       const other = this.#paths.get(nodeId);
-      return state === 'alive' && !isLocal && (!other || (!this.#blocked.has(other) && runtime.clock.now() - other.testedAt > RETEST_MS));
+      return (
+        state === 'alive' &&
+        !isLocal &&
+        (!other || (!this.#blocked.has(other) && runtime.clock.now() - other.testedAt > RETEST_MS))
+      );
     };
-    for (const { nodeId } of shuffled(swim.nodes().filter(isDue), runtime.random).slice(0, FURTHER_TESTS)) this.test(nodeId);
+    for (const { nodeId } of shuffled(swim.nodes().filter(isDue), runtime.random).slice(0, FURTHER_TESTS))
+      this.test(nodeId);
   }
 
   /** Tests whether UDP works again. A failed test makes a call, which keeps the link open, so that gossip need not wait for a handshake. */
@@ -183,14 +194,20 @@ export class GossipFallback {
       await calls.call(this.#calleeOf(path), udpMethod, state);
     } catch (error) {
       // The link itself may be a QUIC connection that has lost its UDP. A new one falls back to TLS.
-      if (RpcError.from(error).code !== 'DEADLINE_EXCEEDED' || !this.#isCurrent(path) || !calls.retire(path.node)) throw error;
+      if (RpcError.from(error).code !== 'DEADLINE_EXCEEDED' || !this.#isCurrent(path) || !calls.retire(path.node))
+        throw error;
       await calls.call(this.#calleeOf(path), udpMethod, state);
     }
   }
 
   #setState(path: Path, state: 'open' | 'blocked'): void {
     const isBlocked = state === 'blocked';
-    if (!this.#isCurrent(path) || isBlocked === this.#blocked.has(path) || (isBlocked && this.#blocked.size >= MAX_LINKS)) return;
+    if (
+      !this.#isCurrent(path) ||
+      isBlocked === this.#blocked.has(path) ||
+      (isBlocked && this.#blocked.size >= MAX_LINKS)
+    )
+      return;
     const { runtime, sync } = this.#options;
     if (isBlocked) this.#blocked.add(path);
     else this.#blocked.delete(path);
@@ -202,13 +219,17 @@ export class GossipFallback {
     // News was lost until now, and more may be until the other paths are tested.
     sync(path.node);
     this.#catchUp?.cancel();
-    this.#catchUp = runtime.clock.schedule(CATCH_UP_MS, () => this.#blocked.has(path) && sync(path.node), { unref: true });
+    this.#catchUp = runtime.clock.schedule(CATCH_UP_MS, () => this.#blocked.has(path) && sync(path.node), {
+      unref: true,
+    });
   }
 
   #scheduleTest(path: Path): void {
     path.nextTest?.cancel();
     if (this.#blocked.has(path))
-      path.nextTest = this.#options.runtime.clock.schedule(RETEST_MS, () => this.test(path.node.nodeId), { unref: true });
+      path.nextTest = this.#options.runtime.clock.schedule(RETEST_MS, () => this.test(path.node.nodeId), {
+        unref: true,
+      });
   }
 
   #sendEcho({ gossipAddress }: NodeInfo, isReply: boolean): void {

@@ -35,9 +35,13 @@ export class SeedFailures {
     const reasons = [...this.#bySeed].flatMap(([{ text }, failures]) =>
       failures.size === 0
         ? `${text}: ${SILENT}`
-        : [...failures].map(([label, { error }]) => (error.message.startsWith(label) ? error.message : `${label}: ${error.message}`)),
+        : [...failures].map(([label, { error }]) =>
+            error.message.startsWith(label) ? error.message : `${label}: ${error.message}`,
+          ),
     );
-    return new RpcError(this.refusal ?? 'UNAVAILABLE', `No seed has listed the workers. ${reasons.join('; ')}`, { notTaken: true });
+    return new RpcError(this.refusal ?? 'UNAVAILABLE', `No seed has listed the workers. ${reasons.join('; ')}`, {
+      notTaken: true,
+    });
   }
 }
 

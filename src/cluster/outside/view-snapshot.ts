@@ -31,7 +31,9 @@ export class ViewSnapshot {
 
   #changesFrom(sent: ViewSnapshot | undefined): ViewPart {
     const known = sent ? sent.#nodes : new Map<string, NodeInfo>();
-    const changed = sent ? [...this.#nodes.values()].filter((node) => node !== known.get(node.nodeId)) : this.#firstNodes();
+    const changed = sent
+      ? [...this.#nodes.values()].filter((node) => node !== known.get(node.nodeId))
+      : this.#firstNodes();
     const hasNewLoad = ({ nodeId, loadAtMs }: NodeInfo): boolean =>
       loadAtMs !== undefined && loadAtMs !== known.get(nodeId)?.loadAtMs && this.atMs - loadAtMs <= MAX_LOAD_AGE_MS;
     return {
@@ -89,7 +91,16 @@ function isSameNode(a: NodeInfo | undefined, b: NodeInfo): boolean {
   );
 }
 
-function toViewed({ nodeId, epoch, incarnation, state, address, tags, services, hasCurrentTags }: NodeInfo): ViewedNode {
+function toViewed({
+  nodeId,
+  epoch,
+  incarnation,
+  state,
+  address,
+  tags,
+  services,
+  hasCurrentTags,
+}: NodeInfo): ViewedNode {
   return { nodeId, epoch, incarnation, state, address, tags: withServices(tags, services), hasCurrentTags };
 }
 

@@ -56,7 +56,8 @@ export class ViewStream {
 
   /** Called once a second. Fails the stream after `limit` seconds without a message. Seconds in which this process was blocked count as one. */
   expectMessage(limit: number): void {
-    if (this.#unanswered++ >= limit) this.#client.abort(new RpcError('UNAVAILABLE', `it has not responded for ${limit} s`));
+    if (this.#unanswered++ >= limit)
+      this.#client.abort(new RpcError('UNAVAILABLE', `it has not responded for ${limit} s`));
   }
 
   /** Idempotent. */

@@ -29,7 +29,9 @@ export class KeyListeners {
 
   /** @throws RpcError `INVALID_ARGUMENT` if the listeners and `added` have different filters. */
   expectOneFilter(service: string, added?: KeySubscription): void {
-    const filters = new Set([this.#scope, ...this.#told.keys(), added].flatMap((one) => one?.filter?.description ?? []));
+    const filters = new Set(
+      [this.#scope, ...this.#told.keys(), added].flatMap((one) => one?.filter?.description ?? []),
+    );
     if (filters.size > 1)
       throw new RpcError(
         'INVALID_ARGUMENT',

@@ -21,7 +21,8 @@ export const keysMethod: MethodDescriptor<KeysRequest, Standing | undefined> = {
   ),
   response: jsonCodec(
     (standing) => ({ standing }),
-    (json) => (jsonProperty(json, 'standing') === undefined ? undefined : parseStanding(jsonProperty(json, 'standing'))),
+    (json) =>
+      jsonProperty(json, 'standing') === undefined ? undefined : parseStanding(jsonProperty(json, 'standing')),
     LIMITS,
   ),
   fingerprint: '',

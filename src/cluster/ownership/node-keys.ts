@@ -55,7 +55,8 @@ export class NodeKeys implements LocalKeys {
     this.noteChange();
     return () => {
       listeners.delete(subscription);
-      if (listeners.size === 0 && !this.has(service) && this.#listeners.get(service) === listeners) this.#listeners.delete(service);
+      if (listeners.size === 0 && !this.has(service) && this.#listeners.get(service) === listeners)
+        this.#listeners.delete(service);
     };
   }
 
@@ -67,7 +68,8 @@ export class NodeKeys implements LocalKeys {
 
   /** Starts an engine for each new keyed service of the server. @throws RpcError `INVALID_ARGUMENT` if its listeners have different filters */
   followServer(): void {
-    for (const service of this.#parts.server.keyedServices) if (!this.has(service) && !this.#isStopped) this.#start(service);
+    for (const service of this.#parts.server.keyedServices)
+      if (!this.has(service) && !this.#isStopped) this.#start(service);
   }
 
   pass(service: string, keyed: KeyedCall): unknown {
@@ -176,7 +178,8 @@ export class NodeKeys implements LocalKeys {
     const [self, ...others] = this.#parts.swim.nodes() as readonly [NodeInfo, ...NodeInfo[]];
     const { workerFilter = this.#workerFilter, filter } = this.#listeners.get(service)?.scope ?? {};
     // The listener's registry logs a filter that throws.
-    const matches = (tags: Tags): boolean => [workerFilter, filter].every((one) => !one || isMatch(one, { nodeId: '', tags }, () => {}));
+    const matches = (tags: Tags): boolean =>
+      [workerFilter, filter].every((one) => !one || isMatch(one, { nodeId: '', tags }, () => {}));
     // As for callers, a worker that does not announce its services counts only while none does.
     const isAnnounced = self.services !== undefined;
     const sightOf = ({ state, tags, services }: NodeInfo): Sight => {

@@ -50,7 +50,8 @@ export class Presence {
     // A paused node has heard nothing, which says nothing about the others.
     if (pausedMs > 0 && this.reach === 'majority') this.#watchedSince.clear();
     this.#watchedSince = new Map(this.#swim.watched().map((nodeId) => [nodeId, this.#watchedSince.get(nodeId) ?? now]));
-    for (const nodeId of this.#nextJoinAt.keys()) if (this.#swim.node(nodeId) === undefined) this.#nextJoinAt.delete(nodeId);
+    for (const nodeId of this.#nextJoinAt.keys())
+      if (this.#swim.node(nodeId) === undefined) this.#nextJoinAt.delete(nodeId);
     this.reach = this.#findReach(now);
     return wasAbsent ? pausedMs : undefined;
   }
@@ -81,7 +82,8 @@ export class Presence {
    */
   #countLost(nodes: readonly { readonly nodeId: string; readonly lastContactMs?: number | undefined }[]): number {
     return nodes.filter(
-      ({ nodeId, lastContactMs = Number.NEGATIVE_INFINITY }) => (this.#nextJoinAt.get(nodeId) ?? lastContactMs) <= lastContactMs,
+      ({ nodeId, lastContactMs = Number.NEGATIVE_INFINITY }) =>
+        (this.#nextJoinAt.get(nodeId) ?? lastContactMs) <= lastContactMs,
     ).length;
   }
 }

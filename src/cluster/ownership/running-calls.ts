@@ -64,7 +64,8 @@ export class RunningCalls {
   #await(keyed: KeyedCall): void {
     const { clock, warn } = this.#parts;
     const { call } = keyed;
-    const after = (ms: number, task: () => void): void => void this.#awaited.set(keyed, clock.schedule(ms, task, { unref: true }));
+    const after = (ms: number, task: () => void): void =>
+      void this.#awaited.set(keyed, clock.schedule(ms, task, { unref: true }));
     const cutUnlessWanted = (): void => {
       if (!call.isEnded && Number.isFinite(call.deadlineAt)) return after(SLOW_MS, cutUnlessWanted);
       warn('cutHandler', call.method.name);

@@ -69,7 +69,10 @@ export class ServiceKeys {
     if (verdict !== 'hold' && !mayBeLate) return this.#begin(keyed, verdict === 'run', now);
     const outcome = new Deferred<unknown>();
     const begin = async (mayRun: boolean): Promise<unknown> => this.#begin(keyed, mayRun, this.#parts.clock.now());
-    this.#held.set(keyed, { since: now, goOn: AsyncResource.bind((mayRun: boolean) => outcome.resolve(begin(mayRun))) });
+    this.#held.set(keyed, {
+      since: now,
+      goOn: AsyncResource.bind((mayRun: boolean) => outcome.resolve(begin(mayRun))),
+    });
     keyed.own.whenAborted((error) => this.#held.delete(keyed) && outcome.reject(error));
     if (verdict !== 'hold') this.#parts.clock.afterInput(() => this.#resume(keyed));
     return outcome.promise;
@@ -131,7 +134,11 @@ export class ServiceKeys {
     if (!mayRun) return keyed.refuse(this.engine.phase === 'idle' ? HAS_NO_KEYS : HAS_OTHER_KEYS);
     if (!safe && this.#parts.isReadOnly())
       return keyed.refuseWith(
-        refusedBecause('readOnly', `This server is read-only and ${name} is not marked safe: ${NO_QUORUM}`, READ_ONLY_PAUSE_MS),
+        refusedBecause(
+          'readOnly',
+          `This server is read-only and ${name} is not marked safe: ${NO_QUORUM}`,
+          READ_ONLY_PAUSE_MS,
+        ),
       );
     this.engine.noteServed(keyed.hash, safe, now);
     return this.#running.run(keyed);
@@ -171,8 +178,11 @@ export class ServiceKeys {
     this.#running.follow(share);
     // A listener may begin a job for a key, which stands in for the key's owner as a call does.
     const told = listeners.tell(share, isStale, (hash) => this.engine.noteServed(hash, true, clock.now()));
-    const background = { schedule: (ms: number, task: () => void): ScheduledTask => clock.schedule(ms, task, { unref: true }) };
-    const endsWithin = async (ms: number): Promise<boolean> => (await waitFor(told, { clock: background, ms })) === 'done';
+    const background = {
+      schedule: (ms: number, task: () => void): ScheduledTask => clock.schedule(ms, task, { unref: true }),
+    };
+    const endsWithin = async (ms: number): Promise<boolean> =>
+      (await waitFor(told, { clock: background, ms })) === 'done';
     if (!(await endsWithin(LISTENER_MS)) && !(this.#leaving && (await endsWithin(this.#leaving.endsAt - clock.now()))))
       this.#warn('slowListener', {});
     this.engine.handleReleased();
@@ -181,7 +191,10 @@ export class ServiceKeys {
 
   #warn(about: keyof typeof WARNINGS, fields: LogFields): void {
     const { log, service } = this.#parts;
-    log.note('warn', WARNINGS[about], { key: `${service} ${Object.values(fields)}`, fields: () => ({ service, ...fields }) });
+    log.note('warn', WARNINGS[about], {
+      key: `${service} ${Object.values(fields)}`,
+      fields: () => ({ service, ...fields }),
+    });
   }
 }
 
@@ -189,7 +202,8 @@ const LISTENER_MS = 10_000;
 const LAST_SAVE_MS = 1_000;
 const READ_ONLY_PAUSE_MS = 1_000;
 const NO_QUORUM = 'it reaches no majority of its cluster (readOnlyWithoutQuorum)';
-const HAS_NO_KEYS = 'it is not ready, or its tags do not match its own workerFilter and the filter of its onOwnersChange';
+const HAS_NO_KEYS =
+  'it is not ready, or its tags do not match its own workerFilter and the filter of its onOwnersChange';
 const HAS_OTHER_KEYS = "call it through a node or pool, with the same filter as the workers' onOwnersChange";
 
 const WARNINGS = {
@@ -199,8 +213,11 @@ const WARNINGS = {
   fenced: 'calls for keys wait, because half of the nodes or more do not respond',
   fenceExpired: 'serving keys again without a majority of the nodes: if the others still run, a key has two owners',
   replaced: 'another worker has served keys of this one, so its state is stale: onOwnersChange gets isStale',
-  slowHandler: 'a key cannot move to its new owner, because a handler still runs: check that it awaits no call that leads back to its key',
-  cutHandler: 'a key has moved although its handler still runs: end the handler at its signal, or give a long call a timeoutMs',
+  slowHandler:
+    'a key cannot move to its new owner, because a handler still runs: check that it awaits no call that leads back to its key',
+  cutHandler:
+    'a key has moved although its handler still runs: end the handler at its signal, or give a long call a timeoutMs',
   slowListener: 'keys have moved although a listener of onOwnersChange still runs: it must end within 10 s',
-  lateRelease: 'the keys were not released within graceMs: raise it, or shorten the handlers and the listeners of onOwnersChange',
+  lateRelease:
+    'the keys were not released within graceMs: raise it, or shorten the handlers and the listeners of onOwnersChange',
 } as const;

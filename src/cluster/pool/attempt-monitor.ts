@@ -13,7 +13,12 @@ import type { Worker } from './routing/worker.ts';
 
 /** What the monitor sees of an attempt. */
 interface MonitoredAttempt extends Pick<CallHandle, 'call' | 'cancelled'> {
-  readonly owner: { readonly route: Route; readonly options: CallOptions; readonly policy: RetryPolicy; readonly deadlineAt: number };
+  readonly owner: {
+    readonly route: Route;
+    readonly options: CallOptions;
+    readonly policy: RetryPolicy;
+    readonly deadlineAt: number;
+  };
   readonly worker: Worker;
   readonly startedAt: number;
   readonly window: { readonly inUse: number };
@@ -282,7 +287,9 @@ export class AttemptMonitor implements DeadlineEntry {
     const { address } = this.#route;
     const affinity = address?.kind === 'owner' ? address.key : this.#attempt.owner.options.affinity;
     if (affinity === undefined) return undefined;
-    return String(hashText((typeof affinity === 'string' ? affinity : (affinity.prefixOf ?? affinity.ownerOf)).slice(0, 256)));
+    return String(
+      hashText((typeof affinity === 'string' ? affinity : (affinity.prefixOf ?? affinity.ownerOf)).slice(0, 256)),
+    );
   }
 }
 

@@ -28,7 +28,11 @@ export interface AttemptedCall {
   readonly made: number;
   /** Absent if the call may not run twice at once. */
   readonly race:
-    | { hedge(attempt: Attempt, budget: RetryBudget): void; replace(attempt: Attempt): void; commit(attempt: Attempt): void }
+    | {
+        hedge(attempt: Attempt, budget: RetryBudget): void;
+        replace(attempt: Attempt): void;
+        commit(attempt: Attempt): void;
+      }
     | undefined;
 }
 
@@ -169,7 +173,10 @@ export class Attempt implements CallHandle {
     this.#isReleased = true;
     const { route, options } = this.owner;
     // Being slower than another worker is no failure.
-    this.#meter?.end(now - this.startedAt, this.cancelled === undefined ? countedError(route.method, error) : undefined);
+    this.#meter?.end(
+      now - this.startedAt,
+      this.cancelled === undefined ? countedError(route.method, error) : undefined,
+    );
     this.monitor.released();
     if (this.#followsKey) route.context.keyedStreams.delete(this);
     if (error !== undefined && isFull) route.capacity.refused(this.window, askedPauseMs(error), options.priority);

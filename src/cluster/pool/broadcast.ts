@@ -28,7 +28,9 @@ export type Broadcast<TClient> = {
 };
 
 type Outcomes<TResult> =
-  TResult extends AsyncIterable<infer Item> ? AsyncIterableIterator<WorkerOutcome<Item>> : Promise<WorkerOutcome<Awaited<TResult>>[]>;
+  TResult extends AsyncIterable<infer Item>
+    ? AsyncIterableIterator<WorkerOutcome<Item>>
+    : Promise<WorkerOutcome<Awaited<TResult>>[]>;
 
 /** The `close` of a generated client is no method of its service. */
 type OwnMethod<TClient> = TClient extends AsyncDisposable ? 'close' : never;
@@ -48,8 +50,10 @@ export interface BroadcastPool {
 /** Returns a client on a channel that turns each call into one for each worker. @throws RpcError `INVALID_ARGUMENT` for anything but a client. */
 export function createBroadcast<TClient>(source: ClientSource<TClient>, pool: BroadcastPool): Broadcast<TClient> {
   const channel = {
-    unary: (method: AnyMethod, request: unknown, options: CallOptions = {}) => callEach(pool, { method, request, options }),
-    stream: (method: AnyMethod, request: unknown, options: CallOptions = {}) => streamFromEach(pool, { method, request, options }),
+    unary: (method: AnyMethod, request: unknown, options: CallOptions = {}) =>
+      callEach(pool, { method, request, options }),
+    stream: (method: AnyMethod, request: unknown, options: CallOptions = {}) =>
+      streamFromEach(pool, { method, request, options }),
   } as Channel;
   return createClient('broadcast', source, channel) as Broadcast<TClient>;
 }
@@ -81,7 +85,8 @@ function streamFromEach(pool: BroadcastPool, call: BroadcastCall): AsyncIterable
     expectBroadcastable(call);
     return pool.withWorkers(method, { ...call.options, signal }, (workers, options) => {
       const merged = new MergedStreams(method, signal);
-      for (const worker of workers) merged.add(worker, pool.channel.stream(method, request, { ...options, nodeId: worker.nodeId }));
+      for (const worker of workers)
+        merged.add(worker, pool.channel.stream(method, request, { ...options, nodeId: worker.nodeId }));
       return merged.outcomes();
     });
   };
@@ -94,7 +99,10 @@ function expectBroadcastable({ method, request, options }: BroadcastCall): void 
   if (!isReplayable(requests)) {
     releaseRequests(requests);
     const advice = 'pass an array, a Set, a Blob or a function that opens the stream';
-    throw new RpcError('INVALID_ARGUMENT', `A broadcast of ${method.name} reads its upload once for each worker: ${advice}`);
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `A broadcast of ${method.name} reads its upload once for each worker: ${advice}`,
+    );
   }
   resolveTimeoutMs(method, options, 0);
   expectTimeoutMs('itemTimeoutMs', options.itemTimeoutMs ?? 0);

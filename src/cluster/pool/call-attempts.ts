@@ -90,8 +90,10 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     this.#sender = sender;
     this.#isIdempotent = isIdempotentCall(method, options);
     this.#streamsRequests = method.kind === 'clientStreaming' || method.kind === 'bidirectional';
-    if (this.#streamsRequests && !isReplayable(request)) this.#requests = new ReplayableRequests(request as Iterable<unknown>);
-    this.race = (this.#isIdempotent || call.secondRequest) && this.#requests === undefined ? new HedgeRace(this) : undefined;
+    if (this.#streamsRequests && !isReplayable(request))
+      this.#requests = new ReplayableRequests(request as Iterable<unknown>);
+    this.race =
+      (this.#isIdempotent || call.secondRequest) && this.#requests === undefined ? new HedgeRace(this) : undefined;
     this.#search = new WorkerSearch(this);
     call.policy?.beginCall();
     this.route.budgets.retries.recordCall(now);
@@ -168,7 +170,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   hedgeOf({ worker }: Attempt, budget: RetryBudget): Attempt | undefined {
     const now = this.#now();
     // An upload is too costly to send twice for being late, and a call with an address has only one worker.
-    if (this.#streamsRequests || this.route.address !== undefined || !this.#mayHedge(now) || budget.left(now) === 0) return undefined;
+    if (this.#streamsRequests || this.route.address !== undefined || !this.#mayHedge(now) || budget.left(now) === 0)
+      return undefined;
     const other = this.#search.findNow(now, worker);
     return other && budget.tryRetry(now) ? this.#attemptAt(other, 'hedge', now) : undefined;
   }
@@ -209,7 +212,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   #waitForWorker(reason: keyof AttemptCounts): Promise<Attempt> {
-    if (this.patience?.() === 'nothing') throw new RpcError('NOT_FOUND', 'No further worker has a free slot', { notTaken: true });
+    if (this.patience?.() === 'nothing')
+      throw new RpcError('NOT_FOUND', 'No further worker has a free slot', { notTaken: true });
     this.#onWait?.();
     return this.#wait.forWorker((worker, now) => this.#attemptAt(worker, reason, now), this.#wasTaken);
   }
@@ -272,7 +276,10 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     } catch (thrown) {
       const error = RpcError.from(thrown);
       if (error.code !== 'CANCELLED') throw changedError(error, { notTaken: true });
-      throw new RpcError('UNAVAILABLE', `${worker.label} went away while the connection was opened`, { notTaken: true, cause: error });
+      throw new RpcError('UNAVAILABLE', `${worker.label} went away while the connection was opened`, {
+        notTaken: true,
+        cause: error,
+      });
     }
   }
 

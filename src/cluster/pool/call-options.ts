@@ -12,7 +12,8 @@ export function addressOf({ priority = 0, affinity, nodeId }: CallOptions): Addr
   if (typeof priority !== 'number' || Number.isNaN(priority)) throw invalidArgument('priority', 'a number', priority);
   if (nodeId !== undefined) {
     expectText('nodeId', nodeId);
-    if (affinity !== undefined) throw new RpcError('INVALID_ARGUMENT', 'nodeId and affinity both choose the worker: give only one of them');
+    if (affinity !== undefined)
+      throw new RpcError('INVALID_ARGUMENT', 'nodeId and affinity both choose the worker: give only one of them');
     return { kind: 'node', nodeId };
   }
   if (affinity === undefined || typeof affinity === 'string') return undefined;
@@ -48,7 +49,10 @@ export function preferenceOf({ affinity }: CallOptions): Affinity | undefined {
 export function expectNoAddress(name: string, options: CallOptions): void {
   if (addressOf(options) === undefined && options.affinity === undefined) return;
   const option = options.nodeId === undefined ? 'affinity' : 'nodeId';
-  throw new RpcError('INVALID_ARGUMENT', `${name} calls every worker, and ${option} asks for one: leave the option out, or use a filter`);
+  throw new RpcError(
+    'INVALID_ARGUMENT',
+    `${name} calls every worker, and ${option} asks for one: leave the option out, or use a filter`,
+  );
 }
 
 /**

@@ -46,7 +46,8 @@ export class CallWatch {
     this.#ownCalls = host.ownCalls;
     this.#host = host;
     this.#atWorkers = atWorkers;
-    this.#avoided = () => inTrouble(host.runtime.clock.now()).map(({ method, avoided }) => ({ name: serviceOf(method), avoided }));
+    this.#avoided = () =>
+      inTrouble(host.runtime.clock.now()).map(({ method, avoided }) => ({ name: serviceOf(method), avoided }));
     host.meters.serviceMeters.avoided.add(this.#avoided);
     host.meters.serviceMeters.callers.add(atWorkers);
     channel(CALL_WATCH_CHANNEL).publish({ tracers: this.#tracers } satisfies CallWatchMessage);
@@ -55,7 +56,8 @@ export class CallWatch {
   /** Makes a call with a single response through `run`. */
   unary<TCall extends WatchedCall, T>(call: TCall, run: (call: TCall) => Promise<T>): Promise<T> {
     if (this.#tracers.length === 0) return run(call);
-    const unary = (_: AnyMethod, request: unknown, options: CallOptions): Promise<T> => run({ ...call, request, options });
+    const unary = (_: AnyMethod, request: unknown, options: CallOptions): Promise<T> =>
+      run({ ...call, request, options });
     return this.#traced({ unary }).unary(call.method, call.request, call.options) as Promise<T>;
   }
 
@@ -64,7 +66,8 @@ export class CallWatch {
     call: TCall,
     run: (call: TCall, watcher: CallWatcher) => AsyncIterableIterator<T>,
   ): AsyncIterableIterator<T> {
-    const counted = (call: TCall): AsyncIterableIterator<T> => this.#ownCalls.stream((watcher) => run(call, watcher), call);
+    const counted = (call: TCall): AsyncIterableIterator<T> =>
+      this.#ownCalls.stream((watcher) => run(call, watcher), call);
     const items = this.#tracers.length === 0 ? counted(call) : this.#tracedStream(call, counted);
     const { runtime } = this.#host;
     const { isCounting, serviceMeters } = this.#host.meters;
@@ -97,8 +100,12 @@ export class CallWatch {
     this.#host.meters.serviceMeters.avoided.delete(this.#avoided);
   }
 
-  #tracedStream<TCall extends WatchedCall, T>(call: TCall, run: (call: TCall) => AsyncIterableIterator<T>): AsyncIterableIterator<T> {
-    const stream = (_: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<T> => run({ ...call, request, options });
+  #tracedStream<TCall extends WatchedCall, T>(
+    call: TCall,
+    run: (call: TCall) => AsyncIterableIterator<T>,
+  ): AsyncIterableIterator<T> {
+    const stream = (_: AnyMethod, request: unknown, options: CallOptions): AsyncIterableIterator<T> =>
+      run({ ...call, request, options });
     return this.#traced({ stream }).stream(call.method, call.request, call.options) as AsyncIterableIterator<T>;
   }
 

@@ -76,5 +76,8 @@ export type Patience = 'worker' | 'slot' | 'nothing';
 export interface WorkerTarget {
   readonly worker: Worker;
   /** Makes the call there. */
-  stream<TRequest, TResponse>(method: MethodDescriptor<TRequest, TResponse>, request: TRequest): AsyncIterableIterator<TResponse>;
+  stream<TRequest, TResponse>(
+    method: MethodDescriptor<TRequest, TResponse>,
+    request: TRequest,
+  ): AsyncIterableIterator<TResponse>;
 }

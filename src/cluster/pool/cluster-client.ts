@@ -188,7 +188,8 @@ export class ClusterClient {
     const { watch, runtime, defaultTimeoutMs } = this.#context;
     return {
       timing: { clock: runtime.clock, defaultTimeoutMs },
-      unary: (method, request, options = NO_OPTIONS) => watch.unary(new ChannelCall(scope, { method, request, options }), this.#runUnary),
+      unary: (method, request, options = NO_OPTIONS) =>
+        watch.unary(new ChannelCall(scope, { method, request, options }), this.#runUnary),
       stream: (method, request, options = NO_OPTIONS) =>
         watch.stream(new ChannelCall(scope, { method, request, options }), this.#runStream),
     };
@@ -208,7 +209,11 @@ export class ClusterClient {
    */
   broadcast<TClient>(client: ClientSource<TClient>, filter?: TagFilterInput): Broadcast<TClient> {
     const ofFilter = this.registry.poolOf(filter);
-    const withWorkers: BroadcastPool['withWorkers'] = async (method, options, task): Promise<Awaited<ReturnType<typeof task>>> => {
+    const withWorkers: BroadcastPool['withWorkers'] = async (
+      method,
+      options,
+      task,
+    ): Promise<Awaited<ReturnType<typeof task>>> => {
       const { name } = method;
       expectPublic(name);
       if (method.ownerOf !== undefined) throw keyedMethodError(method, 'broadcast');
@@ -231,7 +236,9 @@ export class ClusterClient {
    */
   async ownerOf(service: string, key: string, filter?: TagFilterInput): Promise<Worker | undefined> {
     const owners = new KeyOwners(this.registry, service, filter);
-    return this.registry.source.listing ? this.withWorkers(service, {}, async () => owners.lookUp(key)) : owners.lookUp(key);
+    return this.registry.source.listing
+      ? this.withWorkers(service, {}, async () => owners.lookUp(key))
+      : owners.lookUp(key);
   }
 
   /**
@@ -251,7 +258,9 @@ export class ClusterClient {
   }
 
   /** Makes a streaming call whose attempts the caller opens itself, with a policy that may have served earlier calls. @internal */
-  relay<T>(call: ClusterCall & { readonly open: (target: WorkerTarget) => AsyncIterableIterator<T> }): AsyncIterableIterator<T> {
+  relay<T>(
+    call: ClusterCall & { readonly open: (target: WorkerTarget) => AsyncIterableIterator<T> },
+  ): AsyncIterableIterator<T> {
     return this.#context.watch.stream(call, (watched, watcher) => new WorkerStream(this.#context, watched, watcher));
   }
 
@@ -261,7 +270,9 @@ export class ClusterClient {
     method: MethodDescriptor<TRequest, T>,
     call: { request: TRequest; timeoutMs: number },
   ): Promise<T> {
-    return this.#connections.client(worker).unary(method, call.request as RequestOrStream<TRequest>, { timeoutMs: call.timeoutMs });
+    return this.#connections
+      .client(worker)
+      .unary(method, call.request as RequestOrStream<TRequest>, { timeoutMs: call.timeoutMs });
   }
 
   /** Adds or updates a worker that is no node of the cluster. Its calls go to `client`. @internal */
@@ -319,8 +330,16 @@ export class ClusterClient {
    * otherwise what the worker answered.
    */
   // biome-ignore lint/complexity/useMaxParams: method, bytes and filter are the documented call; options are rare
-  callWorker(method: string, request: Uint8Array, filter?: TagFilterInput, options: AllowUndefined<CallOptions> = {}): Promise<Uint8Array> {
-    return this.#context.watch.unary({ method: rawUnaryMethod(method), request, filter, options: options as CallOptions }, this.#runUnary);
+  callWorker(
+    method: string,
+    request: Uint8Array,
+    filter?: TagFilterInput,
+    options: AllowUndefined<CallOptions> = {},
+  ): Promise<Uint8Array> {
+    return this.#context.watch.unary(
+      { method: rawUnaryMethod(method), request, filter, options: options as CallOptions },
+      this.#runUnary,
+    );
   }
 
   /**
@@ -437,7 +456,8 @@ export class ClusterClient {
 
 function warnOfIgnored(logger: Logger, connection: ClientOptions = {}): void {
   for (const [name, advice] of Object.entries(IGNORED_IN_CONNECTION))
-    if (connection[name as keyof ClientOptions] !== undefined) warnOnce(logger, `the option connection.${name} has no effect: ${advice}`);
+    if (connection[name as keyof ClientOptions] !== undefined)
+      warnOnce(logger, `the option connection.${name} has no effect: ${advice}`);
 }
 
 const IGNORED_IN_CONNECTION: Partial<Record<keyof ClientOptions, string>> = {
@@ -449,7 +469,11 @@ const IGNORED_IN_CONNECTION: Partial<Record<keyof ClientOptions, string>> = {
 };
 
 /** Waits until a source that fetches its nodes has some. @throws RpcError why it has none */
-async function waitForListing(context: ClientContext, method: string, { signal, timeoutMs }: CallOptions): Promise<void> {
+async function waitForListing(
+  context: ClientContext,
+  method: string,
+  { signal, timeoutMs }: CallOptions,
+): Promise<void> {
   const { registry, waiting, runtime } = context;
   const { clock } = runtime;
   const { listing } = registry.source;

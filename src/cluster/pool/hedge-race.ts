@@ -78,7 +78,9 @@ export class HedgeRace<T> {
     this.#queued = new AbortController();
     const { signal } = this.#queued;
     void this.#scope.runInAsyncScope(async () => {
-      const second = await this.#call.replacementOf(attempt, signal).catch((thrown: unknown) => void warnOf(attempt, thrown));
+      const second = await this.#call
+        .replacementOf(attempt, signal)
+        .catch((thrown: unknown) => void warnOf(attempt, thrown));
       if (signal.aborted) return void second?.abandon();
       this.#queued = undefined;
       if (second) this.#start(second);
@@ -128,7 +130,8 @@ export class HedgeRace<T> {
   #finish(attempt: Attempt, outcome: Success<T> | Failure): void {
     this.#settle(outcome);
     this.#leaveQueue();
-    for (let other = this.#running.pop(); other; other = this.#running.pop()) if (other !== attempt) other.cancel(attempt);
+    for (let other = this.#running.pop(); other; other = this.#running.pop())
+      if (other !== attempt) other.cancel(attempt);
   }
 }
 
@@ -138,5 +141,7 @@ export class HedgeRace<T> {
 function warnOf({ owner }: Attempt, thrown: unknown): void {
   const { context, method } = owner.route;
   if (context.connections.isClosed) return;
-  context.registry.warn('could not choose a second worker for a slow call', RpcError.from(thrown), { method: method.name });
+  context.registry.warn('could not choose a second worker for a slow call', RpcError.from(thrown), {
+    method: method.name,
+  });
 }

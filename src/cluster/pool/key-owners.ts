@@ -13,7 +13,10 @@ import type { WorkerRegistry } from './worker-registry.ts';
  * have served this one's keys: drop all state, and save none of it.
  */
 // A rest parameter, so that programs can still call their own listeners with one argument.
-export type OwnersListener = (ownerOf: (key: string) => Worker | undefined, ...change: { readonly isStale: boolean }[]) => void;
+export type OwnersListener = (
+  ownerOf: (key: string) => Worker | undefined,
+  ...change: { readonly isStale: boolean }[]
+) => void;
 
 /** Tells a program who owns the keys of one service, and when that changes. */
 export class KeyOwners {
@@ -24,7 +27,8 @@ export class KeyOwners {
 
   /** @throws RpcError `INVALID_ARGUMENT` for a wrong service or filter. */
   constructor(registry: WorkerRegistry, service: string, filter: TagFilterInput | undefined) {
-    if (typeof service !== 'string') throw invalidArgument('service', 'the name of a service, such as "CacheService"', service);
+    if (typeof service !== 'string')
+      throw invalidArgument('service', 'the name of a service, such as "CacheService"', service);
     this.#registry = registry;
     this.#service = service;
     this.#hasFilter = filter !== undefined;
@@ -33,7 +37,8 @@ export class KeyOwners {
 
   /** @throws RpcError `INVALID_ARGUMENT` unless the key is a string, or an integer for a service that this node has with `@ownerOf`. */
   ownerOf(key: string): Worker | undefined {
-    if (typeof key !== 'string' && !hostOf(this.#registry.source)?.keys?.has(this.#service)) throw invalidSecret('key', 'a string');
+    if (typeof key !== 'string' && !hostOf(this.#registry.source)?.keys?.has(this.#service))
+      throw invalidSecret('key', 'a string');
     const owner = workerAt(this.#pool.updated(), { kind: 'owner', key: toKey(key) });
     return owner && toSnapshot(owner);
   }
@@ -75,7 +80,9 @@ export class KeyOwners {
         const { nodeId, epoch, address, tags } = holder;
         // A handoff can be ahead of gossip, or behind it.
         const listed = workerAt(this.#pool.updated(), { kind: 'node', nodeId });
-        return toSnapshot(listed?.epoch === epoch ? listed : createWorker({ nodeId, epoch, address, tags, state: 'alive' }, () => {}));
+        return toSnapshot(
+          listed?.epoch === epoch ? listed : createWorker({ nodeId, epoch, address, tags, state: 'alive' }, () => {}),
+        );
       };
       await listener(ownerOf, { isStale });
     };

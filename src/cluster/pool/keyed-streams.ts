@@ -11,7 +11,10 @@ import type { WorkerRegistry } from './worker-registry.ts';
 /** What {@link KeyedStreams} sees of an attempt. */
 interface KeyedAttempt extends Pick<CallHandle, 'call'> {
   readonly worker: Worker;
-  readonly owner: { readonly policy: RetryPolicy; readonly route: { readonly target: Worker | undefined; readonly pool: CandidatePool } };
+  readonly owner: {
+    readonly policy: RetryPolicy;
+    readonly route: { readonly target: Worker | undefined; readonly pool: CandidatePool };
+  };
   leaveFailedOwner(error: RpcError): void;
 }
 
@@ -70,7 +73,8 @@ export class KeyedStreams {
   handleEvent(event: WorkerEvent): void {
     if (this.#running.size === 0) return;
     if (event.kind === 'workerFailed') this.#hasNewFailure = true;
-    else if (event.kind === 'workerUpdated' && event.worker.epoch > event.previous.epoch) void this.#checkRestart(event.previous);
+    else if (event.kind === 'workerUpdated' && event.worker.epoch > event.previous.epoch)
+      void this.#checkRestart(event.previous);
     // A restarted worker whose tags have not arrived yet looks as if it had changed them.
     else if (event.kind === 'workerLeft' && event.reason === 'retagged' && !this.#registry.hasDeparted(event.worker))
       void this.#checkRestart(event.worker);
@@ -83,7 +87,9 @@ export class KeyedStreams {
    * dead.
    */
   async #checkRestart(previous: Worker): Promise<void> {
-    const attempts = [...this.#running].filter(({ worker, call }) => worker.nodeId === previous.nodeId && call?.isEnded === false);
+    const attempts = [...this.#running].filter(
+      ({ worker, call }) => worker.nodeId === previous.nodeId && call?.isEnded === false,
+    );
     if (attempts.length === 0) return;
     try {
       await this.#connections.expectAlive(previous, undefined);

@@ -59,7 +59,8 @@ export class OwnCalls {
 
   /** Counts a call with a single response until {@link endUnary}. Returns false if the call must go to {@link refuse} instead. */
   beginUnary(): boolean {
-    if (!this.#isOpen && this.#streamCount === 0 && this.#buffered.first === undefined && this.#openingCount === 0) return false;
+    if (!this.#isOpen && this.#streamCount === 0 && this.#buffered.first === undefined && this.#openingCount === 0)
+      return false;
     this.#unaryCount++;
     if (this.size === 1) this.owner.onBusy?.(true);
     return true;
@@ -136,7 +137,9 @@ export class OwnCalls {
     // A loop that catches the error and calls again must not block the event loop.
     await this.#nextIteration();
     throw passedOn(
-      new RpcError('CANCELLED', `${method} was not sent, because this ${this.owner.name} is closing or closed`, { notTaken: true }),
+      new RpcError('CANCELLED', `${method} was not sent, because this ${this.owner.name} is closing or closed`, {
+        notTaken: true,
+      }),
       method,
     );
   }
@@ -325,7 +328,10 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
     if (!this.#isCancelled) return result;
     this.#isCancelled = false;
     const method = this.#call.method.name;
-    throw passedOn(new RpcError('CANCELLED', `${method} was cancelled, because this ${this.#calls.owner.name} has closed`), method);
+    throw passedOn(
+      new RpcError('CANCELLED', `${method} was cancelled, because this ${this.#calls.owner.name} has closed`),
+      method,
+    );
   };
 
   readonly #onFailure = (error: unknown): never => {

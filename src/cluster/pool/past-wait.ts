@@ -18,7 +18,11 @@ export class PastWait {
   #item: (Waiting & Wait) | undefined;
 
   /** `first` is the wait of this call, or of an earlier call of the same handler. */
-  constructor(waiting: WaitingCalls, key: QueueKey, { call, first }: { readonly call: SearchingCall; readonly first: Wait }) {
+  constructor(
+    waiting: WaitingCalls,
+    key: QueueKey,
+    { call, first }: { readonly call: SearchingCall; readonly first: Wait },
+  ) {
     const { priority = 0, tenant = '' } = call.options;
     this.#waiting = waiting;
     this.#key = key;
@@ -45,7 +49,8 @@ export class PastWait {
     const signal = this.#signal;
     if (!signal || !this.#item || this.#deadlineAt >= this.#mattersUntil) return;
     const marginMs = (this.#deadlineAt - this.#item.startedAt) / 20;
-    const at = (deadlineAt: number, onDeadline: () => void): void => deadlines.add({ deadlineAt, heapIndex: NOT_IN_HEAP, onDeadline });
+    const at = (deadlineAt: number, onDeadline: () => void): void =>
+      deadlines.add({ deadlineAt, heapIndex: NOT_IN_HEAP, onDeadline });
     at(this.#deadlineAt - marginMs, () => {
       if (!signal.aborted) at(this.#deadlineAt + marginMs, () => signal.aborted && this.noteEnd());
     });

@@ -52,7 +52,10 @@ export interface KeySubscription {
   readonly workerFilter: TagFilter;
   readonly filter: TagFilter | undefined;
   /** Runs the listener. Never rejects. */
-  tell(ownerOf: (key: string) => Pick<NodeInfo, 'nodeId' | 'epoch' | 'address' | 'tags'> | undefined, isStale: boolean): Promise<void>;
+  tell(
+    ownerOf: (key: string) => Pick<NodeInfo, 'nodeId' | 'epoch' | 'address' | 'tags'> | undefined,
+    isStale: boolean,
+  ): Promise<void>;
 }
 
 /** Returns undefined for a source that only lists nodes. */

@@ -39,7 +39,10 @@ export class Route {
    * @throws RpcError `INVALID_ARGUMENT` for an internal method, a wrong filter, or a wrong option that steers the call.
    */
   static of(context: ClientContext, call: ClusterCall): Route {
-    const address = call.method.ownerOf === undefined ? addressOf(call.options) : keyedAddress(call.method, call.request, call.options);
+    const address =
+      call.method.ownerOf === undefined
+        ? addressOf(call.options)
+        : keyedAddress(call.method, call.request, call.options);
     if (address !== undefined) return new Route(context, call, address);
     const last = context.routes.get(call.method.name);
     const route = last instanceof Route && last.#fits(call) ? last : new Route(context, call, undefined);
@@ -48,7 +51,11 @@ export class Route {
     return route;
   }
 
-  private constructor(context: ClientContext, { method, filter, isBroadcast = false, open }: ClusterCall, address: Address | undefined) {
+  private constructor(
+    context: ClientContext,
+    { method, filter, isBroadcast = false, open }: ClusterCall,
+    address: Address | undefined,
+  ) {
     // Only the library opens attempts itself.
     if (open === undefined) expectPublic(method.name);
     this.#isBroadcast = isBroadcast;
@@ -97,7 +104,9 @@ export class Route {
   /** The owner of the call's key, while it is suspect or unreachable. The call waits for it until it is declared failed. */
   get silentOwner(): Worker | undefined {
     const owner = this.address?.kind === 'owner' ? this.target : undefined;
-    return owner && (owner.health === 'suspect' || this.context.connections.unreachable.has(owner.nodeId)) ? owner : undefined;
+    return owner && (owner.health === 'suspect' || this.context.connections.unreachable.has(owner.nodeId))
+      ? owner
+      : undefined;
   }
 
   /** The same object for all pools that have the same workers. */
@@ -164,12 +173,17 @@ export class Route {
     if (target !== undefined) {
       if (!stats.lacking.has(target.nodeId)) return undefined;
       const subject = this.address?.kind === 'owner' ? `The owner of the key, ${target.label},` : 'it';
-      return new RpcError('UNIMPLEMENTED', `${subject} lacks ${method.name}: check its name, or update the worker`, { notTaken: true });
+      return new RpcError('UNIMPLEMENTED', `${subject} lacks ${method.name}: check its name, or update the worker`, {
+        notTaken: true,
+      });
     }
-    if (this.address?.kind === 'node' || !hasUnmarked(pool.anyService, []) || hasUnmarked(pool, [stats.lacking])) return undefined;
+    if (this.address?.kind === 'node' || !hasUnmarked(pool.anyService, []) || hasUnmarked(pool, [stats.lacking]))
+      return undefined;
     if (pool.leftOut) {
       const message = `No other worker has ${method.name}. ${LOCAL_ADVICE}`;
-      return this.address ? undefined : new RpcError(stats.wasTaken ? 'UNAVAILABLE' : 'UNIMPLEMENTED', message, { notTaken: true });
+      return this.address
+        ? undefined
+        : new RpcError(stats.wasTaken ? 'UNAVAILABLE' : 'UNIMPLEMENTED', message, { notTaken: true });
     }
     const elsewhere = context.registry.findElsewhere(pool);
     if (stats.wasTaken) {

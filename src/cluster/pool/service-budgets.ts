@@ -20,7 +20,10 @@ export class ServiceBudgets {
   of(service: string): Budgets {
     let budgets = this.#byService.get(service);
     if (budgets === undefined) {
-      budgets = { retries: new RetryBudget(), hedges: this.#isHedging ? new RetryBudget({ callsPerRetry: 20, reserve: 1 }) : undefined };
+      budgets = {
+        retries: new RetryBudget(),
+        hedges: this.#isHedging ? new RetryBudget({ callsPerRetry: 20, reserve: 1 }) : undefined,
+      };
       this.#byService.set(service, budgets);
     }
     return budgets;

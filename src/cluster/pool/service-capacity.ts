@@ -184,7 +184,9 @@ export class ServiceCapacity {
    */
   #needsAsking({ inUse, max, capacity, worker, lowestPriority }: WorkerWindow): boolean {
     if (inUse < Math.min(max, worker.capacity)) return false;
-    return (inUse >= max && max < capacity) || this.#prioritiesFor(worker).some((priority) => priority > lowestPriority);
+    return (
+      (inUse >= max && max < capacity) || this.#prioritiesFor(worker).some((priority) => priority > lowestPriority)
+    );
   }
 
   /** The priorities of the waiting calls that may go to the worker. */
@@ -196,7 +198,8 @@ export class ServiceCapacity {
     const { clock, connections } = this.#context;
     window.isAsking = true;
     // When a call ends, the next one takes its slot at once. Asking at the same time would cause many refusals.
-    if (window.inUse > 0 || window.hasJustGrown || window.isConnectionFull) await waitFor(undefined, { clock, ms: PAUSE_MS });
+    if (window.inUse > 0 || window.hasJustGrown || window.isConnectionFull)
+      await waitFor(undefined, { clock, ms: PAUSE_MS });
     if (this.#windows.get(window.worker.nodeId) !== window) return;
     // Asking is a call too, and would take the slot that it asks for. So one more call is simply tried.
     if (window.isConnectionFull) return this.#grow(window, window.max + 1);

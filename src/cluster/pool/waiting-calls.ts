@@ -56,7 +56,8 @@ export class WaitingCalls implements EntryHost {
     if (this.#isClosed) return Promise.reject(closedError());
     const key = call.pool();
     const entry = new QueueEntry(call, limit, this);
-    if (call.isFollowUp && this.#size < this.#limit) entry.isBack ||= this.#queues.get(key)?.calls.isOverloadedFor(call) === true;
+    if (call.isFollowUp && this.#size < this.#limit)
+      entry.isBack ||= this.#queues.get(key)?.calls.isOverloadedFor(call) === true;
     const queue = this.#add(entry, key);
     // A call that was accepted once is not shed, and one that is about to end must not cost another its place.
     if (this.#size > this.#limit && !call.isBack)
@@ -90,9 +91,12 @@ export class WaitingCalls implements EntryHost {
   dispatch(nodeId?: string): void {
     if (this.#size === 0) return;
     const queues =
-      nodeId === undefined ? [...this.#queues.values()] : [...(this.#byWorker.get(undefined) ?? []), ...(this.#byWorker.get(nodeId) ?? [])];
+      nodeId === undefined
+        ? [...this.#queues.values()]
+        : [...(this.#byWorker.get(undefined) ?? []), ...(this.#byWorker.get(nodeId) ?? [])];
     const due = new Set(queues.sort((one, other) => one.lastTurn - other.lastTurn));
-    for (let priority: number | undefined = Number.POSITIVE_INFINITY; priority !== undefined; ) priority = this.#dispatchAt(priority, due);
+    for (let priority: number | undefined = Number.POSITIVE_INFINITY; priority !== undefined; )
+      priority = this.#dispatchAt(priority, due);
   }
 
   /** Serves the queues whose first call has at least this priority, round-robin. Returns the next lower priority that waits. */
@@ -205,14 +209,19 @@ export class WaitingCalls implements EntryHost {
    */
   #leastImportant(own: CallQueue, added: Waiting): QueueEntry {
     const sizes = new Map<string, number>();
-    for (const { key, calls } of this.#queues.values()) sizes.set(key.service, (sizes.get(key.service) ?? 0) + calls.size);
+    for (const { key, calls } of this.#queues.values())
+      sizes.set(key.service, (sizes.get(key.service) ?? 0) + calls.size);
     const backlog = ({ key }: CallQueue): number => sizes.get(key.service) ?? 0;
     let worst = own;
     for (const queue of this.#queues.values()) {
       const { lowestPriority, size } = queue.calls;
       if (lowestPriority === undefined) continue;
-      if (lowestPriority > added.priority && queue.calls.leastImportant(added.tenant)?.call.wait?.hasBusyWorker) continue;
-      const order = backlog(queue) - backlog(worst) || (worst.calls.lowestPriority as number) - lowestPriority || size - worst.calls.size;
+      if (lowestPriority > added.priority && queue.calls.leastImportant(added.tenant)?.call.wait?.hasBusyWorker)
+        continue;
+      const order =
+        backlog(queue) - backlog(worst) ||
+        (worst.calls.lowestPriority as number) - lowestPriority ||
+        size - worst.calls.size;
       if (order > 0) worst = queue;
     }
     return worst.calls.leastImportant(added.tenant) as QueueEntry;
@@ -220,7 +229,9 @@ export class WaitingCalls implements EntryHost {
 
   #shed(entry: QueueEntry): void {
     this.remove(entry);
-    const retryAfterMs = Math.round(Math.min(Math.max(this.#size * this.#intervalMs, MIN_RETRY_AFTER_MS), MAX_RETRY_AFTER_MS));
+    const retryAfterMs = Math.round(
+      Math.min(Math.max(this.#size * this.#intervalMs, MIN_RETRY_AFTER_MS), MAX_RETRY_AFTER_MS),
+    );
     const message = `All workers are busy and ${this.#size} calls wait already, which is the limit (maxWaitingCalls). Retry in ${retryAfterMs} ms`;
     entry.end({ error: new RpcError('RESOURCE_EXHAUSTED', message, { notTaken: true, retryAfterMs }) });
   }

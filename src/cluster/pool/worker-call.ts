@@ -12,7 +12,8 @@ import type { Success } from './hedge-race.ts';
 
 /** Makes a call to a pool that has a single response. `WorkerStream` makes those with a stream of responses. Never throws. */
 export function callForResponse(context: ClientContext, given: ClusterCall): Promise<unknown> {
-  const call = given.method.kind === 'unary' ? given : { ...given, request: toRequests(given.request as StreamSource<unknown>) };
+  const call =
+    given.method.kind === 'unary' ? given : { ...given, request: toRequests(given.request as StreamSource<unknown>) };
   const releaseRequests = call === given ? undefined : holdRequests(call.request);
   if (!context.ownCalls.beginUnary()) {
     releaseRequests?.();
@@ -36,8 +37,16 @@ export function observe(
   if (!meter.isOn && !isLogged) return undefined;
   expectPublic(method.name);
   const { description } = registry.poolOf(filter).filter;
-  const observer = { clock, meter: meter.isOn ? meter.to(description).of(method.name) : undefined, logger: isLogged ? logger : undefined };
-  return new CallObservation(observer, { method: method.name, workers: description, trace_id: traceIdOf(options.metadata ?? NO_METADATA) });
+  const observer = {
+    clock,
+    meter: meter.isOn ? meter.to(description).of(method.name) : undefined,
+    logger: isLogged ? logger : undefined,
+  };
+  return new CallObservation(observer, {
+    method: method.name,
+    workers: description,
+    trace_id: traceIdOf(options.metadata ?? NO_METADATA),
+  });
 }
 
 /** What a log line says of a call that has failed. */

@@ -89,12 +89,19 @@ export class WorkerConnections {
   /** Asks a worker for any response. @throws RpcError `UNAVAILABLE` as `notTaken` if none comes, `CANCELLED` at the signal */
   async expectAlive(worker: Worker, signal: AnySignal | undefined): Promise<void> {
     try {
-      await this.client(worker).unary(healthCheckMethod, '', withSignal({ timeoutMs: ALIVE_TIMEOUT_MS, idempotent: false }, signal));
+      await this.client(worker).unary(
+        healthCheckMethod,
+        '',
+        withSignal({ timeoutMs: ALIVE_TIMEOUT_MS, idempotent: false }, signal),
+      );
     } catch (thrown) {
       const cause = RpcError.from(thrown);
       if (signal?.aborted) throw cause;
       if (cause.code === 'UNAVAILABLE' || cause.code === 'DEADLINE_EXCEEDED')
-        throw new RpcError('UNAVAILABLE', `${worker.label} does not respond: ${cause.message}`, { notTaken: true, cause });
+        throw new RpcError('UNAVAILABLE', `${worker.label} does not respond: ${cause.message}`, {
+          notTaken: true,
+          cause,
+        });
     }
   }
 
@@ -168,11 +175,17 @@ export class WorkerConnections {
 
   #warnOfRefusal({ nodeId, label }: Worker, { code, message }: RpcError): void {
     if (code === 'CANCELLED' || code === 'UNAVAILABLE' || !this.#refusals.allows(nodeId)) return;
-    const advice = code === 'UNIMPLEMENTED' ? 'upgrade it' : 'check its outsideCallers, and let rpcnet.pool.room pass its interceptors';
-    this.#host.runtime.logger.warn(`a full worker reserves no slot for this pool, so members are served first: ${advice}`, {
-      worker: label,
-      reason: message,
-    });
+    const advice =
+      code === 'UNIMPLEMENTED'
+        ? 'upgrade it'
+        : 'check its outsideCallers, and let rpcnet.pool.room pass its interceptors';
+    this.#host.runtime.logger.warn(
+      `a full worker reserves no slot for this pool, so members are served first: ${advice}`,
+      {
+        worker: label,
+        reason: message,
+      },
+    );
   }
 
   /** The worker is gone or has restarted: no new calls go over its connection. */
@@ -219,7 +232,11 @@ export class WorkerConnections {
         return this.#onReachable();
       } catch (error) {
         if (isDue()) this.#stillUnreachable.add(nodeId);
-        logger.debug('a worker still cannot be reached', { worker: label, address, reason: RpcError.from(error).message });
+        logger.debug('a worker still cannot be reached', {
+          worker: label,
+          address,
+          reason: RpcError.from(error).message,
+        });
         const pause = new Deferred<void>();
         clock.schedule(backoffMs(attempt, RECONNECT_BACKOFF, random), pause.resolve, { unref: true });
         await pause.promise;

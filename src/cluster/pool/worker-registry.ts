@@ -10,7 +10,14 @@ import { isWorkerFault } from '../../rpc/retry/failure.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import type { Affinity } from './routing/affinity.ts';
-import { type CandidatePool, CandidatePools, type FilterFailure, isMatch, type WorkerGroup, WorkerTable } from './routing/candidates.ts';
+import {
+  type CandidatePool,
+  CandidatePools,
+  type FilterFailure,
+  isMatch,
+  type WorkerGroup,
+  WorkerTable,
+} from './routing/candidates.ts';
 import type { ErrorRates } from './routing/error-rates.ts';
 import { announcedServices, findElsewhere, namedWorkerError, noWorkerError } from './routing/no-worker.ts';
 import { expectNodeSource, type NodeSource } from './routing/node-source.ts';
@@ -91,7 +98,10 @@ export class WorkerRegistry {
   readonly #preferred: CandidatePool | undefined;
   readonly #workers = new WorkerTable();
   readonly #onFilterFailure = ({ filter, nodeId, error }: FilterFailure): void =>
-    this.warn('a filter threw for a node, which counts as not matching', error, { filter: filter.description, node: nodeId });
+    this.warn('a filter threw for a node, which counts as not matching', error, {
+      filter: filter.description,
+      node: nodeId,
+    });
   readonly #pools = new CandidatePools(this.#workers, this.#onFilterFailure);
   readonly #anyPool = this.#pools.poolFor(ANY_TAGS);
   #acquiringService: number | undefined;
@@ -123,13 +133,17 @@ export class WorkerRegistry {
     if (logger) warnOfWrongTypes(logger, 'string', { zone: options.zone });
     this.#clock = source.runtime?.clock ?? systemClock;
     this.#strategy =
-      typeof strategy === 'string' ? createStrategy(strategy, source.runtime?.random ?? systemRandom) : adapt('strategy', strategy);
+      typeof strategy === 'string'
+        ? createStrategy(strategy, source.runtime?.random ?? systemRandom)
+        : adapt('strategy', strategy);
     this.#heedsErrors = typeof strategy === 'string' && this.#strategy.usesLoad === true;
     this.#workerFilter = parseTagFilter(options.workerFilter ?? 'role=worker');
     this.#includeLocal = options.includeLocal;
-    this.#preferred = options.prefer === undefined ? undefined : this.#pools.create(parseTagFilter(options.prefer, 'prefer'));
+    this.#preferred =
+      options.prefer === undefined ? undefined : this.#pools.create(parseTagFilter(options.prefer, 'prefer'));
     this.#zone = options.zone;
-    const wantedLoads = (now: number): readonly string[] => this.#loads.refresh(now).filter((nodeId) => nodeId !== this.#workers.leftOutId);
+    const wantedLoads = (now: number): readonly string[] =>
+      this.#loads.refresh(now).filter((nodeId) => nodeId !== this.#workers.leftOutId);
     this.#stops = [
       source.subscribe((event) => this.#onEvent(event), { coalesceMs: 0 }),
       source.onLocalChange?.((node) => this.#onLocalChange(node)),
@@ -188,7 +202,10 @@ export class WorkerRegistry {
     for (const name in options) if (!(name in SELECT_OPTIONS)) expectNames('', options, SELECT_OPTIONS);
     const { exclude = [], avoid, affinity } = options;
     if (typeof affinity === 'object' && 'ownerOf' in Object(affinity))
-      throw invalidSecret('affinity', 'a string or { prefixOf: string }: an owner depends on the service, so ask workers.ownerOf() for it');
+      throw invalidSecret(
+        'affinity',
+        'a string or { prefixOf: string }: an owner depends on the service, so ask workers.ownerOf() for it',
+      );
     const now = this.#clock.now();
     const inTrouble = this.health.avoided(now);
     const pool = this.poolOf(filter);
@@ -213,9 +230,17 @@ export class WorkerRegistry {
   }
 
   /** Has the strategy choose among the workers that the pick has left `free`. Returns undefined if there is none. @internal */
-  choose(pool: CandidatePool, free: readonly LiveWorker[], { affinity, errorRates }: ChoiceOptions): Worker | undefined {
+  choose(
+    pool: CandidatePool,
+    free: readonly LiveWorker[],
+    { affinity, errorRates }: ChoiceOptions,
+  ): Worker | undefined {
     if (free.length === 0) return undefined;
-    const candidates = pool.serviceWorkers.weigh(free, this.#loads, affinity !== undefined && this.#strategy.affinities !== undefined);
+    const candidates = pool.serviceWorkers.weigh(
+      free,
+      this.#loads,
+      affinity !== undefined && this.#strategy.affinities !== undefined,
+    );
     const { nodeId } =
       errorRates?.hasFailing && this.#heedsErrors && affinity === undefined
         ? errorRates.choose(candidates, (due) => this.#pick(due, pool))
@@ -294,7 +319,9 @@ export class WorkerRegistry {
   /** The workers that would be in the pool but were declared failed, while their connections still hold calls from here. @internal */
   silentWorkers({ filter, service = '' }: CandidatePool): readonly Worker[] {
     for (const nodeId of this.#silent.keys()) if (!this.#loads.hasOwnCalls(nodeId)) this.#silent.delete(nodeId);
-    return [...this.#silent.values()].filter((worker) => mayHaveService(worker, service) && isMatch(filter, worker, this.#onFilterFailure));
+    return [...this.#silent.values()].filter(
+      (worker) => mayHaveService(worker, service) && isMatch(filter, worker, this.#onFilterFailure),
+    );
   }
 
   /** The error for a call that has found no worker in the pool, or not the one with `nodeId`. @internal */
@@ -401,7 +428,10 @@ export class WorkerRegistry {
   #reset(nodes: readonly NodeInfo[]): void {
     const present = new Set([...nodes.map((node) => node.nodeId), ...this.#direct]);
     const forgotten = this.#workers.ordered.filter((worker) => !present.has(worker.nodeId));
-    this.#emit([...forgotten.map((worker) => this.#remove(worker, 'forgotten')), ...nodes.map((node) => this.#update(node))]);
+    this.#emit([
+      ...forgotten.map((worker) => this.#remove(worker, 'forgotten')),
+      ...nodes.map((node) => this.#update(node)),
+    ]);
   }
 
   /** Applies the current state of a node. Returns the event for subscribers if that changes a worker. */

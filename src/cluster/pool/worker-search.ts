@@ -72,7 +72,10 @@ export class WorkerSearch {
     const barred = this.#unavailable(now, this.#route.missingForAttempt(now));
     const free = freeWorkers(workers, this.#marks(running ? [...barred, new Set([running.nodeId])] : barred, now));
     if (address !== undefined) return free[0];
-    return context.registry.choose(pool, free, { affinity: preferenceOf(this.#call.options), errorRates: stats.errorRates });
+    return context.registry.choose(pool, free, {
+      affinity: preferenceOf(this.#call.options),
+      errorRates: stats.errorRates,
+    });
   }
 
   #unavailable(now: number, missing: NodeIds = this.#route.stats.missing(now)): readonly NodeIds[] {
@@ -142,7 +145,8 @@ export class WorkerSearch {
       return route.hasPossibleReader(unfit) ? 'otherWorker' : 'noWorker';
     if (kind === 'full' || (kind === 'missing' && route.stats.mayCome)) return 'otherWorker';
     if (kind === 'unfit' && this.#call.patience?.() === 'worker') return 'otherWorker';
-    if (kind === 'missing' || kind === 'unfit') return route.hasWorker(this.#unavailable(now)) ? 'otherWorker' : 'noWorker';
+    if (kind === 'missing' || kind === 'unfit')
+      return route.hasWorker(this.#unavailable(now)) ? 'otherWorker' : 'noWorker';
     return this.#hasBestWorker(error.notTaken ? NO_WORKERS : this.#failed(now), now) ? 'otherWorker' : 'sameWorkers';
   }
 

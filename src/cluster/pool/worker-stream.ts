@@ -59,14 +59,17 @@ export class WorkerStream<T> extends PullIterator<T> {
     if (streamsRequests(call.method)) this.#releaseRequests = holdRequests(request);
     // The call starts later, and its caller may change the options for another call meanwhile.
     const isFixed = call.options === NO_OPTIONS && request === call.request;
-    this.#call = isFixed ? call : Object.assign({}, call, { request, options: withSignal(call.options, this.#abandon) });
+    this.#call = isFixed
+      ? call
+      : Object.assign({}, call, { request, options: withSignal(call.options, this.#abandon) });
     if (signal?.aborted) this.#onAbandoned();
     else this.#leaveSignal = signal && onAbort(this.#abandon, () => this.#onAbandoned());
   }
 
   pull(): Pulled<T> {
     if (this.#isOver) return Promise.resolve(DONE);
-    if (this.#source === undefined) return this.#opened === undefined ? this.#open() : this.#opened.then(() => this.next());
+    if (this.#source === undefined)
+      return this.#opened === undefined ? this.#open() : this.#opened.then(() => this.next());
     const { attempt, items } = this.#source;
     attempt.monitor.itemRequested();
     const result = pull(items);
@@ -110,7 +113,11 @@ export class WorkerStream<T> extends PullIterator<T> {
     this.#watcher.onCallBegun();
     try {
       const attempts = this.#scope.runInAsyncScope(this.#prepare, this);
-      const { attempt, response } = await this.#scope.runInAsyncScope(attempts.run<Success<Begun<T>>>, attempts, AS_IT_IS);
+      const { attempt, response } = await this.#scope.runInAsyncScope(
+        attempts.run<Success<Begun<T>>>,
+        attempts,
+        AS_IT_IS,
+      );
       this.#source = new WinningStream(attempts, attempt, response.items);
       this.#releaseWhenOver(this.#source);
       this.#pendingReads++;
@@ -242,7 +249,8 @@ class StreamSender<T> implements Sender<Begun<T>> {
     const { worker, owner } = attempt;
     const { method, context } = owner.route;
     // Workers often die together, and a call with few runs must not spend them on connections that are dead already.
-    if (owner.policy.rules.isRelayed && owner.policy.runs > 1) await context.connections.expectAlive(worker, this.signal);
+    if (owner.policy.rules.isRelayed && owner.policy.runs > 1)
+      await context.connections.expectAlive(worker, this.signal);
     const stream: WorkerTarget['stream'] = (sent, value) =>
       context.connections.client(worker, attempt.startedAt).stream(sent, value as never, attempt.callOptions);
     const items = (this.#open ? this.#open({ worker, stream }) : stream(method, request)) as AsyncIterableIterator<T>;

@@ -39,7 +39,8 @@ export class WorkerWait {
     if (!failure.error.notTaken || failure.kind === 'full') this.#stuckSince = undefined;
     const { connections, runtime } = this.#route.context;
     const owner = this.#refusingOwner;
-    if (owner && this.#stuckSince !== undefined && runtime.clock.now() - this.#stuckSince >= GOSSIP_MS) connections.refreshView(owner);
+    if (owner && this.#stuckSince !== undefined && runtime.clock.now() - this.#stuckSince >= GOSSIP_MS)
+      connections.refreshView(owner);
   }
 
   /** The owner of the call's key in this caller's view, if the last attempt was told that its worker is not the owner. */
@@ -61,10 +62,12 @@ export class WorkerWait {
     if (pending === undefined || registry.workerCount() > 0) return this.#queue(beginAt, wasTaken);
     // The limits of the queue must not fail a call before its pool has asked for the workers.
     this.#stuckSince ??= clock.now();
-    return waitFor(pending, { clock, signal: this.#call.signal, ms: this.#call.deadlineAt - clock.now() }).then((outcome) => {
-      if (outcome !== 'done') throw this.#gaveUp();
-      return this.#beginOrQueue(beginAt, wasTaken);
-    });
+    return waitFor(pending, { clock, signal: this.#call.signal, ms: this.#call.deadlineAt - clock.now() }).then(
+      (outcome) => {
+        if (outcome !== 'done') throw this.#gaveUp();
+        return this.#beginOrQueue(beginAt, wasTaken);
+      },
+    );
   }
 
   #beginOrQueue<T>(beginAt: BeginAt<T>, wasTaken: boolean): T | Promise<T> {
@@ -79,7 +82,9 @@ export class WorkerWait {
     const { options, signal, policy, startedAt, deadlineAt } = this.#call;
     const { priority = 0, tenant = '' } = options;
     // A model server that refuses is always free, so a request must not get past the queue and its limit by way of one.
-    const isNew = this.#lastFailure === undefined || (policy.rules.isRelayed && this.#lastFailure.kind === 'unfit' && !this.#pastWait);
+    const isNew =
+      this.#lastFailure === undefined ||
+      (policy.rules.isRelayed && this.#lastFailure.kind === 'unfit' && !this.#pastWait);
     const isBack = !isNew || policy.wasServed || policy.wasTaken;
     if (isNew) this.#first ??= claimTurn(this.#call);
     const isFollowUp = this.#first !== undefined;
@@ -113,7 +118,8 @@ export class WorkerWait {
         leave(begun !== undefined);
         if (begun !== undefined) return begun;
         // A worker can appear right after the timer that has ended the wait, for example when a frozen process resumes.
-        if (!signal?.aborted && clock.now() < deadlineAt && this.hasBusyWorker) return this.#beginOrQueue(beginAt, wasTaken);
+        if (!signal?.aborted && clock.now() < deadlineAt && this.hasBusyWorker)
+          return this.#beginOrQueue(beginAt, wasTaken);
         throw this.#gaveUp();
       },
       (error: unknown) => {
@@ -174,7 +180,8 @@ export class WorkerWait {
     });
     const call = { pool: () => this.#search.pool(), priority, tenant, isBack: true, startedAt, begin };
     const leaveQueue = this.#noteWaiting(priority);
-    return (await waiting.wait(call, { ms: WAIT_STEP_MS, moreMs: () => WAIT_STEP_MS, signal }).finally(leaveQueue))?.attempt;
+    return (await waiting.wait(call, { ms: WAIT_STEP_MS, moreMs: () => WAIT_STEP_MS, signal }).finally(leaveQueue))
+      ?.attempt;
   }
 
   /** Returns how much of `waitForWorkerMs` is left for a call that no worker takes. Stays above 0 while a pool still fetches its workers. */
@@ -239,7 +246,8 @@ export class WorkerWait {
     if (!this.hasBusyWorker && error && kind !== 'full' && route.address === undefined && route.pool.leftOut)
       return changedError(error, { message: `${error.message}. No other worker is left. ${LOCAL_ADVICE}` });
     // A worker that was full and has gone since does not explain the failure.
-    if (!this.hasBusyWorker) return (kind === 'full' ? undefined : error) ?? registry.noWorkerError(route.pool, this.#call.options.nodeId);
+    if (!this.hasBusyWorker)
+      return (kind === 'full' ? undefined : error) ?? registry.noWorkerError(route.pool, this.#call.options.nodeId);
     // A worker that could not read the request does not explain the failure while another one is busy.
     if (error && kind !== 'missing' && kind !== 'full' && !this.#call.policy.isTooNew) return error;
     const timeoutMs = Math.round(this.#call.deadlineAt - this.#call.startedAt);
@@ -247,7 +255,8 @@ export class WorkerWait {
     const message = this.#call.policy.isTooNew
       ? `${route.method.name} timed out after ${timeoutMs} ms, while it waited for a busy worker that might accept its request`
       : `${route.method.name} timed out while ${busy} busy. Its ${timeoutMs} ms include the wait for a slot: ${QUEUE_ADVICE}`;
-    if (error && kind === 'full') return changedError(error, { message: `${message}. The last refusal: ${error.message}` });
+    if (error && kind === 'full')
+      return changedError(error, { message: `${message}. The last refusal: ${error.message}` });
     return new RpcError('DEADLINE_EXCEEDED', message, { notTaken: true });
   }
 }

@@ -85,7 +85,8 @@ export class ClusterSecurity {
   async rotateKey(): Promise<SecurityChange> {
     this.#expectPresent();
     if (this.#options.trust.keys?.isConfigured) {
-      const message = 'The gossip key is in the options of the nodes (gossipKey): replace it there, as docs/membership.md describes';
+      const message =
+        'The gossip key is in the options of the nodes (gossipKey): replace it there, as docs/membership.md describes';
       throw new RpcError('FAILED_PRECONDITION', message);
     }
     return this.#rotate();
@@ -102,7 +103,8 @@ export class ClusterSecurity {
   async expel(nodeId: string, reason = ''): Promise<SecurityChange> {
     this.#expectPresent();
     expectNodeId(nodeId);
-    if (nodeId === this.#options.nodeId) throw invalidArgument('nodeId', 'the name of another node: call leave() for this one', nodeId);
+    if (nodeId === this.#options.nodeId)
+      throw invalidArgument('nodeId', 'the name of another node: call leave() for this one', nodeId);
     if (nodeId === ANY_NODE) throw invalidArgument('nodeId', 'the name of one node', nodeId);
     if (typeof reason !== 'string' || reason.length > MAX_REASON_CHARACTERS)
       throw invalidArgument('reason', `a text of at most ${MAX_REASON_CHARACTERS} characters`, reason);
@@ -126,7 +128,8 @@ export class ClusterSecurity {
   async readmit(nodeId: string): Promise<SecurityChange> {
     this.#expectPresent();
     expectNodeId(nodeId);
-    if (!this.#options.trust.readmit(nodeId)) throw new RpcError('NOT_FOUND', `Node ${JSON.stringify(nodeId)} is not expelled`);
+    if (!this.#options.trust.readmit(nodeId))
+      throw new RpcError('NOT_FOUND', `Node ${JSON.stringify(nodeId)} is not expelled`);
     const change = await this.#spreadExpulsions(false);
     if (!this.#options.trust.isExpelled(nodeId)) return change;
     const message = `Node ${JSON.stringify(nodeId)} was expelled again while it was being readmitted: readmit it once more, and if that fails too, find the node that expels it`;
@@ -168,7 +171,10 @@ export class ClusterSecurity {
     const { trust } = this.#options;
     const isNew = !trust.isExpelled(nodeId);
     // Those that one other node has decided do not count, or a bad member could fill the list.
-    if (isNew && trust.expulsions.filter(({ isExpelled, isVouchedFor }) => isExpelled && isVouchedFor).length >= MAX_EXPELLED)
+    if (
+      isNew &&
+      trust.expulsions.filter(({ isExpelled, isVouchedFor }) => isExpelled && isVouchedFor).length >= MAX_EXPELLED
+    )
       throw tooManyExpelled();
     trust.expel(nodeId, reason);
     return this.#spreadExpulsions(isNew);
@@ -177,7 +183,8 @@ export class ClusterSecurity {
   /** A new list of expelled nodes needs a new key, unless the keys are configured. Until every node refuses it, an expelled node can pass off its own key as the new one. */
   async #spreadExpulsions(isNewlyExpelled: boolean): Promise<SecurityChange> {
     const { trust } = this.#options;
-    if (trust.keys?.isConfigured || (trust.exposedMs === 0 && !isNewlyExpelled)) return this.#next(() => this.#broadcast.send());
+    if (trust.keys?.isConfigured || (trust.exposedMs === 0 && !isNewlyExpelled))
+      return this.#next(() => this.#broadcast.send());
     let change = await this.#rotate();
     if (isNewlyExpelled && !trust.hasOwnKey) change = await this.#rotate();
     // Another node's rotation may have won whose key the expelled node got.
@@ -244,7 +251,11 @@ export class ClusterSecurity {
     // Where nodes disagree on who is expelled, no key is right for all. Each would replace that of another one for ever.
     const isExposed = trust.exposedMs > EXPOSED_MS * patience * 2 ** trust.vainRotations;
     const isOld = keyRotationIntervalMs > 0 && trust.keyAgeMs >= keyRotationIntervalMs * (1 + (patience - 1) / 10);
-    const change = isStuck ? this.#next(() => this.#driveTo('settled')) : isExposed || isOld ? this.#rotate() : undefined;
+    const change = isStuck
+      ? this.#next(() => this.#driveTo('settled'))
+      : isExposed || isOld
+        ? this.#rotate()
+        : undefined;
     // `#next` has logged it.
     change?.catch(() => undefined);
   }
@@ -269,7 +280,11 @@ class Broadcast {
   readonly #options: ClusterSecurityOptions;
   readonly #signal: AbortSignal;
   /** What was sent last, and the lives of nodes that have it. */
-  #sent: { readonly keys: Keyring | undefined; readonly expulsions: readonly Expulsion[]; readonly lives: Set<string> } = {
+  #sent: {
+    readonly keys: Keyring | undefined;
+    readonly expulsions: readonly Expulsion[];
+    readonly lives: Set<string>;
+  } = {
     keys: undefined,
     expulsions: [],
     lives: new Set(),
@@ -317,7 +332,8 @@ class Broadcast {
       if (due.length === 0 || clock.now() >= endMs) return this.#outcome(lives);
       for (const member of due) tries.set(lifeOf(member), (tries.get(lifeOf(member)) ?? 0) + 1);
       for (const member of await this.#push(due, keys, endMs)) lives.add(lifeOf(member));
-      if (due.some((member) => !lives.has(lifeOf(member)))) await waitFor(undefined, { clock, ms: RETRY_MS, signal: this.#signal });
+      if (due.some((member) => !lives.has(lifeOf(member))))
+        await waitFor(undefined, { clock, ms: RETRY_MS, signal: this.#signal });
     }
   }
 
@@ -338,10 +354,15 @@ class Broadcast {
     const queue = [...members];
     const reached: NodeInfo[] = [];
     const worker = async (): Promise<void> => {
-      for (let member = queue.shift(); member && !this.#signal.aborted && runtime.clock.now() < endMs; member = queue.shift()) {
+      for (
+        let member = queue.shift();
+        member && !this.#signal.aborted && runtime.clock.now() < endMs;
+        member = queue.shift()
+      ) {
         try {
           const answer = await push(member);
-          if (!keys || (answer.keys && (answer.keys.isConfigured || compareKeyrings(answer.keys, keys) >= 0))) reached.push(member);
+          if (!keys || (answer.keys && (answer.keys.isConfigured || compareKeyrings(answer.keys, keys) >= 0)))
+            reached.push(member);
           if (isFollowed(this.#options.trust.expulsions, answer.expulsions)) this.#doubting.delete(member.nodeId);
           else this.#doubting.add(member.nodeId);
         } catch (thrown) {
@@ -373,7 +394,10 @@ function keptChanging({ unreached }: SecurityChange): RpcError {
     unreached.length === 0
       ? 'All nodes that answer follow the expulsions: try again, or find that node and expel it'
       : `Not confirmed by ${unreached.slice(0, MAX_NAMED).join(', ')}${unreached.length > MAX_NAMED ? ' and others' : ''}: to expel a node, call expel() on a second node too`;
-  return new RpcError('FAILED_PRECONDITION', `The gossip key was not replaced, because another node keeps changing it. ${advice}`);
+  return new RpcError(
+    'FAILED_PRECONDITION',
+    `The gossip key was not replaced, because another node keeps changing it. ${advice}`,
+  );
 }
 
 function tooManyExpelled(): RpcError {

@@ -74,7 +74,11 @@ export class ExpulsionLimit {
     // What is only put off until a seed answers may be followed later.
     if (situation.isWaitingForSeed && this.#isNew) return { followed, doubted };
     for (const { nodeId, version } of doubted)
-      keepRecent(this.#doubted, { key: nodeId, value: Math.max(version, this.#doubted.get(nodeId) ?? 0), limit: MAX_DOUBTED });
+      keepRecent(this.#doubted, {
+        key: nodeId,
+        value: Math.max(version, this.#doubted.get(nodeId) ?? 0),
+        limit: MAX_DOUBTED,
+      });
     return { followed, doubted };
   }
 
@@ -112,7 +116,8 @@ export class ExpulsionLimit {
     const isHeld = held?.isExpelled === isExpelled;
     if (isHeld && held.isVouchedFor) return true;
     const minVersion = held === undefined || isHeld ? 0 : held.version + 1;
-    const isSame = (other: Expulsion): boolean => other.nodeId === nodeId && other.isExpelled === isExpelled && other.version >= minVersion;
+    const isSame = (other: Expulsion): boolean =>
+      other.nodeId === nodeId && other.isExpelled === isExpelled && other.version >= minVersion;
     return [...this.#vouched.values()].filter((vouched) => vouched.some(isSame)).length >= VOUCHERS;
   }
 

@@ -53,7 +53,9 @@ export function findExpulsions(
 ): readonly Expulsion[] {
   return expulsions.filter(({ nodeId, isExpelled, fingerprints, shared }) => {
     if (!isExpelled || nodeId === peer.nodeId) return isExpelled;
-    return peer.fingerprint !== undefined && fingerprints.includes(peer.fingerprint) && !shared.includes(peer.fingerprint);
+    return (
+      peer.fingerprint !== undefined && fingerprints.includes(peer.fingerprint) && !shared.includes(peer.fingerprint)
+    );
   });
 }
 
@@ -65,12 +67,17 @@ export function isFollowed(ours: readonly Expulsion[], theirs: readonly Expulsio
 
 /** A version higher than all in the list. It follows the minutes since 1970, so that the later decision wins when a partition heals. */
 export function nextVersion(expulsions: readonly Expulsion[], wallNow: number): number {
-  return expulsions.reduce((next, { version }) => Math.max(next, version + 1), Math.max(1, Math.floor(wallNow / 60_000)));
+  return expulsions.reduce(
+    (next, { version }) => Math.max(next, version + 1),
+    Math.max(1, Math.floor(wallNow / 60_000)),
+  );
 }
 
 /** A hash of the expelled nodes; empty when there are none. A gossip key remembers the one it was made for. */
 export function coverOf(expulsions: readonly Expulsion[]): string {
-  const expelled = expulsions.filter(({ isExpelled }) => isExpelled).map(({ nodeId, version }) => JSON.stringify([nodeId, version]));
+  const expelled = expulsions
+    .filter(({ isExpelled }) => isExpelled)
+    .map(({ nodeId, version }) => JSON.stringify([nodeId, version]));
   if (expelled.length === 0) return '';
   return createHash('sha256').update(expelled.sort().join('\n')).digest('hex').slice(0, COVER_CHARACTERS);
 }
@@ -150,7 +157,11 @@ export function expelledError({ nodeId, version, reason }: Pick<Expulsion, 'node
 
 /** The same error for the program of the expelled node, with `details.reason`. */
 export function asExpelled(error: RpcError): RpcError {
-  return new RpcError(error.code, error.message, { metadata: error.metadata, details: { reason: 'expelled' }, cause: error });
+  return new RpcError(error.code, error.message, {
+    metadata: error.metadata,
+    details: { reason: 'expelled' },
+    cause: error,
+  });
 }
 
 /** The expulsion in an {@link expelledError} that another node returned; undefined for any other error. */
@@ -160,7 +171,10 @@ export function expulsionIn(error: RpcError): Pick<Expulsion, 'version' | 'reaso
   const version = Number(metadataText(metadata, VERSION_KEY) ?? Number.NaN);
   if (!Number.isSafeInteger(version)) return undefined;
   const reason = metadata[REASON_KEY];
-  return { version, reason: reason instanceof Uint8Array ? Buffer.from(reason).toString().slice(0, MAX_REASON_CHARACTERS) : '' };
+  return {
+    version,
+    reason: reason instanceof Uint8Array ? Buffer.from(reason).toString().slice(0, MAX_REASON_CHARACTERS) : '',
+  };
 }
 
 const VERSION_KEY = 'rpcnet-expulsion';

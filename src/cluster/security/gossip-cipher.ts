@@ -3,7 +3,15 @@ import { MAX_DATAGRAM_BYTES } from '../swim/settings.ts';
 import { GOSSIP_KEY_BYTES, type GossipKey, isSameKey } from './keyring.ts';
 
 /** Why a datagram was refused. A `notice` is meant for the cipher itself. */
-export type CipherRefusal = 'size' | 'version' | 'unknownKey' | 'notAuthentic' | 'replayed' | 'ownEcho' | 'tooManyUnknown' | 'notice';
+export type CipherRefusal =
+  | 'size'
+  | 'version'
+  | 'unknownKey'
+  | 'notAuthentic'
+  | 'replayed'
+  | 'ownEcho'
+  | 'tooManyUnknown'
+  | 'notice';
 
 /**
  * Encrypts and decrypts gossip datagrams with AES-256-GCM.
@@ -51,8 +59,12 @@ export class GossipCipher {
     const different = keys.filter((key, i) => keys.findIndex((other) => isSameKey(other, key)) === i);
     const used = different.slice(0, OPENING_KEYS).map((key) => this.#remembered(key));
     this.#opening = used;
-    this.#keys = [...used, ...this.#keys.filter((installed) => !used.includes(installed))].slice(0, MAX_REMEMBERED_KEYS);
-    if (!before || !isSameKey(before, sealing)) this.#ownKey = deriveSessionKey(sealing, this.#clusterName, this.#session);
+    this.#keys = [...used, ...this.#keys.filter((installed) => !used.includes(installed))].slice(
+      0,
+      MAX_REMEMBERED_KEYS,
+    );
+    if (!before || !isSameKey(before, sealing))
+      this.#ownKey = deriveSessionKey(sealing, this.#clusterName, this.#session);
   }
 
   #remembered(key: GossipKey): InstalledKey {

@@ -38,7 +38,15 @@ export interface Keyring {
 /** The keyring of a new cluster. */
 export function createKeyring(madeFor: string): Keyring {
   const clusterId = randomBytes(CLUSTER_ID_BYTES).toString('hex');
-  return { clusterId, generation: 0, phase: 'settled', key: createGossipKey(), previous: undefined, madeFor, isConfigured: false };
+  return {
+    clusterId,
+    generation: 0,
+    phase: 'settled',
+    key: createGossipKey(),
+    previous: undefined,
+    madeFor,
+    isConfigured: false,
+  };
 }
 
 /** The keyring from a node's options: the first key encrypts, both decrypt. */
@@ -52,7 +60,8 @@ export function configuredKeyring(key: GossipKey, other: GossipKey | undefined):
  * prepared.
  */
 export function hashedKeyring(keyring: Keyring, salt: string): Keyring {
-  const hashed = ({ secret }: GossipKey): GossipKey => gossipKey(createHmac('sha256', secret).update(`rpcnet join ${salt}`).digest());
+  const hashed = ({ secret }: GossipKey): GossipKey =>
+    gossipKey(createHmac('sha256', secret).update(`rpcnet join ${salt}`).digest());
   return { ...keyring, key: hashed(keyring.key), previous: keyring.previous && hashed(keyring.previous) };
 }
 
@@ -62,7 +71,15 @@ export function beginRotation(keyring: Keyring, madeFor: string): Keyring {
   // Different ids tell a datagram of an unknown key from a forged one.
   while (key.id === keyring.key.id) key = createGossipKey();
   const { clusterId, generation } = keyring;
-  return { clusterId, generation: generation + 1, phase: 'installing', key, previous: keyring.key, madeFor, isConfigured: false };
+  return {
+    clusterId,
+    generation: generation + 1,
+    phase: 'installing',
+    key,
+    previous: keyring.key,
+    madeFor,
+    isConfigured: false,
+  };
 }
 
 /** The next step of a rotation; the same keyring when it is settled. */

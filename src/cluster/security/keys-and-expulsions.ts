@@ -1,7 +1,13 @@
 import { ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
 import { readNodeId } from '../swim/wire-fields.ts';
-import { COVER_CHARACTERS, type Expulsion, MAX_FINGERPRINTS, MAX_KEPT_EXPULSIONS, MAX_REASON_CHARACTERS } from './expulsions.ts';
+import {
+  COVER_CHARACTERS,
+  type Expulsion,
+  MAX_FINGERPRINTS,
+  MAX_KEPT_EXPULSIONS,
+  MAX_REASON_CHARACTERS,
+} from './expulsions.ts';
 import { CLUSTER_ID_BYTES, GOSSIP_KEY_BYTES, type GossipKey, gossipKey, type Keyring, PHASES } from './keyring.ts';
 
 /** The gossip keys and expelled nodes that one node tells another. They travel in calls to verified nodes only, never in datagrams. */
@@ -29,7 +35,8 @@ export function readKeysAndExpulsions(reader: ByteReader): KeysAndExpulsions {
   const inner = new ByteReader(reader.readBytesView());
   const { keys, keyAgeMs } = readKeys(inner);
   const count = inner.readCount(MIN_EXPULSION_BYTES);
-  if (count > MAX_KEPT_EXPULSIONS) throw new MalformedBytesError(`${count} expulsions, at most ${MAX_KEPT_EXPULSIONS} are allowed`);
+  if (count > MAX_KEPT_EXPULSIONS)
+    throw new MalformedBytesError(`${count} expulsions, at most ${MAX_KEPT_EXPULSIONS} are allowed`);
   const expulsions: Expulsion[] = [];
   for (let i = 0; i < count; i++) expulsions.push(readExpulsion(inner));
   return { keys, keyAgeMs, expulsions };
@@ -50,7 +57,8 @@ function writeKeys(writer: ByteWriter, { keys, keyAgeMs }: KeysAndExpulsions): v
 function readKeys(reader: ByteReader): Pick<KeysAndExpulsions, 'keys' | 'keyAgeMs'> {
   const mark = reader.readUint8();
   if (mark === ABSENT) return NOTHING_TO_SHARE;
-  if (mark !== ROTATING && mark !== CONFIGURED) throw new MalformedBytesError(`expected gossip keys or none, got mark ${mark}`);
+  if (mark !== ROTATING && mark !== CONFIGURED)
+    throw new MalformedBytesError(`expected gossip keys or none, got mark ${mark}`);
   const generation = readLimited(reader, 'generation of a gossip key', MAX_COUNTER);
   const phase = PHASES[reader.readUint8()];
   if (phase === undefined) throw new MalformedBytesError('the phase of a gossip key is unknown');
@@ -108,7 +116,8 @@ function writeTexts(writer: ByteWriter, texts: readonly string[]): void {
 
 function readFingerprints(reader: ByteReader): readonly string[] {
   const count = reader.readCount();
-  if (count > MAX_FINGERPRINTS) throw new MalformedBytesError(`${count} certificates of one node, at most ${MAX_FINGERPRINTS} are allowed`);
+  if (count > MAX_FINGERPRINTS)
+    throw new MalformedBytesError(`${count} certificates of one node, at most ${MAX_FINGERPRINTS} are allowed`);
   return Array.from({ length: count }, () => readText(reader, MAX_FINGERPRINT_CHARACTERS));
 }
 

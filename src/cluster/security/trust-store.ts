@@ -2,7 +2,15 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
 import { ANY_NODE } from '../../base/util/node-names.ts';
 import { ExpulsionLimit } from './expulsion-limit.ts';
-import { CertificateBook, coverOf, type Expulsion, findExpulsions, mergeExpulsion, mergeExpulsions, nextVersion } from './expulsions.ts';
+import {
+  CertificateBook,
+  coverOf,
+  type Expulsion,
+  findExpulsions,
+  mergeExpulsion,
+  mergeExpulsions,
+  nextVersion,
+} from './expulsions.ts';
 import type { GossipCipher } from './gossip-cipher.ts';
 import {
   advance,
@@ -87,7 +95,9 @@ export class TrustStore {
 
   /** Milliseconds that the rotation under way has spent in its phase; 0 without a rotation. */
   get unsettledMs(): number {
-    return this.#keys === undefined || this.#keys.phase === 'settled' ? 0 : this.#options.clock.now() - this.#phaseSinceMs;
+    return this.#keys === undefined || this.#keys.phase === 'settled'
+      ? 0
+      : this.#options.clock.now() - this.#phaseSinceMs;
   }
 
   /** Milliseconds for which an expelled node may have known the key; 0 when none does. */
@@ -160,7 +170,11 @@ export class TrustStore {
   }
 
   /** Adopts what another node knows and this one does not. It need not follow all expulsions. @throws RpcError as {@link expectAgreement}. */
-  adopt(theirs: KeysAndExpulsions, from: string, { isWaitingForSeed = false }: { readonly isWaitingForSeed?: boolean } = {}): void {
+  adopt(
+    theirs: KeysAndExpulsions,
+    from: string,
+    { isWaitingForSeed = false }: { readonly isWaitingForSeed?: boolean } = {},
+  ): void {
     const formerKey = this.#keys?.key;
     if (theirs.keys) this.expectAgreement(theirs.keys);
     const told = this.#believable(theirs, from);
@@ -220,7 +234,10 @@ export class TrustStore {
   }
 
   /** The expulsions that may bar a peer, by its name or its certificate. */
-  findExpulsions(peer: { readonly nodeId: string | undefined; readonly fingerprint: string | undefined }): readonly Expulsion[] {
+  findExpulsions(peer: {
+    readonly nodeId: string | undefined;
+    readonly fingerprint: string | undefined;
+  }): readonly Expulsion[] {
     return findExpulsions(this.#expulsions, peer);
   }
 
@@ -249,12 +266,16 @@ export class TrustStore {
 
   /** Nothing that a node says about itself: it could readmit itself in advance, or expel itself and choose the key that is made for that. Nothing about the name under which operators call. */
   #believable({ expulsions }: KeysAndExpulsions, from: string): readonly Expulsion[] {
-    return expulsions.filter(({ nodeId, version }) => nodeId !== from && nodeId !== ANY_NODE && version <= this.#maxCounter);
+    return expulsions.filter(
+      ({ nodeId, version }) => nodeId !== from && nodeId !== ANY_NODE && version <= this.#maxCounter,
+    );
   }
 
   /** The list without the expulsions of these nodes, unless this node vouches for them. */
   #without(nodeIds: readonly string[]): readonly Expulsion[] {
-    return this.#expulsions.filter(({ nodeId, isExpelled, isVouchedFor }) => !isExpelled || isVouchedFor || !nodeIds.includes(nodeId));
+    return this.#expulsions.filter(
+      ({ nodeId, isExpelled, isVouchedFor }) => !isExpelled || isVouchedFor || !nodeIds.includes(nodeId),
+    );
   }
 
   #follow(expulsions: readonly Expulsion[]): void {
@@ -343,5 +364,8 @@ interface Newcomer {
 function expectCanTalk(configured: Keyring | undefined, theirs: Keyring | undefined): void {
   if (!configured && !theirs?.isConfigured) return;
   if (configured && theirs?.isConfigured && canTalk(configured, theirs)) return;
-  throw new RpcError('FAILED_PRECONDITION', 'The gossip keys of the two nodes differ: set the same gossipKey on all nodes, or on none');
+  throw new RpcError(
+    'FAILED_PRECONDITION',
+    'The gossip keys of the two nodes differ: set the same gossipKey on all nodes, or on none',
+  );
 }

@@ -1,6 +1,12 @@
 import { invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import { type Clock, type NameResolver, type Random, randomInteger, type ServiceRecord } from '../../base/interfaces/environment.ts';
+import {
+  type Clock,
+  type NameResolver,
+  type Random,
+  randomInteger,
+  type ServiceRecord,
+} from '../../base/interfaces/environment.ts';
 import { formatAddress, type HostPort, parseAddress } from '../../base/util/address.ts';
 import { waitFor } from '../../base/util/wait.ts';
 import { shuffled } from '../swim/member.ts';
@@ -55,7 +61,8 @@ export class SeedResolver {
 
   async #findService(seed: Extract<Seed, { kind: 'service' }>): Promise<SeedTargets> {
     const { names, random } = this.#options;
-    if (names === undefined) throw new RpcError('UNAVAILABLE', `${seed.text} cannot be looked up: this network has no SRV records`);
+    if (names === undefined)
+      throw new RpcError('UNAVAILABLE', `${seed.text} cannot be looked up: this network has no SRV records`);
     const records = (await this.#inTime(seed.name, names.services(seed.name))).slice(0, MAX_RECORDS);
     const failures: { label: string; error: RpcError }[] = [];
     const tiers: SeedTarget[][] = [];
@@ -70,11 +77,18 @@ export class SeedResolver {
     return { seed, tiers, failures };
   }
 
-  async #findRecord(seed: Seed, record: ServiceRecord, failures: { label: string; error: RpcError }[]): Promise<readonly SeedTarget[]> {
+  async #findRecord(
+    seed: Seed,
+    record: ServiceRecord,
+    failures: { label: string; error: RpcError }[],
+  ): Promise<readonly SeedTarget[]> {
     try {
       return await this.#targets(seed, record);
     } catch (thrown) {
-      failures.push({ label: `${seed.text} (${formatAddress(record.host, record.port)})`, error: RpcError.from(thrown, 'UNAVAILABLE') });
+      failures.push({
+        label: `${seed.text} (${formatAddress(record.host, record.port)})`,
+        error: RpcError.from(thrown, 'UNAVAILABLE'),
+      });
       return [];
     }
   }
@@ -157,13 +171,18 @@ export class SeedPresence {
    */
   isBehind(seed: Seed, nodeAddress: string): boolean {
     const addresses = this.#addresses.get(seed) ?? [seed.text];
-    return addresses.length <= FEW && addresses.some((address) => address === nodeAddress || this.#answeredBy.get(address) === nodeAddress);
+    return (
+      addresses.length <= FEW &&
+      addresses.some((address) => address === nodeAddress || this.#answeredBy.get(address) === nodeAddress)
+    );
   }
 
   /** The targets whose nodes are not among those `present`. */
   absent(targets: readonly SeedTarget[], present: ReadonlySet<string>): readonly SeedTarget[] {
     const isPresent = ({ address }: SeedTarget): boolean => this.#isPresent(address, present);
-    const complete = new Set(targets.map(({ host }) => host).filter((host) => hasCompleteFamily(targets, host, isPresent)));
+    const complete = new Set(
+      targets.map(({ host }) => host).filter((host) => hasCompleteFamily(targets, host, isPresent)),
+    );
     return targets.filter((target) => !complete.has(target.host) && !isPresent(target));
   }
 
@@ -190,7 +209,11 @@ export class SeedPresence {
 }
 
 /** A node listens on IPv4 or IPv6, while its name may have addresses of both. */
-function hasCompleteFamily(targets: readonly SeedTarget[], host: string, isPresent: (target: SeedTarget) => boolean): boolean {
+function hasCompleteFamily(
+  targets: readonly SeedTarget[],
+  host: string,
+  isPresent: (target: SeedTarget) => boolean,
+): boolean {
   const own = targets.filter((target) => target.host === host);
   const families = [own.filter(isIpv6), own.filter((target) => !isIpv6(target))];
   return families.some((family) => family.length > 0 && family.every(isPresent));
@@ -217,7 +240,8 @@ export function parseSeed(text: string): Seed | undefined {
 
 /** Parses seeds and removes duplicates. @throws RpcError `INVALID_ARGUMENT` */
 export function expectSeeds(seeds: readonly string[]): readonly Seed[] {
-  if (!Array.isArray(seeds) || seeds.length === 0) throw invalidArgument('seeds', 'a list of at least one host:port', seeds);
+  if (!Array.isArray(seeds) || seeds.length === 0)
+    throw invalidArgument('seeds', 'a list of at least one host:port', seeds);
   return [...new Set<unknown>(seeds)].map((text) => {
     const seed = typeof text === 'string' ? parseSeed(text) : undefined;
     if (seed === undefined) throw invalidArgument('each seed', EXPECTED, text);

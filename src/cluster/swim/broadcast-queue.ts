@@ -48,7 +48,11 @@ export class BroadcastQueue {
   }
 
   /** Passes what fits the budget to `write`, in order of urgency. Items that were sent `transmitLimit` times are done. */
-  take(budget: { readonly bytes: number; readonly parts: number }, transmitLimit: number, write: (bytes: Uint8Array) => void): void {
+  take(
+    budget: { readonly bytes: number; readonly parts: number },
+    transmitLimit: number,
+    write: (bytes: Uint8Array) => void,
+  ): void {
     const taken: Item[] = [];
     let bytesLeft = budget.bytes;
     for (const list of this.#byTransmits) {

@@ -50,9 +50,11 @@ export class ClusterView {
   /** Takes in what `from` says of a node. The address is empty when `from` tells only the state. */
   hearRecord(record: MemberRecord, from: string, now: number): void {
     const { self, table, expelled, epochs } = this.#context;
-    if (record.nodeId === self.nodeId) return this.#localNode.hear(contradicts(record, self) ? { ...record, state: 'suspect' } : record);
+    if (record.nodeId === self.nodeId)
+      return this.#localNode.hear(contradicts(record, self) ? { ...record, state: 'suspect' } : record);
     if (expelled.has(record.nodeId)) return;
-    if (!epochs.isPossible(record.epoch, table.get(record.nodeId)?.epoch)) return this.#context.drop('futureLife', record.gossipAddress);
+    if (!epochs.isPossible(record.epoch, table.get(record.nodeId)?.epoch))
+      return this.#context.drop('futureLife', record.gossipAddress);
     if (isActive(record.state) && record.address !== '') this.#hearAlive(record, from, now);
     const member = table.get(record.nodeId);
     if (member === undefined) {
@@ -142,7 +144,9 @@ export class ClusterView {
   forgetOld(now: number): void {
     const { table, settings, partition } = this.#context;
     const missed = new Set(table.down.filter((member) => partition.isMissed(member.nodeId, now)));
-    const leastFirst = [...table.down].sort((a, b) => Number(missed.has(a)) - Number(missed.has(b)) || a.stateSinceMs - b.stateSinceMs);
+    const leastFirst = [...table.down].sort(
+      (a, b) => Number(missed.has(a)) - Number(missed.has(b)) || a.stateSinceMs - b.stateSinceMs,
+    );
     const surplus = leastFirst.length - this.#maxDown;
     leastFirst.forEach((member, index) => {
       const retentionMs = member.state === 'left' ? settings.leftRetentionMs : settings.failedRetentionMs;
@@ -221,11 +225,17 @@ export class ClusterView {
     setVersion(member, record);
     this.#copyDetails(member, record, now);
     this.#setState(member, 'alive', now);
-    if (!member.isAnnounced || before === 'left') return this.#announceJoin(member, before === 'left' ? previous : undefined);
-    if (before !== 'alive') this.#context.emit({ kind: 'nodeRecovered', node: toNodeInfo(member), previousState: before });
+    if (!member.isAnnounced || before === 'left')
+      return this.#announceJoin(member, before === 'left' ? previous : undefined);
+    if (before !== 'alive')
+      this.#context.emit({ kind: 'nodeRecovered', node: toNodeInfo(member), previousState: before });
     // A process never moves, so one of the addresses is forged. Subscribers must not be left with that one.
     if (member.address !== previous.address)
-      this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous: { ...previous, state: 'alive' } });
+      this.#context.emit({
+        kind: 'nodeRestarted',
+        node: toNodeInfo(member),
+        previous: { ...previous, state: 'alive' },
+      });
     this.#emitTags(member, previousTags);
     this.#spread(member);
   }
@@ -293,7 +303,8 @@ export class ClusterView {
   }
 
   #armSuspicion(member: Member, now: number): void {
-    if (member.suspicion !== undefined) this.#context.timers.set('suspicion', member.nodeId, member.suspicion.deadlineMs - now);
+    if (member.suspicion !== undefined)
+      this.#context.timers.set('suspicion', member.nodeId, member.suspicion.deadlineMs - now);
   }
 
   #hearFailed(member: Member, claim: Accusation, now: number): void {
@@ -421,11 +432,19 @@ export class ClusterView {
 
   #emitTags(member: Member, previousTags: Tags): void {
     if (hasSameTags(member.tags, previousTags)) return;
-    this.#context.emit({ kind: 'nodeTagsUpdated', node: toNodeInfo(member), previousTags: splitServices(previousTags).tags });
+    this.#context.emit({
+      kind: 'nodeTagsUpdated',
+      node: toNodeInfo(member),
+      previousTags: splitServices(previousTags).tags,
+    });
   }
 
   #emitSuspect(member: Member, now: number): void {
-    this.#context.emit({ kind: 'nodeSuspect', node: toNodeInfo(member), phi: this.#context.phi.phi(member.nodeId, now) });
+    this.#context.emit({
+      kind: 'nodeSuspect',
+      node: toNodeInfo(member),
+      phi: this.#context.phi.phi(member.nodeId, now),
+    });
   }
 
   /** Gossips what is on record of a member. `from`: which node calls it suspect or failed. */
@@ -449,7 +468,8 @@ interface Accusation extends Version {
 function contradicts(record: MemberRecord, member: Member): boolean {
   if (record.state !== 'alive' || member.state !== 'alive' || compareVersions(record, member) !== 0) return false;
   if (record.address !== member.address || record.gossipAddress !== member.gossipAddress) return true;
-  if (record.tagsReference === undefined && member.tagsReference === undefined) return !hasSameTags(record.tags, member.tags);
+  if (record.tagsReference === undefined && member.tagsReference === undefined)
+    return !hasSameTags(record.tags, member.tags);
   return !isSameReference(record.tagsReference, member.tagsReference);
 }
 

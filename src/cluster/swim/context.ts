@@ -109,7 +109,8 @@ export class SwimContext {
   }
 
   requestSync(member: Member, reason: SyncReason): void {
-    if (hasAddress(member)) this.#effects.push({ kind: 'requestSync', nodeId: member.nodeId, address: member.address, reason });
+    if (hasAddress(member))
+      this.#effects.push({ kind: 'requestSync', nodeId: member.nodeId, address: member.address, reason });
   }
 
   /** Ends this engine: no timer runs any more, and input is ignored. A goodbye under way ends too. */
@@ -125,7 +126,10 @@ export class SwimContext {
   }
 }
 
-type ContextOptions = Pick<SwimContext, 'clusterName' | 'self' | 'settings' | 'random' | 'phi' | 'partition' | 'hashTags'> & {
+type ContextOptions = Pick<
+  SwimContext,
+  'clusterName' | 'self' | 'settings' | 'random' | 'phi' | 'partition' | 'hashTags'
+> & {
   readonly without?: readonly LifeguardPart[];
   readonly wallNow?: () => number;
 };

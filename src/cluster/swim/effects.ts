@@ -181,12 +181,22 @@ export type MembershipEvent =
    */
   | { readonly kind: 'localHealth'; readonly score: number; readonly max: number }
   /** `lost` nodes failed within one suspicion window. If they are still away after the grace time, `partitionDetected` follows. */
-  | { readonly kind: 'partitionSuspected'; readonly lost: number; readonly reachable: number; readonly expected: number }
+  | {
+      readonly kind: 'partitionSuspected';
+      readonly lost: number;
+      readonly reachable: number;
+      readonly expected: number;
+    }
   /**
    * For the whole grace time, few of the expected nodes were reachable, or many that were lost together stayed away: the cluster may be
    * split. Told once more if this side becomes the minority only later.
    */
-  | { readonly kind: 'partitionDetected'; readonly reachable: number; readonly expected: number; readonly isMinority: boolean }
+  | {
+      readonly kind: 'partitionDetected';
+      readonly reachable: number;
+      readonly expected: number;
+      readonly isMinority: boolean;
+    }
   | { readonly kind: 'partitionHealed'; readonly reachable: number; readonly expected: number }
   /** The first event of every iterator: the state that the next events build on. */
   | { readonly kind: 'snapshot'; readonly nodes: readonly NodeInfo[] }

@@ -2,8 +2,22 @@ import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reade
 import type { ByteWriter } from '../../base/util/byte-writer.ts';
 import type { Codec } from '../../rpc/wire/method.ts';
 import { isActive, type NodeState } from './node-info.ts';
-import { type AnnouncedTags, HASH_BYTES, MAX_ENCODED_TAG_BYTES, readAnnouncedTags, writeAnnouncedTags } from './tags.ts';
-import { readAddress, readEpoch, readNodeId, readOptionalAddress, readState, writeLength, writeState } from './wire-fields.ts';
+import {
+  type AnnouncedTags,
+  HASH_BYTES,
+  MAX_ENCODED_TAG_BYTES,
+  readAnnouncedTags,
+  writeAnnouncedTags,
+} from './tags.ts';
+import {
+  readAddress,
+  readEpoch,
+  readNodeId,
+  readOptionalAddress,
+  readState,
+  writeLength,
+  writeState,
+} from './wire-fields.ts';
 
 /**
  * The messages that nodes exchange over the reliable transport, as internal calls: joins, exchanges of views, and large tags. Datagrams are in
@@ -125,7 +139,15 @@ function readAccepted(reader: ByteReader): JoinReply {
   const hasMore = reader.readUint8() === 1;
   // Older seeds do not tell their time. It is no earlier than their start.
   const presentEpoch = reader.remaining === 0 ? sender.epoch : readEpoch(reader);
-  return { kind: 'accepted', version, sender, epochFloor: floor === 0 ? undefined : floor - 1, members, hasMore, presentEpoch };
+  return {
+    kind: 'accepted',
+    version,
+    sender,
+    epochFloor: floor === 0 ? undefined : floor - 1,
+    members,
+    hasMore,
+    presentEpoch,
+  };
 }
 
 /** The first message of an exchange of views (with a digest), or the last (with the records that the other side wanted). */
@@ -223,7 +245,9 @@ export const tagsReplyCodec: Codec<TagsReply> = {
     });
   },
   decode(reader) {
-    return { found: readList(reader, MAX_TAGS_ASKED, () => ({ nodeId: readNodeId(reader), encoded: readEncodedTags(reader) })) };
+    return {
+      found: readList(reader, MAX_TAGS_ASKED, () => ({ nodeId: readNodeId(reader), encoded: readEncodedTags(reader) })),
+    };
   },
 };
 
@@ -274,7 +298,8 @@ function readRecord(reader: ByteReader): MemberRecord {
 /** The sender's record of itself. */
 function readSelf(reader: ByteReader): MemberRecord {
   const record = readRecord(reader);
-  if (record.address === '' || record.gossipAddress === '') throw new MalformedBytesError('a sender without an address');
+  if (record.address === '' || record.gossipAddress === '')
+    throw new MalformedBytesError('a sender without an address');
   return record;
 }
 
@@ -300,7 +325,12 @@ function writeDigestBody(writer: ByteWriter, entry: MemberVersion): void {
 }
 
 function readDigestBody(reader: ByteReader): MemberVersion {
-  return { nodeId: readNodeId(reader), epoch: readEpoch(reader), incarnation: reader.readUint32(), state: readState(reader) };
+  return {
+    nodeId: readNodeId(reader),
+    epoch: readEpoch(reader),
+    incarnation: reader.readUint32(),
+    state: readState(reader),
+  };
 }
 
 function writeSized(writer: ByteWriter, write: () => void): void {

@@ -24,7 +24,10 @@ export class Gossip {
     // Beside other parts, the loads might not fit.
     const serviceLoads = parts.length === 1 ? this.#context.self.serviceLoads : undefined;
     for (const part of parts)
-      writePart(this.#writer, serviceLoads && (part.kind === 'ping' || part.kind === 'ack') ? { ...part, serviceLoads } : part);
+      writePart(
+        this.#writer,
+        serviceLoads && (part.kind === 'ping' || part.kind === 'ack') ? { ...part, serviceLoads } : part,
+      );
     this.#addNews(MAX_PARTS - parts.length);
     this.#finish(to);
   }

@@ -76,7 +76,8 @@ export class Heartbeats {
   #armCheck(nodeId: string, now: number): void {
     const { phi, timers, settings } = this.#context;
     const crossingMs = phi.crossingMs(nodeId);
-    if (crossingMs === undefined || crossingMs - now > settings.heartbeatIntervalMs || this.#isQuiet(nodeId, now)) return;
+    if (crossingMs === undefined || crossingMs - now > settings.heartbeatIntervalMs || this.#isQuiet(nodeId, now))
+      return;
     timers.set('phiCheck', nodeId, crossingMs - now);
   }
 

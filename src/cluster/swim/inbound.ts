@@ -77,7 +77,8 @@ export class Inbound {
     this.#context.lastHeardMs = now;
     this.#context.phi.contact(member.nodeId, now);
     const [first] = datagram.parts;
-    if (first?.kind === 'ping' || first?.kind === 'ack') member.serviceLoads = first.serviceLoads ?? member.serviceLoads;
+    if (first?.kind === 'ping' || first?.kind === 'ack')
+      member.serviceLoads = first.serviceLoads ?? member.serviceLoads;
     loads.note(member, header.load, now);
     if (member.state !== 'alive') heal.tell(member, now);
     return member;
@@ -97,7 +98,9 @@ export class Inbound {
     const own = parts.find((part) => part.kind === 'alive' && part.nodeId === self.nodeId);
     // An older life that asks about this one has met it, so it is no late datagram but a process of its own. That process gives the name up
     // now.
-    const isAsking = parts.some((part) => part.kind === 'ping' && part.targetId === self.nodeId && part.targetEpoch === self.epoch);
+    const isAsking = parts.some(
+      (part) => part.kind === 'ping' && part.targetId === self.nodeId && part.targetEpoch === self.epoch,
+    );
     if (isAsking && own?.kind === 'alive' && own.epoch < self.epoch) nameGuard.noteRival(own.address, now);
     this.#refuse('ownId', from);
   }
@@ -123,7 +126,9 @@ export class Inbound {
       case 'youAre':
       case 'rival':
         if (part.nodeId !== this.#context.self.nodeId) return this.#context.drop('wrongTarget', sender.gossipAddress);
-        return part.kind === 'rival' ? nameGuard.noteRival(part.address, now) : this.#hearYouAre(part, sender.gossipAddress);
+        return part.kind === 'rival'
+          ? nameGuard.noteRival(part.address, now)
+          : this.#hearYouAre(part, sender.gossipAddress);
       default:
         assertNever(part, 'part');
     }
@@ -158,7 +163,8 @@ export class Inbound {
     const { gossip, localNode } = this.#parts;
     localNode.hear(part);
     const { nodeId, epoch, incarnation } = self;
-    if (part.epoch <= epoch) gossip.send(to, self.state === 'left' ? { kind: 'left', nodeId, epoch, incarnation } : gossip.selfPart());
+    if (part.epoch <= epoch)
+      gossip.send(to, self.state === 'left' ? { kind: 'left', nodeId, epoch, incarnation } : gossip.selfPart());
   }
 }
 

@@ -39,8 +39,10 @@ export class Join {
       return this.#refuseName(token, request, self);
     }
     if (reason === 'full' && view.makeRoom(now)) return this.#accept(request, token, now);
-    if (reason !== undefined) return this.#reply(token, { kind: 'refused', reason, message: this.#explain(reason, request) });
-    if (held === undefined || !isActive(held.state) || held.address === request.self.address) return this.#accept(request, token, now);
+    if (reason !== undefined)
+      return this.#reply(token, { kind: 'refused', reason, message: this.#explain(reason, request) });
+    if (held === undefined || !isActive(held.state) || held.address === request.self.address)
+      return this.#accept(request, token, now);
     // The same epoch is the same life. A bad member may have put it on record with another spelling of its address, where the newcomer itself would answer.
     if (held.epoch === request.self.epoch) return this.#accept(request, token, now);
     const owner = { ...held };
@@ -63,7 +65,8 @@ export class Join {
     const isFirst = !this.#hasJoined;
     this.#hasJoined = true;
     if (isFirst) epochs.heed(reply.presentEpoch);
-    if (reply.epochFloor !== undefined && epochs.isPossible(reply.epochFloor, self.epoch)) this.#heed(reply.epochFloor, request);
+    if (reply.epochFloor !== undefined && epochs.isPossible(reply.epochFloor, self.epoch))
+      this.#heed(reply.epochFloor, request);
     for (const record of [reply.sender, ...reply.members]) {
       view.hearRecord(record, reply.sender.nodeId, now);
       // The cluster knows its members, so this is no news to pass on.
@@ -93,7 +96,8 @@ export class Join {
   /** At first any member can tell the rest, which spares the busy seeds. Later the seed may belong to another part of a split cluster. */
   #askForRest(seed: Member, isFirst: boolean): void {
     const { table, random, toGreet } = this.#context;
-    if (isFirst) this.#context.requestSync(table.sampleActive(1, random, (member) => member !== seed)[0] ?? seed, 'joined');
+    if (isFirst)
+      this.#context.requestSync(table.sampleActive(1, random, (member) => member !== seed)[0] ?? seed, 'joined');
     else if (toGreet === undefined) this.#context.requestSync(seed, 'joined');
   }
 
@@ -102,7 +106,8 @@ export class Join {
     if (phase !== 'running') return 'leaving';
     if (request.clusterName !== clusterName) return 'clusterName';
     if (request.minVersion > GOSSIP_VERSION || request.maxVersion < GOSSIP_VERSION) return 'protocolVersion';
-    if (request.self.nodeId !== self.nodeId) return isFull && !(held !== undefined && isActive(held.state)) ? 'full' : undefined;
+    if (request.self.nodeId !== self.nodeId)
+      return isFull && !(held !== undefined && isActive(held.state)) ? 'full' : undefined;
     return request.self.epoch === self.epoch && request.self.address === self.address ? 'self' : 'nameConflict';
   }
 
@@ -113,7 +118,9 @@ export class Join {
     // Below the floor the newcomer still has to choose its epoch, and announces that when it has this answer.
     if (epochFloor === undefined) this.#parts.view.hearRecord(request.self, nodeId, now);
     // The newcomer's own entry is sent only if it has to refute it.
-    const told = [...table.all()].filter((member) => (member.nodeId === nodeId ? member.state !== 'alive' : isWorthTelling(member, now)));
+    const told = [...table.all()].filter((member) =>
+      member.nodeId === nodeId ? member.state !== 'alive' : isWorthTelling(member, now),
+    );
     const { records, hasMore } = fit(this.#some(told, nodeId));
     const members = { members: records, hasMore: hasMore || told.length > MAX_TOLD };
     this.#reply(token, {

@@ -43,7 +43,10 @@ export class LoadFollower {
   tick(now: number): void {
     if (this.#followed.size === 0) return;
     this.#context.timers.set('loads', 0, TICK_MS);
-    let pings = Math.min(MAX_PINGS_A_TICK, Math.ceil((this.#followed.size * TICK_MS) / this.#context.settings.loadIntervalMs));
+    let pings = Math.min(
+      MAX_PINGS_A_TICK,
+      Math.ceil((this.#followed.size * TICK_MS) / this.#context.settings.loadIntervalMs),
+    );
     // Looks at each node at most once a tick, however few they are.
     for (let looks = this.#followed.size; looks > 0 && pings > 0; looks--) if (this.#ask(this.#next(), now)) pings -= 1;
   }

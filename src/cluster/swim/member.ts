@@ -39,7 +39,10 @@ export interface Member extends Mutable<HeldTags> {
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 
-export function createMember(record: MemberRecord, options: { readonly nowMs: number; readonly isLocal: boolean }): Member {
+export function createMember(
+  record: MemberRecord,
+  options: { readonly nowMs: number; readonly isLocal: boolean },
+): Member {
   return {
     nodeId: record.nodeId,
     epoch: record.epoch,
@@ -68,10 +71,16 @@ export function createMember(record: MemberRecord, options: { readonly nowMs: nu
 
 /** The public snapshot. */
 export function toNodeInfo(member: Member): NodeInfo {
-  const { nodeId, epoch, incarnation, state, address, gossipAddress, tags, load, loadAtMs, lastContactMs, isLocal } = member;
+  const { nodeId, epoch, incarnation, state, address, gossipAddress, tags, load, loadAtMs, lastContactMs, isLocal } =
+    member;
   const info = { nodeId, epoch, incarnation, state, address, gossipAddress, load, loadAtMs, lastContactMs, isLocal };
   const { serviceLoads } = member;
-  return { ...info, ...(serviceLoads && { serviceLoads }), ...splitServices(tags), hasCurrentTags: hasCurrentTags(member) };
+  return {
+    ...info,
+    ...(serviceLoads && { serviceLoads }),
+    ...splitServices(tags),
+    hasCurrentTags: hasCurrentTags(member),
+  };
 }
 
 /** What to tell another node. */

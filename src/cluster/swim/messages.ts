@@ -5,7 +5,15 @@ import type { DropReason } from './effects.ts';
 import type { NodeState, Version } from './node-info.ts';
 import { readServiceLoads, type ServiceLoads, writeServiceLoads } from './service-loads.ts';
 import { type AnnouncedTags, readAnnouncedTags, writeAnnouncedTags } from './tags.ts';
-import { readAddress, readEpoch, readNodeId, readOptionalAddress, readState, writeLength, writeState } from './wire-fields.ts';
+import {
+  readAddress,
+  readEpoch,
+  readNodeId,
+  readOptionalAddress,
+  readState,
+  writeLength,
+  writeState,
+} from './wire-fields.ts';
 
 /**
  * A gossip datagram: a header and up to {@link MAX_PARTS} parts.
@@ -30,7 +38,14 @@ export interface DatagramHeader {
   readonly load: number;
 }
 
-export type Part = PingPart | AnswerPart<'ack'> | AnswerPart<'nack'> | PingRequestPart | NewsPart | YouArePart | RivalPart;
+export type Part =
+  | PingPart
+  | AnswerPart<'ack'>
+  | AnswerPart<'nack'>
+  | PingRequestPart
+  | NewsPart
+  | YouArePart
+  | RivalPart;
 
 /** The parts that are passed on from node to node. */
 export type NewsPart = AlivePart | AccusingPart<'suspect'> | AccusingPart<'failed'> | LeftPart;

@@ -50,7 +50,8 @@ export class NameGuard {
 
   /** Takes all rivals for unanswered. Call it before this node lowers its epoch: it could no longer tell its own answer from theirs. */
   dropRivals(): void {
-    for (const [sequence, { nodeId }] of this.#questions) if (nodeId === this.#context.self.nodeId) this.#settle(sequence, false);
+    for (const [sequence, { nodeId }] of this.#questions)
+      if (nodeId === this.#context.self.nodeId) this.#settle(sequence, false);
   }
 
   /** A process at `rivalAddress` was refused the name of this live member, which is told too. */
@@ -120,7 +121,11 @@ export class NameGuard {
     timers.set('nameCheck', sequence, settings.probeTimeoutMs);
     const { nodeId, epoch, address, gossipAddress } = question;
     // The announcement goes along because nodes do not answer strangers, and the owner may not know this node.
-    this.#gossip.send(gossipAddress, { kind: 'ping', sequence, targetId: nodeId, targetEpoch: epoch }, this.#gossip.selfPart());
+    this.#gossip.send(
+      gossipAddress,
+      { kind: 'ping', sequence, targetId: nodeId, targetEpoch: epoch },
+      this.#gossip.selfPart(),
+    );
     this.#context.push({ kind: 'sendReliablePing', token: sequence, nodeId, address, timeoutMs });
   }
 

@@ -57,7 +57,10 @@ export function compareVersions(a: Version, b: Version): number {
 }
 
 /** True if a claim beats what is on record: by a higher version, or at equal versions by a stronger state ({@link STATE_RANK}). */
-export function supersedes(claim: Version & { readonly state: NodeState }, held: Version & { readonly state: NodeState }): boolean {
+export function supersedes(
+  claim: Version & { readonly state: NodeState },
+  held: Version & { readonly state: NodeState },
+): boolean {
   const order = compareVersions(claim, held);
   return order === 0 ? STATE_RANK[claim.state] > STATE_RANK[held.state] : order > 0;
 }

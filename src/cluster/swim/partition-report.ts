@@ -45,7 +45,8 @@ export class PartitionReport {
   /** The size of the cluster has changed, or the detector's deadline has come. */
   judge(now: number): void {
     const { partition, timers } = this.#context;
-    for (let change = partition.evaluate(now); change !== undefined; change = partition.evaluate(now)) this.#tell(change);
+    for (let change = partition.evaluate(now); change !== undefined; change = partition.evaluate(now))
+      this.#tell(change);
     if (partition.deadlineMs === undefined) timers.cancel('partition', 0);
     else timers.set('partition', 0, partition.deadlineMs - now);
   }

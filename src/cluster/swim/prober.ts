@@ -111,7 +111,8 @@ export class Prober {
       return this.#succeed(sequence);
     }
     probe.isReplaced = true;
-    if (member !== undefined && result.nodeId === probe.nodeId && result.epoch > member.epoch) this.#context.requestSync(member, 'newLife');
+    if (member !== undefined && result.nodeId === probe.nodeId && result.epoch > member.epoch)
+      this.#context.requestSync(member, 'newLife');
   }
 
   /** The time is up: the member becomes suspect, unless it just answered a call. */
@@ -151,7 +152,13 @@ export class Prober {
     const { nodeId, epoch, incarnation } = member;
     if (member.state !== 'suspect' || this.#context.without.has('buddy')) return this.#gossip.ping(member, sequence);
     // Lifeguard's buddy rule: the suspect itself must be the first to know.
-    this.#gossip.ping(member, sequence, { kind: 'suspect', nodeId, epoch, incarnation, from: this.#context.self.nodeId });
+    this.#gossip.ping(member, sequence, {
+      kind: 'suspect',
+      nodeId,
+      epoch,
+      incarnation,
+      from: this.#context.self.nodeId,
+    });
   }
 
   #goIndirect(sequence: number, probe: Probe): void {
@@ -160,14 +167,30 @@ export class Prober {
     const target = table.get(probe.nodeId);
     if (target === undefined) return;
     const timeoutMs = Math.round(settings.probeTimeoutMs);
-    const relays = table.sampleActive(settings.indirectProbes, random, (member) => member.state === 'alive' && member !== target);
+    const relays = table.sampleActive(
+      settings.indirectProbes,
+      random,
+      (member) => member.state === 'alive' && member !== target,
+    );
     probe.relays = relays.map((member) => member.nodeId);
     for (const relay of relays) {
       const { nodeId, epoch } = probe;
-      this.#gossip.send(relay.gossipAddress, { kind: 'pingRequest', sequence, targetId: nodeId, targetEpoch: epoch, timeoutMs });
+      this.#gossip.send(relay.gossipAddress, {
+        kind: 'pingRequest',
+        sequence,
+        targetId: nodeId,
+        targetEpoch: epoch,
+        timeoutMs,
+      });
     }
     if (!settings.reliablePing) return;
-    this.#context.push({ kind: 'sendReliablePing', token: sequence, nodeId: probe.nodeId, address: target.address, timeoutMs });
+    this.#context.push({
+      kind: 'sendReliablePing',
+      token: sequence,
+      nodeId: probe.nodeId,
+      address: target.address,
+      timeoutMs,
+    });
   }
 
   /** How long to wait for indirect responses: longer if this node is slow, but never beyond the round. */
@@ -224,7 +247,13 @@ export class Relay {
     if (this.#jobs.size >= MAX_JOBS) return this.#context.drop('overloaded', asker.gossipAddress);
     const sequence = this.#context.nextSequence();
     const timeoutMs = Math.min(part.timeoutMs, MAX_TIMEOUT_MS);
-    const job = { askerId: asker.nodeId, askerSequence: part.sequence, targetId: part.targetId, timeoutMs, isNackSent: false };
+    const job = {
+      askerId: asker.nodeId,
+      askerSequence: part.sequence,
+      targetId: part.targetId,
+      timeoutMs,
+      isNackSent: false,
+    };
     this.#jobs.set(sequence, job);
     this.#context.timers.set('relay', sequence, timeoutMs * NACK_AT);
     this.#gossip.ping(target, sequence);

@@ -121,14 +121,20 @@ export function resolveSwimSettings(options: SwimSettingsOptions = {}): SwimSett
     if (!rule.isKept(settings)) throw invalidArgument(rule.name, rule.expected(settings), settings[rule.name]);
   }
   if (settings.suspicionTimeoutMs > 0 && given.suspicionMult !== undefined) {
-    throw invalidArgument('suspicionMult', 'left out, because suspicionTimeoutMs replaces it: set only one of them', given.suspicionMult);
+    throw invalidArgument(
+      'suspicionMult',
+      'left out, because suspicionTimeoutMs replaces it: set only one of them',
+      given.suspicionMult,
+    );
   }
   return settings;
 }
 
 /** The shortest suspicion in a cluster of up to ten nodes. */
 export function baseSuspicionMs(settings: SwimSettings): number {
-  return settings.suspicionTimeoutMs > 0 ? settings.suspicionTimeoutMs : settings.suspicionMult * settings.probeIntervalMs;
+  return settings.suspicionTimeoutMs > 0
+    ? settings.suspicionTimeoutMs
+    : settings.suspicionMult * settings.probeIntervalMs;
 }
 
 const PROFILES: readonly string[] = ['lan', 'wan', 'local'] satisfies Profile[];
@@ -203,7 +209,8 @@ function fitDefaults(settings: SwimSettings, given: Partial<SwimSettings>): Swim
   };
   raise('probeIntervalMs', s.gossipIntervalMs);
   lower('gossipIntervalMs', s.probeIntervalMs);
-  if (s.probeTimeoutMs + s.probeTimeoutMinMs > s.probeIntervalMs) lower('probeTimeoutMs', Math.floor(s.probeIntervalMs / 2));
+  if (s.probeTimeoutMs + s.probeTimeoutMinMs > s.probeIntervalMs)
+    lower('probeTimeoutMs', Math.floor(s.probeIntervalMs / 2));
   lower('probeTimeoutMs', s.heartbeatIntervalMs);
   lower('probeTimeoutMinMs', s.probeTimeoutMs);
   if (baseSuspicionMs(s) < minSuspicionMs(s)) raise('suspicionMult', Math.ceil(minSuspicionMs(s) / s.probeIntervalMs));
@@ -239,12 +246,14 @@ const RULES: readonly Rule[] = [
   {
     name: 'gossipIntervalMs',
     isKept: (s) => s.gossipIntervalMs <= s.probeIntervalMs,
-    expected: (s) => `at most probeIntervalMs (${s.probeIntervalMs}), so that a suspect can refute before the next probe: lower it`,
+    expected: (s) =>
+      `at most probeIntervalMs (${s.probeIntervalMs}), so that a suspect can refute before the next probe: lower it`,
   },
   {
     name: 'suspicionTimeoutMs',
     isKept: (s) => s.suspicionTimeoutMs === 0 || s.suspicionTimeoutMs >= minSuspicionMs(s),
-    expected: (s) => `0 or at least ${minSuspicionMs(s)} (${MIN_SUSPICION}), so that a suspect has time to refute: raise it`,
+    expected: (s) =>
+      `0 or at least ${minSuspicionMs(s)} (${MIN_SUSPICION}), so that a suspect has time to refute: raise it`,
   },
   {
     name: 'suspicionMult',
@@ -263,7 +272,8 @@ const RULES: readonly Rule[] = [
   {
     name: 'heartbeatIntervalMs',
     isKept: (s) => s.heartbeatIntervalMs >= s.probeTimeoutMs,
-    expected: (s) => `at least probeTimeoutMs (${s.probeTimeoutMs}), so that each heartbeat is answered before the next: raise it`,
+    expected: (s) =>
+      `at least probeTimeoutMs (${s.probeTimeoutMs}), so that each heartbeat is answered before the next: raise it`,
   },
   {
     name: 'syncIntervalMs',
@@ -294,7 +304,8 @@ const RULES: readonly Rule[] = [
   {
     name: 'leaveLingerMs',
     isKept: (s) => s.leaveLingerMs === 0 || s.leaveLingerMs >= s.gossipIntervalMs,
-    expected: (s) => `0 or at least gossipIntervalMs (${s.gossipIntervalMs}), so that the goodbye is passed on once: raise it`,
+    expected: (s) =>
+      `0 or at least gossipIntervalMs (${s.gossipIntervalMs}), so that the goodbye is passed on once: raise it`,
   },
 ];
 

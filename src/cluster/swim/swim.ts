@@ -112,13 +112,19 @@ export class Swim {
    * Another node wants to exchange views. If `reply` is undefined, refuse the call: that node is of another cluster, or this one is
    * leaving.
    */
-  handleSyncRequest(request: SyncRequest, now: number): { readonly reply: SyncReply | undefined; readonly effects: readonly SwimEffect[] } {
+  handleSyncRequest(
+    request: SyncRequest,
+    now: number,
+  ): { readonly reply: SyncReply | undefined; readonly effects: readonly SwimEffect[] } {
     const reply = this.#parts.sync.handleRequest(request, now);
     return { reply, effects: this.#finish(now) };
   }
 
   /** The other node's view. Send it the `followUp`, if any, and pass the response to `handleSyncReply` too. */
-  handleSyncReply(reply: SyncReply, now: number): { readonly followUp: SyncRequest | undefined; readonly effects: readonly SwimEffect[] } {
+  handleSyncReply(
+    reply: SyncReply,
+    now: number,
+  ): { readonly followUp: SyncRequest | undefined; readonly effects: readonly SwimEffect[] } {
     const followUp = this.#parts.sync.handleReply(reply, now);
     return { followUp, effects: this.#finish(now) };
   }
@@ -130,7 +136,8 @@ export class Swim {
 
   /** The end of a `fetchTags`. */
   handleTagsResult(token: number, result: TagsFetchResult, now: number): readonly SwimEffect[] {
-    for (const { member, tags } of this.#parts.tags.handleResult(token, result, now)) this.#parts.view.takeTags(member, tags, now);
+    for (const { member, tags } of this.#parts.tags.handleResult(token, result, now))
+      this.#parts.view.takeTags(member, tags, now);
     this.#parts.tags.fetchDue(now);
     return this.#finish(now);
   }

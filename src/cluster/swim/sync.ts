@@ -42,7 +42,8 @@ export class Sync {
     const { table, random, phase } = this.#context;
     // A watcher receives no gossip, so it also polls departed nodes in case they restarted or their leave message was forged.
     const gone = phase === 'watching' && random.next() < GONE_SHARE ? table.sampleDown(1, random, hasAddress) : [];
-    for (const partner of [...table.sampleActive(1, random), ...gone]) this.#context.requestSync(partner, 'antiEntropy');
+    for (const partner of [...table.sampleActive(1, random), ...gone])
+      this.#context.requestSync(partner, 'antiEntropy');
   }
 
   /** Schedules the next round after this share of the interval. */
@@ -119,13 +120,19 @@ export class Sync {
       const held = table.get(entry.nodeId);
       if (entry.nodeId === self.nodeId) continue;
       if (held === undefined ? isActive(entry.state) && !isFull : isBehind(held, entry)) wanted.push(entry.nodeId);
-      else if (held !== undefined && (supersedes(held, entry) || differs(held, entry, request.sender.nodeId))) better.push(held);
+      else if (held !== undefined && (supersedes(held, entry) || differs(held, entry, request.sender.nodeId)))
+        better.push(held);
     }
     for (const member of this.#onPage(request.page, request.pages)) {
       if (member !== self && !listed.has(member.nodeId) && isWorthTelling(member, now)) better.push(member);
     }
     const { records, hasMore } = fit(better);
-    return { sender: toRecord(self), records, wanted: wanted.filter((nodeId) => nodeId !== request.sender.nodeId), hasMore };
+    return {
+      sender: toRecord(self),
+      records,
+      wanted: wanted.filter((nodeId) => nodeId !== request.sender.nodeId),
+      hasMore,
+    };
   }
 
   /** One page of all known nodes, this one included. */
@@ -197,7 +204,8 @@ function differs(held: Member, entry: DigestEntry, senderId: string): boolean {
 
 /** It depends on the node that sends the digest, so a lie cannot be made to match the truth for all of them. */
 function checksumOf({ address, gossipAddress, tags, tagsReference }: Member, senderId: string): number {
-  const announced = tagsReference === undefined ? textOf(tags) : JSON.stringify([tagsReference.bytes, tagsReference.hash]);
+  const announced =
+    tagsReference === undefined ? textOf(tags) : JSON.stringify([tagsReference.bytes, tagsReference.hash]);
   return hashText(`${senderId} ${address} ${gossipAddress} ${announced}`);
 }
 

@@ -52,10 +52,16 @@ export class TagExchange {
   }
 
   /** The end of a `fetchTags`: returns the tags that it brought. Call {@link fetchDue} after taking them. */
-  handleResult(token: number, result: TagsFetchResult, now: number): readonly { readonly member: Member; readonly tags: Tags }[] {
+  handleResult(
+    token: number,
+    result: TagsFetchResult,
+    now: number,
+  ): readonly { readonly member: Member; readonly tags: Tags }[] {
     const fetch = this.#fetches.get(token);
     this.#fetches.delete(token);
-    const found = new Map(result.kind === 'answered' ? result.reply.found.map(({ nodeId, encoded }) => [nodeId, encoded]) : []);
+    const found = new Map(
+      result.kind === 'answered' ? result.reply.found.map(({ nodeId, encoded }) => [nodeId, encoded]) : [],
+    );
     const fetched: { member: Member; tags: Tags }[] = [];
     for (const want of fetch?.wants ?? []) {
       const member = this.#wantingMember(want);
@@ -158,7 +164,14 @@ export class TagExchange {
     this.#fetches.set(token, { sourceId: source.nodeId, sourceAddress: source.address, wants });
     counters.tagFetches += 1;
     const request = { clusterName, wanted: wants.map(({ nodeId, hash }) => ({ nodeId, hash })) };
-    this.#context.push({ kind: 'fetchTags', token, nodeId: source.nodeId, address: source.address, request, timeoutMs: TIMEOUT_MS });
+    this.#context.push({
+      kind: 'fetchTags',
+      token,
+      nodeId: source.nodeId,
+      address: source.address,
+      request,
+      timeoutMs: TIMEOUT_MS,
+    });
   }
 
   /** Everything due that the same node passed on. */
@@ -189,7 +202,10 @@ export class TagExchange {
   #wantingMember(want: Want): Member | undefined {
     const member = this.#context.table.get(want.nodeId);
     const isWanted =
-      member !== undefined && isActive(member.state) && isSameReference(member.tagsReference, want) && !hasCurrentTags(member);
+      member !== undefined &&
+      isActive(member.state) &&
+      isSameReference(member.tagsReference, want) &&
+      !hasCurrentTags(member);
     return isWanted ? member : undefined;
   }
 
@@ -197,7 +213,8 @@ export class TagExchange {
   #arm(now: number): void {
     if (this.#fetches.size >= MAX_FETCHES) return;
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const want of this.#wants.values()) if (!want.isAsked && want.dueMs > now) nextMs = Math.min(nextMs, want.dueMs);
+    for (const want of this.#wants.values())
+      if (!want.isAsked && want.dueMs > now) nextMs = Math.min(nextMs, want.dueMs);
     this.#armAt(nextMs, now);
   }
 

@@ -65,7 +65,8 @@ export function hasSameTags(a: Tags, b: Tags): boolean {
 
 /** Throws unless the tags are text pairs within {@link MAX_TAGS} and {@link MAX_TAG_BYTES}. @throws RpcError `INVALID_ARGUMENT` naming the tag or the size. */
 export function expectTags(tags: unknown): asserts tags is Tags {
-  if (typeof tags !== 'object' || tags === null || Array.isArray(tags)) throw invalidArgument('tags', 'an object of text pairs', tags);
+  if (typeof tags !== 'object' || tags === null || Array.isArray(tags))
+    throw invalidArgument('tags', 'an object of text pairs', tags);
   for (const [key, value] of Object.entries(tags)) {
     if (key.length === 0) throw invalidArgument('tags', 'pairs whose keys are not empty', key);
     if (typeof value !== 'string') throw invalidArgument(`tags.${key}`, 'a string', value);
@@ -74,10 +75,15 @@ export function expectTags(tags: unknown): asserts tags is Tags {
       throw invalidArgument(`tags.${key}`, 'text without half an emoji (a lone surrogate)', value);
   }
   const count = Object.keys(tags).length;
-  if (count > MAX_TAGS) throw invalidArgument('tags', `at most ${MAX_TAGS} pairs, because every node of the cluster keeps them`, count);
+  if (count > MAX_TAGS)
+    throw invalidArgument('tags', `at most ${MAX_TAGS} pairs, because every node of the cluster keeps them`, count);
   const bytes = tagBytes(tags as Tags);
   if (bytes > MAX_TAG_BYTES) {
-    throw invalidArgument('tags', `at most ${MAX_TAG_BYTES} bytes in all, because every node of the cluster keeps them`, `${bytes} bytes`);
+    throw invalidArgument(
+      'tags',
+      `at most ${MAX_TAG_BYTES} bytes in all, because every node of the cluster keeps them`,
+      `${bytes} bytes`,
+    );
   }
 }
 

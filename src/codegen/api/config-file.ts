@@ -10,7 +10,10 @@ import type { GenerateOptions } from './generate.ts';
 
 /** What a configuration file can contain: options of {@link GenerateOptions}, with paths relative to the file. */
 export type GeneratorConfig = Partial<
-  Pick<GenerateOptions, 'input' | 'output' | 'only' | 'openapi' | 'importExtension' | 'prune' | 'runtimeModule' | 'libraryModule'>
+  Pick<
+    GenerateOptions,
+    'input' | 'output' | 'only' | 'openapi' | 'importExtension' | 'prune' | 'runtimeModule' | 'libraryModule'
+  >
 >;
 
 /** The contents of a configuration file. */
@@ -55,7 +58,8 @@ function findConfig(cwd: string): string | undefined {
   const root = packageRoot(cwd);
   for (let folder = cwd; ; folder = dirname(folder)) {
     const found = CONFIG_NAMES.filter((name) => existsSync(join(folder, name)));
-    if (found.length > 1) throw new RpcError('INVALID_ARGUMENT', `${folder} has both ${found.join(' and ')}; keep one of them`);
+    if (found.length > 1)
+      throw new RpcError('INVALID_ARGUMENT', `${folder} has both ${found.join(' and ')}; keep one of them`);
     if (found[0] !== undefined) return join(folder, found[0]);
     if (folder === root) return undefined;
   }
@@ -92,13 +96,17 @@ async function importConfig(path: string): Promise<unknown> {
   url.searchParams.set('changed', String(statSync(path).mtimeMs));
   let exports: { readonly default?: unknown };
   try {
-    if (encodingOf(readFileSync(path)) !== 'utf-8') throw new Error('it is UTF-16, which Node.js cannot run: save it as UTF-8');
+    if (encodingOf(readFileSync(path)) !== 'utf-8')
+      throw new Error('it is UTF-16, which Node.js cannot run: save it as UTF-8');
     exports = await import(url.href);
   } catch (cause) {
     throw unreadable(path, cause);
   }
   if (exports.default !== undefined) return exports.default;
-  throw new RpcError('INVALID_ARGUMENT', `${basename(path)} has no default export: write 'export default { input: … }'`);
+  throw new RpcError(
+    'INVALID_ARGUMENT',
+    `${basename(path)} has no default export: write 'export default { input: … }'`,
+  );
 }
 
 function unreadable(path: string, cause: unknown): RpcError {
@@ -115,17 +123,27 @@ function toSettings(value: unknown, path: string): GeneratorConfig {
   for (const [key, setting] of Object.entries(value)) {
     const check = Object.hasOwn(CHECKS, key) ? CHECKS[key as keyof GeneratorConfig] : undefined;
     if (check === undefined)
-      throw new RpcError('INVALID_ARGUMENT', `unknown option '${key}' in ${name}. Known options: ${CONFIG_KEYS.join(', ')}`);
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `unknown option '${key}' in ${name}. Known options: ${CONFIG_KEYS.join(', ')}`,
+      );
     if (setting === undefined) continue;
     if (!check.isValid(setting))
-      throw new RpcError('INVALID_ARGUMENT', `'${key}' in ${name}: expected ${check.expected}, got ${JSON.stringify(setting)}`);
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `'${key}' in ${name}: expected ${check.expected}, got ${JSON.stringify(setting)}`,
+      );
     settings[key] = setting;
   }
   return settings;
 }
 
 /** The file's paths are relative to its folder; those of a run are relative to `cwd`. */
-function withPathsFrom(folder: string, cwd: string, { input, output, openapi, ...others }: GeneratorConfig): GeneratorConfig {
+function withPathsFrom(
+  folder: string,
+  cwd: string,
+  { input, output, openapi, ...others }: GeneratorConfig,
+): GeneratorConfig {
   const moved = (path: string): string => relative(cwd, resolve(folder, path)) || '.';
   const movedInput = (one: string): string => (one.startsWith('!') ? `!${moved(one.slice(1))}` : moved(one));
   return {
@@ -141,7 +159,10 @@ interface Check {
   isValid(value: unknown): boolean;
 }
 
-const text: Check = { expected: 'a string that is not empty', isValid: (value) => typeof value === 'string' && value !== '' };
+const text: Check = {
+  expected: 'a string that is not empty',
+  isValid: (value) => typeof value === 'string' && value !== '',
+};
 
 const CHECKS: Readonly<Record<keyof GeneratorConfig, Check>> = {
   input: {

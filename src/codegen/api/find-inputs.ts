@@ -10,7 +10,10 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
  */
 export function findInputs(inputs: readonly string[], cwd: string): readonly string[] {
   if (inputs.includes(''))
-    throw new RpcError('INVALID_ARGUMENT', 'an input is an empty string: name a definition file, a directory or a pattern');
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      'an input is an empty string: name a definition file, a directory or a pattern',
+    );
   const found = new Set<string>();
   for (const input of inputs.filter((input) => !input.startsWith('!'))) {
     const definitions = definitionsOf(input, cwd);
@@ -40,7 +43,9 @@ export function inputFolders(inputs: readonly string[], cwd: string): readonly s
 export function findVanished(inputs: readonly string[], cwd: string, found: readonly string[]): readonly string[] {
   const folders = new Set(found.map((path) => dirname(path)));
   return inputFolders(inputs, cwd)
-    .flatMap((folder) => readdirSync(folder).flatMap((name) => (name.endsWith('.rpc.lock.json') ? [join(folder, name)] : [])))
+    .flatMap((folder) =>
+      readdirSync(folder).flatMap((name) => (name.endsWith('.rpc.lock.json') ? [join(folder, name)] : [])),
+    )
     .map((lock) => toSlashes(lock.replace(/lock\.json$/u, 'ts')))
     .filter((path) => !existsSync(path) && (folders.has(dirname(path)) || includesPath(inputs, cwd, path)));
 }
@@ -157,7 +162,10 @@ function expandBraces(pattern: string): string[] {
 }
 
 /** The choices of the group that opens at `open`, and where it ends. */
-function braceGroup(pattern: string, open: number): { readonly choices: readonly string[]; readonly end: number } | undefined {
+function braceGroup(
+  pattern: string,
+  open: number,
+): { readonly choices: readonly string[]; readonly end: number } | undefined {
   const choices: string[] = [];
   let depth = 0;
   let start = open + 1;

@@ -49,7 +49,9 @@ interface Importer {
 function toImporter(file: string, base: ResolverFactory): Importer {
   const folder = dirname(file);
   // The files of an installed package are compiled with the options of the project.
-  const tsconfig = tsconfigFor(file.includes('/node_modules/') ? file.slice(0, file.indexOf('/node_modules/') + 1) : folder);
+  const tsconfig = tsconfigFor(
+    file.includes('/node_modules/') ? file.slice(0, file.indexOf('/node_modules/') + 1) : folder,
+  );
   const manifestPath = nearestFile(folder, 'package.json');
   const manifest = (manifestPath && parseConfig(manifestPath)) || {};
   const options = tsconfig?.options ?? {};
@@ -57,7 +59,8 @@ function toImporter(file: string, base: ResolverFactory): Importer {
   const resolution = String(options.moduleResolution ?? (module === 'preserve' ? 'bundler' : module)).toLowerCase();
   const isByPackage = /^node(?:next|1[6-9]|[2-9]\d)$/u.test(resolution);
   const isCommonJs =
-    file.endsWith('.cts') || (!file.endsWith('.mts') && (isByPackage ? manifest.type !== 'module' : module === 'commonjs'));
+    file.endsWith('.cts') ||
+    (!file.endsWith('.mts') && (isByPackage ? manifest.type !== 'module' : module === 'commonjs'));
   const common = ['types', ...strings(options.customConditions)];
   const conditions = [...common, isCommonJs ? 'require' : 'import', ...(resolution === 'bundler' ? [] : ['node'])];
   const resolvers = [
@@ -67,7 +70,16 @@ function toImporter(file: string, base: ResolverFactory): Importer {
     base.cloneWithOptions({ conditionNames: [...common, 'import', 'require', 'node'] }),
   ];
   const isNode10 = resolution === 'node10' || resolution === 'node';
-  return { folder, tsconfig, packageFolder: dirname(manifestPath ?? file), manifest, conditions, isNode10, resolvers, exists: existsSync };
+  return {
+    folder,
+    tsconfig,
+    packageFolder: dirname(manifestPath ?? file),
+    manifest,
+    conditions,
+    isNode10,
+    resolvers,
+    exists: existsSync,
+  };
 }
 
 /** What to resolve for a specifier, in the compiler's order. */
@@ -80,7 +92,12 @@ function candidatesFor(specifier: string, importer: Importer): readonly string[]
   // With `module: commonjs` alone, TypeScript 5 resolves as node10 and TypeScript 6 as a bundler.
   const { module, moduleResolution } = tsconfig.options;
   const mayBeNode10 = moduleResolution === undefined && String(module).toLowerCase() === 'commonjs';
-  return [...aliases, ...ownSources(specifier, importer, tsconfig), specifier, ...(mayBeNode10 ? inNodeModules(specifier, folder) : [])];
+  return [
+    ...aliases,
+    ...ownSources(specifier, importer, tsconfig),
+    specifier,
+    ...(mayBeNode10 ? inNodeModules(specifier, folder) : []),
+  ];
 }
 
 /** The same path below each of `rootDirs`. */
@@ -95,7 +112,9 @@ function aliasesOf(specifier: string, { folder, options }: Tsconfig): readonly s
   const [baseUrl] = strings(options.baseUrl);
   const match = matchPattern(options.paths, specifier);
   if (match === undefined) return baseUrl === undefined ? [] : [join(baseUrl, specifier)];
-  return strings(match.value).map((target) => resolve(baseUrl ?? String(options.pathsBase), match.fill(withConfigDir(target, folder))));
+  return strings(match.value).map((target) =>
+    resolve(baseUrl ?? String(options.pathsBase), match.fill(withConfigDir(target, folder))),
+  );
 }
 
 /** A file deep in a package, whatever its `exports` allow. */
@@ -118,12 +137,17 @@ function ownSources(
   return targetsOf(match.value, conditions).flatMap((target) => {
     if (!target.startsWith('./')) return [match.fill(target)];
     const path = resolve(packageFolder, match.fill(target));
-    const mirrored = outputs.filter((output) => isInside(path, output)).map((output) => join(rootDir, relative(output, path)));
+    const mirrored = outputs
+      .filter((output) => isInside(path, output))
+      .map((output) => join(rootDir, relative(output, path)));
     return [...mirrored.flatMap(sourcesOf).filter(exists), path];
   });
 }
 
-function matchOwnPackage(specifier: string, { name, imports, exports }: Importer['manifest']): PatternMatch | undefined {
+function matchOwnPackage(
+  specifier: string,
+  { name, imports, exports }: Importer['manifest'],
+): PatternMatch | undefined {
   if (specifier.startsWith('#')) return matchPattern(imports, specifier);
   if (typeof name !== 'string' || !`${specifier}/`.startsWith(`${name}/`)) return undefined;
   const hasSubpaths = entriesOf(exports).some(([key]) => key.startsWith('.'));
@@ -157,7 +181,8 @@ function matchPattern(table: unknown, name: string): PatternMatch | undefined {
   if (exact !== undefined) return { value: exact[1], fill: (target) => target };
   for (const [key, value] of entries.sort(([a], [b]) => b.indexOf('*') - a.indexOf('*') || b.length - a.length)) {
     const [prefix = '', suffix] = key.split('*');
-    if (suffix === undefined || name.length < key.length - 1 || !name.startsWith(prefix) || !name.endsWith(suffix)) continue;
+    if (suffix === undefined || name.length < key.length - 1 || !name.startsWith(prefix) || !name.endsWith(suffix))
+      continue;
     return { value, fill: (target) => target.split('*').join(name.slice(prefix.length, name.length - suffix.length)) };
   }
   return undefined;

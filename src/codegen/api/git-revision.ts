@@ -17,19 +17,26 @@ export interface Revision {
 export function openRevision(cwd: string, revision: string): Revision {
   const prefix = git(cwd, ['rev-parse', '--show-prefix']);
   if (prefix === undefined)
-    throw new RpcError('FAILED_PRECONDITION', `'${cwd}' is not in a git repository: compare with the lock file instead`);
+    throw new RpcError(
+      'FAILED_PRECONDITION',
+      `'${cwd}' is not in a git repository: compare with the lock file instead`,
+    );
   // An argument that begins with a dash would be an option.
-  const commit = revision.startsWith('-') ? '' : git(cwd, ['rev-parse', '--verify', '--quiet', `${revision}^{commit}`])?.trim();
+  const commit = revision.startsWith('-')
+    ? ''
+    : git(cwd, ['rev-parse', '--verify', '--quiet', `${revision}^{commit}`])?.trim();
   if (!commit) throw new RpcError('NOT_FOUND', `unknown git revision '${revision}': name a branch, a tag or a commit`);
   const texts = new Map<string, string | undefined>();
   const read = (path: string): string | undefined => {
     const inside = posix.join(prefix.trim(), toSlashes(relative(cwd, path)));
-    if (!texts.has(inside)) texts.set(inside, inside.startsWith('../') ? undefined : git(cwd, ['show', `${commit}:${inside}`]));
+    if (!texts.has(inside))
+      texts.set(inside, inside.startsWith('../') ? undefined : git(cwd, ['show', `${commit}:${inside}`]));
     const text = texts.get(inside);
     return text === undefined ? undefined : toPlainText(text);
   };
   const listed = git(cwd, ['ls-files', '-z', `--with-tree=${commit}`, '--', ':(top)*.rpc.ts']);
-  if (listed === undefined) throw new RpcError('FAILED_PRECONDITION', `git cannot list the files of '${revision}': check 'git status'`);
+  if (listed === undefined)
+    throw new RpcError('FAILED_PRECONDITION', `git cannot list the files of '${revision}': check 'git status'`);
   const definitions = listed.split('\0').flatMap((path) => (path === '' ? [] : [toSlashes(resolve(cwd, path))]));
   return { name: revision, definitions, read };
 }
@@ -37,12 +44,20 @@ export function openRevision(cwd: string, revision: string): Revision {
 /** What git prints, or `undefined` when it fails. */
 function git(cwd: string, args: readonly string[]): string | undefined {
   try {
-    return execFileSync('git', args, { cwd, encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'], maxBuffer: MAX_FILE_BYTES });
+    return execFileSync('git', args, {
+      cwd,
+      encoding: 'utf8',
+      stdio: ['ignore', 'pipe', 'ignore'],
+      maxBuffer: MAX_FILE_BYTES,
+    });
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException;
     if (code === 'ENOENT')
-      throw new RpcError('FAILED_PRECONDITION', 'git is not installed: install it, or compare with the lock file', { cause });
-    if (code === 'ENOBUFS') throw new RpcError('FAILED_PRECONDITION', 'a file in the git revision is larger than 16 MiB', { cause });
+      throw new RpcError('FAILED_PRECONDITION', 'git is not installed: install it, or compare with the lock file', {
+        cause,
+      });
+    if (code === 'ENOBUFS')
+      throw new RpcError('FAILED_PRECONDITION', 'a file in the git revision is larger than 16 MiB', { cause });
     return undefined;
   }
 }

@@ -12,5 +12,7 @@ export function importExtensionFor(folder: string): ImportExtension {
   if (options.allowImportingTsExtensions === true || options.rewriteRelativeImportExtensions === true) return 'ts';
   const module = String(options.module).toLowerCase();
   const byModule = module === 'preserve' ? 'bundler' : module === 'commonjs' ? 'node10' : '';
-  return ['bundler', 'node10', 'node'].includes(String(options.moduleResolution ?? byModule).toLowerCase()) ? 'none' : 'js';
+  return ['bundler', 'node10', 'node'].includes(String(options.moduleResolution ?? byModule).toLowerCase())
+    ? 'none'
+    : 'js';
 }

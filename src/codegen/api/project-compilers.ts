@@ -84,7 +84,8 @@ function projectKey(definition: string): string {
 function findTypeScript(definition: string): string | undefined {
   try {
     // Node.js remembers a failed lookup, and a watch must notice a later installation. Yarn's PnP has no such folder.
-    if (process.versions.pnp === undefined) return nearestFile(dirname(definition), 'node_modules/typescript/package.json');
+    if (process.versions.pnp === undefined)
+      return nearestFile(dirname(definition), 'node_modules/typescript/package.json');
     return createRequire(definition).resolve('typescript/package.json');
   } catch {
     // The caller says what to install.
@@ -146,7 +147,8 @@ function openClassic(project: Project): Compiler | Refusal {
       }),
     partsOf: (type: Classic.UnionType) => type.types,
     elementFlagsOf: (tuple: Classic.TupleTypeReference) => tuple.target.elementFlags,
-    indexSignaturesOf: (type: Classic.Type) => checker.getIndexInfosOfType(type).map((one) => ({ ...one, valueType: one.type })),
+    indexSignaturesOf: (type: Classic.Type) =>
+      checker.getIndexInfosOfType(type).map((one) => ({ ...one, valueType: one.type })),
     typesOf: (symbols: readonly Classic.Symbol[]) => symbols.map((symbol) => checker.getTypeOfSymbol(symbol)),
     declarationsOf: (symbol: Classic.Symbol) => symbol.declarations ?? [],
   };
@@ -183,7 +185,8 @@ function openNative(child: Native.API, project: Project): Compiler | Refusal {
     api,
     checker,
     fileOf: (path) => program.getSourceFile(nameOf(path)),
-    errorsOf: (file: NativeAst.SourceFile) => program.getSemanticDiagnostics(file.fileName).map((one) => ({ ...one, start: one.pos })),
+    errorsOf: (file: NativeAst.SourceFile) =>
+      program.getSemanticDiagnostics(file.fileName).map((one) => ({ ...one, start: one.pos })),
     partsOf: (type: Native.UnionType) => type.getTypes(),
     elementFlagsOf: (tuple: Native.TupleType) => tuple.getTarget().elementFlags,
     indexSignaturesOf: (type: Native.Type) => checker.getIndexInfosOfType(type),
@@ -214,7 +217,10 @@ function isUnreadableConfig({ code }: { readonly code: number }): boolean {
 }
 
 function badConfig(text: string): Refusal {
-  return { message: `TypeScript cannot read the project's tsconfig.json: ${text}`, hint: "fix the error that 'npx tsc --noEmit' shows" };
+  return {
+    message: `TypeScript cannot read the project's tsconfig.json: ${text}`,
+    hint: "fix the error that 'npx tsc --noEmit' shows",
+  };
 }
 
 const SOURCE = /\.[cm]?tsx?$/u;

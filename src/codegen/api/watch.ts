@@ -124,13 +124,20 @@ class DefinitionWatch {
   /** Watches the folders of inputs, of the files read last, and of `alsoWatch`. Returns whether one of them is new. */
   #watch(inputFolders: readonly string[]): boolean {
     const { alsoWatch = [] } = this.#options;
-    return this.#watchers.update(new Set([...inputFolders, ...[...this.#sources, ...alsoWatch].map((path) => folderAbove(resolve(path)))]));
+    return this.#watchers.update(
+      new Set([...inputFolders, ...[...this.#sources, ...alsoWatch].map((path) => folderAbove(resolve(path)))]),
+    );
   }
 
   /** Definitions and the files they import are TypeScript. Other changes matter only if they are folders. */
   #concerns(path: string): boolean {
     const { alsoWatch = [] } = this.#options;
-    if (path.endsWith('.ts') || this.#sources.has(path) || this.#watchers.has(path) || alsoWatch.some((other) => resolve(other) === path))
+    if (
+      path.endsWith('.ts') ||
+      this.#sources.has(path) ||
+      this.#watchers.has(path) ||
+      alsoWatch.some((other) => resolve(other) === path)
+    )
       return true;
     return isFolder(path);
   }

@@ -8,7 +8,9 @@ export interface Compiler {
   /** The members of a union or intersection, or the gaps of a template literal. */
   partsOf(type: CompilerType): readonly CompilerType[];
   elementFlagsOf(tuple: CompilerType): readonly number[];
-  indexSignaturesOf(type: CompilerType): readonly { readonly keyType: CompilerType; readonly valueType: CompilerType }[];
+  indexSignaturesOf(
+    type: CompilerType,
+  ): readonly { readonly keyType: CompilerType; readonly valueType: CompilerType }[];
   typesOf(symbols: readonly CompilerSymbol[]): readonly CompilerType[];
   declarationsOf(symbol: CompilerSymbol): readonly CompilerNode[];
 }

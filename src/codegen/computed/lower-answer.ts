@@ -78,7 +78,8 @@ class AnswerLowering {
 
   #lower(node: TypeNode, position: Position): TypeModel | undefined {
     const graph = this.#graph;
-    if (node.kind === 'nullable' || node.kind === 'undefinable' || !graph.contains(node, node)) return this.#body(node, position);
+    if (node.kind === 'nullable' || node.kind === 'undefinable' || !graph.contains(node, node))
+      return this.#body(node, position);
     const cycle =
       position.cycle && graph.contains(node, position.cycle.entry)
         ? position.cycle
@@ -100,7 +101,10 @@ class AnswerLowering {
     const { shapes } = this.#lowering;
     const members = (): readonly TypeModel[] => (type.target === undefined ? [] : [type.target]);
     const read = (): ShapeBody =>
-      (type.target?.kind === 'shape' ? shapes.bodyOf(type.target.shape) : undefined) ?? { kind: 'anyOf', members: members() };
+      (type.target?.kind === 'shape' ? shapes.bodyOf(type.target.shape) : undefined) ?? {
+        kind: 'anyOf',
+        members: members(),
+      };
     const standIn = shapes.create(this.#at(position), { expression: { parts: [] }, read, members });
     standIn.shape.isMixed = true;
     return standIn;
@@ -114,7 +118,9 @@ class AnswerLowering {
     if (node.kind === 'object') return this.#object(node, position);
     if (isNever(node)) return describedUnion(this.#lowering, [], this.#at(position));
     const nodes = node.kind === 'union' ? this.#graph.membersOf(node) : node.parts;
-    const parts = nodes.map((part, index) => this.#lower(part, within(position, SUFFIXES[node.kind]?.[index] ?? index + 1)));
+    const parts = nodes.map((part, index) =>
+      this.#lower(part, within(position, SUFFIXES[node.kind]?.[index] ?? index + 1)),
+    );
     return parts.includes(undefined) ? undefined : this.#compose(node, parts as readonly TypeModel[], position);
   }
 
@@ -130,7 +136,9 @@ class AnswerLowering {
         return { kind: 'record', value: first };
       case 'tuple': {
         const { required, hasRest } = node;
-        const items = parts.slice(0, hasRest ? -1 : undefined).map((item, index) => optionality(item, index >= required).type);
+        const items = parts
+          .slice(0, hasRest ? -1 : undefined)
+          .map((item, index) => optionality(item, index >= required).type);
         return { kind: 'tuple', items, rest: hasRest ? parts.at(-1) : undefined, required };
       }
       case 'template':
@@ -146,7 +154,10 @@ class AnswerLowering {
     const target = unionOf(this.#lowering, members, this.#at(position));
     if (owner === undefined) return target;
     const { node, scope, name } = owner;
-    const whole = this.#lowering.lowerName({ node: node.id, path: [node.id.name], args: [] }, { scope, inlineName: name });
+    const whole = this.#lowering.lowerName(
+      { node: node.id, path: [node.id.name], args: [] },
+      { scope, inlineName: name },
+    );
     return whole && target && { kind: 'alias', declaration: owner, target };
   }
 
@@ -154,7 +165,10 @@ class AnswerLowering {
     const properties = node.properties();
     const siblings = new Set(properties.map(({ name }) => name));
     if (properties.length === 0 && position.path.length > 0)
-      this.#warn(`'${this.#nameOf(position.path)}' has the type '{}', so none of its content is sent`, "use 'unknown' for any JSON value");
+      this.#warn(
+        `'${this.#nameOf(position.path)}' has the type '{}', so none of its content is sent`,
+        "use 'unknown' for any JSON value",
+      );
     // The keys may be the numbers of an enum.
     const numbers = [...siblings].filter((name) => String(Number(name)) === name).map(Number);
     if (numbers.length > 0) this.#compareWithSources({ kind: 'literals', values: numbers }, position.path);
@@ -162,12 +176,17 @@ class AnswerLowering {
     let rest: TypeModel | undefined;
     const select = (selection?: Selection): ObjectType => {
       const kept = properties.filter(({ name }) => selection?.keeps(name, true) ?? true);
-      for (const property of kept) if (!fields.has(property)) fields.set(property, this.#field({ property, siblings }, position));
+      for (const property of kept)
+        if (!fields.has(property)) fields.set(property, this.#field({ property, siblings }, position));
       rest ??= node.parts[0] && this.#lower(node.parts[0], within(position, 'Value'));
       if (rest !== undefined) this.#compareWithSources(rest, position.path);
       return { fields: kept.flatMap((property) => fields.get(property) ?? []), rest };
     };
-    return this.#lowering.shapes.create(this.#at(position), { expression: { parts: [] }, read: () => objectBody(select()), select });
+    return this.#lowering.shapes.create(this.#at(position), {
+      expression: { parts: [] },
+      read: () => objectBody(select()),
+      select,
+    });
   }
 
   #field(step: Step, outer: Position): Field | undefined {
@@ -176,7 +195,8 @@ class AnswerLowering {
     const position = { ...within(outer, toPascalCase(name)), path: [...outer.path, step] };
     if (isNever(node)) return this.#refuse(NO_VALUE, position.path);
     let type = keeps === 'type' ? this.#asDeclared(step.property, position) : this.#lower(node, position);
-    if (declared && keeps !== 'nothing') type = withLimits(this.#lowering, type, { file: declared.scope.file, tags: declared.limits });
+    if (declared && keeps !== 'nothing')
+      type = withLimits(this.#lowering, type, { file: declared.scope.file, tags: declared.limits });
     if (type === undefined) return undefined;
     if (keeps !== 'type') this.#compareWithSources(type, position.path);
     const at = rangeOf(this.#site.place.scope.file, this.#site.node);
@@ -186,7 +206,8 @@ class AnswerLowering {
   /** Reads a property from its declaration, because the compiler forgets `int32` and the limits of aliases. */
   #asDeclared({ declared, type: node }: PropertyNode, position: Position): TypeModel | undefined {
     const type =
-      declared?.annotation && this.#lowering.lower(declared.annotation, { scope: declared.scope, inlineName: position.place.inlineName });
+      declared?.annotation &&
+      this.#lowering.lower(declared.annotation, { scope: declared.scope, inlineName: position.place.inlineName });
     return type && unionOf(this.#lowering, [withoutAbsence(type), ...absentMembersOf(node)], this.#at(position));
   }
 
@@ -196,7 +217,10 @@ class AnswerLowering {
     if (lost.length === 0) return;
     const message = `'${this.#nameOf(path)}' is not checked for ${lost.map((limit) => `'${limit}'`).join(', ')}, which TypeScript does not carry into this type`;
     const key = path[0]?.property.name;
-    this.#warn(message, key === undefined ? 'write the resulting type' : `declare the property again: Omit<…, '${key}'> & { ${key}: … }`);
+    this.#warn(
+      message,
+      key === undefined ? 'write the resulting type' : `declare the property again: Omit<…, '${key}'> & { ${key}: … }`,
+    );
   }
 
   #warn(message: string, hint: string): void {
@@ -244,5 +268,13 @@ const SUFFIXES: Readonly<Partial<Record<TypeNode['kind'], readonly string[]>>> =
 /** A node is lowered once for each path to it. */
 const MAX_MODELS = 4 * MAX_NODES;
 
-const NO_VALUE: UnsendableNode = { kind: 'unsendable', reason: "has the type 'never'", hint: 'leave it out with Pick or Omit' };
-const BAD_TEMPLATE: UnsendableNode = { kind: 'unsendable', reason: 'has a template literal type without a pattern', hint: 'use string' };
+const NO_VALUE: UnsendableNode = {
+  kind: 'unsendable',
+  reason: "has the type 'never'",
+  hint: 'leave it out with Pick or Omit',
+};
+const BAD_TEMPLATE: UnsendableNode = {
+  kind: 'unsendable',
+  reason: 'has a template literal type without a pattern',
+  hint: 'use string',
+};

@@ -70,20 +70,28 @@ export class Outlines {
     this.#known.set(node, outline);
     if (statementStart !== undefined) outline.limits.push(...limitTagsBefore(scope, statementStart));
     const { id } = node as { readonly id?: Node | null };
-    this.#visit(node as Node, { outline, owner: id?.type === 'Identifier' ? id : { ...node, name: 'Enum' }, isInFunction: false });
+    this.#visit(node as Node, {
+      outline,
+      owner: id?.type === 'Identifier' ? id : { ...node, name: 'Enum' },
+      isInFunction: false,
+    });
     return outline;
   }
 
   #visit(node: Node, context: Context): void {
     const children = childrenOf(node);
     noteNumbers(node, children, context);
-    if (node.type === 'TSMappedType' && node.typeAnnotation) context.outline.replacements.push(...fixedScalarsOf(node.typeAnnotation));
+    if (node.type === 'TSMappedType' && node.typeAnnotation)
+      context.outline.replacements.push(...fixedScalarsOf(node.typeAnnotation));
     if (node.type === 'TSIndexedAccessType' && node.indexType.type === 'TSLiteralType')
       context.outline.lookups.push(String(literalValue(node.indexType.literal)));
     if (node.type === 'TSImportType') {
       const path = (node.qualifier && namePath(node.qualifier)) ?? [];
       for (const meaning of ['type', 'value'] as const)
-        this.#follow(this.#files.resolve(context.outline.scope, { path, meaning, specifier: node.source.value }), context.outline);
+        this.#follow(
+          this.#files.resolve(context.outline.scope, { path, meaning, specifier: node.source.value }),
+          context.outline,
+        );
     }
     const inner = node.type.includes('Function') ? { ...context, isInFunction: true } : context;
     const siblings = children.filter(isProperty).flatMap((child) => propertyNameOf(child) ?? []);
@@ -128,7 +136,17 @@ function limitTagsBefore({ file }: Scope, offset: number): readonly string[] {
 }
 
 function emptyOutline(node: Spanned, scope: Scope): Outline {
-  return { node, scope, limits: [], replacements: [], enums: [], uses: [], references: [], lookups: [], properties: [] };
+  return {
+    node,
+    scope,
+    limits: [],
+    replacements: [],
+    enums: [],
+    uses: [],
+    references: [],
+    lookups: [],
+    properties: [],
+  };
 }
 
 function sourceOf(found: Resolution): Source | undefined {
@@ -140,12 +158,16 @@ function sourceOf(found: Resolution): Source | undefined {
 /** The functions, classes and generic types of a package compute types. Only its other declarations hold models. */
 function isMachinery({ node, scope }: Source): boolean {
   const { type, typeParameters } = node as { readonly type?: string; readonly typeParameters?: unknown };
-  return scope.file.isInstalled && (Boolean(typeParameters) || type === 'TSDeclareFunction' || type === 'ClassDeclaration');
+  return (
+    scope.file.isInstalled && (Boolean(typeParameters) || type === 'TSDeclareFunction' || type === 'ClassDeclaration')
+  );
 }
 
 /** Whether an identifier declares a name or follows a dot, and so refers to nothing in scope. */
 function isDeclaredName(node: Node, parent: Node): boolean {
-  const { id, key, property, name, label, qualifier, params, computed } = parent as unknown as Readonly<Record<string, unknown>>;
+  const { id, key, property, name, label, qualifier, params, computed } = parent as unknown as Readonly<
+    Record<string, unknown>
+  >;
   if ('value' in parent && parent.value === node) return false;
   return (
     [id, name, label, qualifier, ...(computed ? [] : [key, property]), params].flat().includes(node) ||
@@ -174,7 +196,9 @@ function noteNumbers(node: Node, children: readonly Node[], { outline, owner }: 
       : node.type === 'VariableDeclarator' && node.init !== null
         ? [['value', literalValue(withoutAssertion(node.init))] as const]
         : children.filter(isProperty).map((child) => [propertyNameOf(child), literalOf(child)] as const);
-  const members = new Map(entries.flatMap(([name, value]) => (name !== undefined && typeof value === 'number' ? [[name, value]] : [])));
+  const members = new Map(
+    entries.flatMap(([name, value]) => (name !== undefined && typeof value === 'number' ? [[name, value]] : [])),
+  );
   if (members.size > 0 && entries.every(([, value]) => value !== undefined))
     outline.enums.push({ name: owner.name, at: rangeOf(outline.scope.file, owner), members });
 }

@@ -44,17 +44,27 @@ export class Provenance {
   docOf(step: Step): readonly string[] {
     if (step.property.declared?.doc.length) return step.property.declared.doc;
     const origins = this.#originsOf(step);
-    const first = origins.length === 1 ? origins[0] : origins.find(({ siblings }) => siblings.every((name) => step.siblings.has(name)));
+    const first =
+      origins.length === 1
+        ? origins[0]
+        : origins.find(({ siblings }) => siblings.every((name) => step.siblings.has(name)));
     if (first === undefined) return [];
     return docCommentBefore(first.value.scope.file, first.node.start).lines;
   }
 
   /** Compares the model of the value at a path with its sources. Returns the limits that it lacks, and the enums of its numbers. */
-  compare(type: TypeModel, path: readonly Step[]): { readonly lost: readonly string[]; readonly enums: readonly EnumModel[] } {
+  compare(
+    type: TypeModel,
+    path: readonly Step[],
+  ): { readonly lost: readonly string[]; readonly enums: readonly EnumModel[] } {
     const { limits, enums } = this.#marksAt(path, type);
     const parts = flatten(type);
-    const kept = parts.flatMap((part) => (part.kind === 'limited' ? Object.keys(part.limits).map((name) => `@${name}`) : []));
-    const numbers = parts.flatMap((part) => (part.kind === 'literals' ? part.values.filter((value) => typeof value === 'number') : []));
+    const kept = parts.flatMap((part) =>
+      part.kind === 'limited' ? Object.keys(part.limits).map((name) => `@${name}`) : [],
+    );
+    const numbers = parts.flatMap((part) =>
+      part.kind === 'literals' ? part.values.filter((value) => typeof value === 'number') : [],
+    );
     return {
       lost: limits.filter((limit) => !kept.includes(limit) && parts.some((part) => fits(limit, part))),
       enums: numbers.length === 0 ? [] : this.#enumsOf(numbers, enums),
@@ -77,7 +87,8 @@ export class Provenance {
     const partial = candidates.filter((model) => valuesOf(model).every((one) => numbers.includes(one)));
     if (covers(partial.flatMap(valuesOf))) return partial;
     return partial.filter(
-      ({ members }) => members.size > 1 && ![...this.outlines].some(({ lookups }) => lookups.some((name) => members.has(name))),
+      ({ members }) =>
+        members.size > 1 && ![...this.outlines].some(({ lookups }) => lookups.some((name) => members.has(name))),
     );
   }
 
@@ -91,9 +102,15 @@ export class Provenance {
     if (isPlain && own.length === 0) return this.#marked;
     const around = this.#follow([this.#root, ...origins.flat().map(({ value }) => value)], false);
     // A plain value that was declared as an object type is one of its properties.
-    const unwrapped = own.filter(({ node }) => isPlain && node.type === 'TSPropertySignature').map(({ value }) => value);
+    const unwrapped = own
+      .filter(({ node }) => isPlain && node.type === 'TSPropertySignature')
+      .map(({ value }) => value);
     const inside = this.#follow(unwrapped, true);
-    return marksOf(new Set([...around.outlines, ...inside.outlines]), [...own, ...around.properties, ...inside.properties]);
+    return marksOf(new Set([...around.outlines, ...inside.outlines]), [
+      ...own,
+      ...around.properties,
+      ...inside.properties,
+    ]);
   }
 
   /** Returns what some outlines name or look up, and with `entersObjects` also what their properties do. */
@@ -146,5 +163,7 @@ function fits(limit: string, type: TypeModel): boolean {
   const kind = type.kind === 'scalar' ? type.scalar : type.kind;
   if (limit === '@pattern') return kind === 'string';
   if (limit.endsWith('Length')) return /^(?:string|bytes|list|set|map|record|\w+Array)$/u.test(kind);
-  return limit.startsWith('@') ? kind === 'number' || kind === 'bigint' : kind === (limit.endsWith('64') ? 'bigint' : 'number');
+  return limit.startsWith('@')
+    ? kind === 'number' || kind === 'bigint'
+    : kind === (limit.endsWith('64') ? 'bigint' : 'number');
 }

@@ -35,13 +35,20 @@ export function nameOf(start: Site): string {
   const owner = own.some(isProperty)
     ? own.find((node) => node.type === 'TSInterfaceDeclaration' || node.type === 'TSTypeAliasDeclaration')
     : undefined;
-  return [owner?.id.name ?? subjectOf(sites[0] as Site), ...[...properties].flatMap((one) => propertyNameOf(one) ?? [])].join('.');
+  return [
+    owner?.id.name ?? subjectOf(sites[0] as Site),
+    ...[...properties].flatMap((one) => propertyNameOf(one) ?? []),
+  ].join('.');
 }
 
 /** The alias of a site, or what it is made from, such as `Product` in `z.infer<typeof Product>`. */
 function subjectOf({ node, place }: Site): string {
   const text = place.scope.file.source.text.slice(node.start, node.end);
-  const [, subject] = /\btypeof\s+([\w$]+(?:\.\w+)*)/u.exec(text) ?? /<\s*([\w$.]+)\s*[,>[]/u.exec(text) ?? /^([\w$.]+)/u.exec(text) ?? [];
+  const [, subject] =
+    /\btypeof\s+([\w$]+(?:\.\w+)*)/u.exec(text) ??
+    /<\s*([\w$.]+)\s*[,>[]/u.exec(text) ??
+    /^([\w$.]+)/u.exec(text) ??
+    [];
   return place.naming?.declaration.name ?? subject ?? place.inlineName;
 }
 
@@ -74,11 +81,18 @@ function isWritten({ node }: Site): boolean {
 
 /** Tools such as Prisma write declaration files, or turn the checks off. */
 export function isHandwritten({ isInput, isInstalled, isAmbient, comments }: DefinitionFile): boolean {
-  return isInput || !(isInstalled || isAmbient || comments.some(({ value }) => value.trimStart().startsWith('@ts-nocheck')));
+  return (
+    isInput || !(isInstalled || isAmbient || comments.some(({ value }) => value.trimStart().startsWith('@ts-nocheck')))
+  );
 }
 
 function syntaxOf({ node }: Site): Node {
   return node as Node;
 }
 
-const DERIVING_SYNTAX: ReadonlySet<string> = new Set(['TSIndexedAccessType', 'TSTypeOperator', 'TSIntersectionType', 'TSTypeQuery']);
+const DERIVING_SYNTAX: ReadonlySet<string> = new Set([
+  'TSIndexedAccessType',
+  'TSTypeOperator',
+  'TSIntersectionType',
+  'TSTypeQuery',
+]);

@@ -58,7 +58,9 @@ export class TypeGraph {
 
   /** The distinct members of a union, by rank. */
   membersOf({ parts }: TypeNode): readonly TypeNode[] {
-    return [...new Map(parts.map((part) => [this.rankOf(part), part]))].sort(([a], [b]) => a - b).map(([, part]) => part);
+    return [...new Map(parts.map((part) => [this.rankOf(part), part]))]
+      .sort(([a], [b]) => a - b)
+      .map(([, part]) => part);
   }
 
   /** Whether `outer` contains a type that equals `inner`, at any depth. */
@@ -78,7 +80,9 @@ export function presentPart(node: TypeNode): TypeNode {
 
 /** The wrappers that {@link presentPart} removes. */
 export function wrappersOf(node: TypeNode): readonly ('nullable' | 'undefinable')[] {
-  return node.kind === 'nullable' || node.kind === 'undefinable' ? [node.kind, ...wrappersOf(node.parts[0] as TypeNode)] : [];
+  return node.kind === 'nullable' || node.kind === 'undefinable'
+    ? [node.kind, ...wrappersOf(node.parts[0] as TypeNode)]
+    : [];
 }
 
 export function isNever({ kind, parts }: TypeNode): boolean {
@@ -134,7 +138,9 @@ function labelOf(node: TypeNode): string {
   if (node.kind !== 'object') return JSON.stringify({ ...node, parts: undefined });
   const properties = node.properties();
   const declarations = properties.map(({ keeps, declared, type }) =>
-    keeps === 'nothing' ? [] : [declared?.text, declared?.limits.map(({ name, text }) => [name, text]), wrappersOf(type)],
+    keeps === 'nothing'
+      ? []
+      : [declared?.text, declared?.limits.map(({ name, text }) => [name, text]), wrappersOf(type)],
   );
   // Equal annotations may mean different types in different files. Their paths come last, so that they seldom decide an order.
   const files = properties.map(({ keeps, declared }) => (keeps === 'type' ? declared?.scope.file.source.path : ''));

@@ -45,7 +45,8 @@ export class TypeReader {
   #content(type: CompilerType): TypeNode {
     const { checker, partsOf } = this.#compiler;
     if (this.#is(type, 'Any') && type !== checker.getAnyType()) return UNRESOLVED;
-    if (this.#is(type, 'Any', 'Unknown')) return { kind: 'scalar', parts: [], type: { kind: 'scalar', scalar: 'json', isUnknown: true } };
+    if (this.#is(type, 'Any', 'Unknown'))
+      return { kind: 'scalar', parts: [], type: { kind: 'scalar', scalar: 'json', isUnknown: true } };
     const plain = SCALARS.find(([flag]) => this.#is(type, flag));
     if (plain !== undefined) return scalarNode(plain[1]);
     if (this.#is(type, 'Union', 'Never', 'Null', 'Undefined', 'Void')) return this.#union(type);
@@ -63,7 +64,12 @@ export class TypeReader {
   }
 
   #literal(type: CompilerType): TypeNode {
-    const literals = (value: LiteralValue, owner?: Declaration): TypeNode => ({ kind: 'literals', parts: [], values: [value], owner });
+    const literals = (value: LiteralValue, owner?: Declaration): TypeNode => ({
+      kind: 'literals',
+      parts: [],
+      values: [value],
+      owner,
+    });
     if (this.#is(type, 'StringLiteral')) return literals(String(type.value));
     if (this.#is(type, 'NumberLiteral')) {
       const symbol = this.#is(type, 'EnumLiteral') ? type.getSymbol() : undefined;
@@ -75,7 +81,9 @@ export class TypeReader {
 
   #union(type: CompilerType): TypeNode {
     const has = (...flags: TypeFlag[]): boolean => this.#membersOf(type).some((member) => this.#is(member, ...flags));
-    const parts = mergeLiterals(this.#presentMembersOf(type).map((member) => this.read(member))).filter((part) => !isNever(part));
+    const parts = mergeLiterals(this.#presentMembersOf(type).map((member) => this.read(member))).filter(
+      (part) => !isNever(part),
+    );
     let node: TypeNode = parts.length === 1 ? (parts[0] as TypeNode) : { kind: 'union', parts };
     if (has('Null')) node = parts.length === 0 ? scalarNode('null') : { kind: 'nullable', parts: [node] };
     return has('Undefined', 'Void') ? { kind: 'undefinable', parts: [node] } : node;
@@ -102,9 +110,12 @@ export class TypeReader {
     if (name === 'Date' && hasMethod('getTime')) return scalarNode('date');
     if (name === 'Uint8Array') return scalarNode('bytes');
     if (isTypedArrayName(name)) return scalarNode(name);
-    if (/^(?:Readonly)?Map$/u.test(name) && hasMethod('has')) return { kind: 'map', parts: this.#typeArguments(type, 2) };
-    if (/^(?:Readonly)?Set$/u.test(name) && hasMethod('has')) return { kind: 'set', parts: this.#typeArguments(type, 1) };
-    const item = checker.isArrayType(type) || (hasMethod('concat') && hasMethod('map')) ? whole.getNumberIndexType() : undefined;
+    if (/^(?:Readonly)?Map$/u.test(name) && hasMethod('has'))
+      return { kind: 'map', parts: this.#typeArguments(type, 2) };
+    if (/^(?:Readonly)?Set$/u.test(name) && hasMethod('has'))
+      return { kind: 'set', parts: this.#typeArguments(type, 1) };
+    const item =
+      checker.isArrayType(type) || (hasMethod('concat') && hasMethod('map')) ? whole.getNumberIndexType() : undefined;
     return item && { kind: 'list', parts: [this.read(item)] };
   }
 
@@ -114,7 +125,8 @@ export class TypeReader {
     const all = checker.getPropertiesOfType(type);
     // The compiler keeps an intersection of conflicting objects, and only shows it as `never`.
     if (all.length === 0 && checker.typeToString(type) === 'never') return { kind: 'union', parts: [] };
-    if (all.some(({ flags }) => flags & api.SymbolFlags.Method)) return unsendable(`has methods, as a '${checker.typeToString(type)}'`);
+    if (all.some(({ flags }) => flags & api.SymbolFlags.Method))
+      return unsendable(`has methods, as a '${checker.typeToString(type)}'`);
     const signatures = indexSignaturesOf(type);
     const index = signatures.find(({ keyType }) => isString(this.read(keyType)));
     if (signatures.some(({ valueType }) => valueType !== index?.valueType))
@@ -139,7 +151,9 @@ export class TypeReader {
     const { api, declarationsOf } = this.#compiler;
     const { name, flags } = symbol;
     const optional = (flags & api.SymbolFlags.Optional) !== 0;
-    const type = INHERITED_NAMES.has(name) ? unsendable('has a name that every object has', 'under another name') : this.read(actual);
+    const type = INHERITED_NAMES.has(name)
+      ? unsendable('has a name that every object has', 'under another name')
+      : this.read(actual);
     if (isNever(presentPart(type)) && (optional || !isNever(type))) return undefined;
     const [declaration, other] = declarationsOf(symbol);
     const declared = other === undefined ? this.#locate(declaration, propertyAt) : undefined;
@@ -149,9 +163,12 @@ export class TypeReader {
       return { ...property, keeps: declared.limits.length > 0 ? 'tags' : 'nothing' };
     const written = this.#compiler.checker.getTypeFromTypeNode(declaration.type);
     const [before, now] = [this.#presentMembersOf(written), this.#presentMembersOf(actual)];
-    if (now.length > 0 && before.length === now.length && before.every((one) => now.includes(one))) return { ...property, keeps: 'type' };
+    if (now.length > 0 && before.length === now.length && before.every((one) => now.includes(one)))
+      return { ...property, keeps: 'type' };
     const fitsTags =
-      declared.limits.length > 0 && presentPart(type).parts.length > 0 && presentPart(this.read(written)).kind === presentPart(type).kind;
+      declared.limits.length > 0 &&
+      presentPart(type).parts.length > 0 &&
+      presentPart(this.read(written)).kind === presentPart(type).kind;
     return { ...property, keeps: fitsTags ? 'tags' : 'nothing' };
   }
 
@@ -202,7 +219,12 @@ function scalarNode(name: Scalar): TypeNode {
 }
 
 function unsendable(reason: string, instead = 'as plain data, such as a string or Json'): TypeNode {
-  return { kind: 'unsendable', parts: [], reason, hint: `leave it out with Pick or Omit; if callers need it, add it again ${instead}` };
+  return {
+    kind: 'unsendable',
+    parts: [],
+    reason,
+    hint: `leave it out with Pick or Omit; if callers need it, add it again ${instead}`,
+  };
 }
 
 /** The reason why a function cannot be sent. */

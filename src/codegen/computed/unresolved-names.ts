@@ -29,7 +29,9 @@ export class UnresolvedNames {
       if (this.#sound.has(outline)) continue;
       const { file } = outline.scope;
       const failure =
-        this.#missingModule(file) ?? this.#circularType(outline) ?? outline.uses.flatMap((use) => this.#check(file, use) ?? [])[0];
+        this.#missingModule(file) ??
+        this.#circularType(outline) ??
+        outline.uses.flatMap((use) => this.#check(file, use) ?? [])[0];
       if (failure !== undefined) return failure;
       this.#sound.add(outline);
     }
@@ -42,7 +44,9 @@ export class UnresolvedNames {
   }
 
   #circularType({ scope: { file }, node }: Outline): Failure | undefined {
-    const error = this.#errorsOf(file).find(({ code, start }) => CIRCULAR.has(code) && start >= node.start && start < node.end);
+    const error = this.#errorsOf(file).find(
+      ({ code, start }) => CIRCULAR.has(code) && start >= node.start && start < node.end,
+    );
     return error && { ...reported(file, error), hint: 'annotate the type where the declaration refers to itself' };
   }
 
@@ -50,7 +54,9 @@ export class UnresolvedNames {
     const specifier = file.scope.imports.get(use.first)?.specifier;
     const error = this.#errorsOf(file).find(
       ({ code, start }) =>
-        start >= use.start && start < use.end && (MISSING_NAME.has(code) || (!use.isInFunction && MISSING_MEMBER.has(code))),
+        start >= use.start &&
+        start < use.end &&
+        (MISSING_NAME.has(code) || (!use.isInFunction && MISSING_MEMBER.has(code))),
     );
     if (error !== undefined) return reported(file, error);
     if (specifier === undefined || this.#isResolved(file, use)) return undefined;
@@ -81,7 +87,8 @@ export class UnresolvedNames {
     const { path, text } = file.source;
     const node = file.isAmbient || file.isInstalled ? undefined : this.#compiler.fileOf(path);
     const errors = (node === undefined ? [] : this.#compiler.errorsOf(node)).filter(
-      ({ code, start, end }) => !MISSING_MODULE.has(code) || !this.#compilers.isGenerated(path, text.slice(start + 1, end - 1)),
+      ({ code, start, end }) =>
+        !MISSING_MODULE.has(code) || !this.#compilers.isGenerated(path, text.slice(start + 1, end - 1)),
     );
     this.#errors.set(file, errors);
     return errors;
@@ -89,11 +96,16 @@ export class UnresolvedNames {
 }
 
 function reported(file: DefinitionFile, error: CompilerError): Failure {
-  return { at: rangeOf(file, error), message: `a computed type needs this file, where TypeScript reports: ${error.text}`, hint: HINT };
+  return {
+    at: rangeOf(file, error),
+    message: `a computed type needs this file, where TypeScript reports: ${error.text}`,
+    hint: HINT,
+  };
 }
 
 const HINT = 'check the name and the path, and install or build what is missing';
-const GENERATED_HINT = 'run the tool that writes that file first; if it is rpcnet-gen, import the name from where it is declared';
+const GENERATED_HINT =
+  'run the tool that writes that file first; if it is rpcnet-gen, import the name from where it is declared';
 
 /** The compiler's codes for what it cannot find. */
 const MISSING_MODULE: ReadonlySet<number> = new Set([2307, 2792, 2834, 2835]);

@@ -14,18 +14,23 @@ export function emitClient(file: FileWriter): void {
     file.line(`#connection: ${file.runtimeType('Client')} | undefined;`);
     file.line();
     const example = file.isLegacy ? 'a cluster client' : '`workers.channel()`';
-    file.doc([`@param channel makes the calls, for example a \`Client\` or ${example}. Closing this client leaves it open.`]);
+    file.doc([
+      `@param channel makes the calls, for example a \`Client\` or ${example}. Closing this client leaves it open.`,
+    ]);
     file.block(`constructor(channel: ${file.runtimeType('Channel')}) {`, () =>
       file.line(`this.#channel = ${file.isLegacy ? 'channel' : file.call('expectChannel', 'channel')};`),
     );
     file.line();
     file.doc(['Connects to one server. Close the client to close the connection.']);
-    file.block(`static async connect(address: string, options?: ${file.optionsType('ClientOptions')}): Promise<${className}> {`, () => {
-      file.line(`const connection = await ${file.runtime('Client')}.connect(address, options);`);
-      file.line(`const client = new ${className}(connection);`);
-      file.line('client.#connection = connection;');
-      file.line('return client;');
-    });
+    file.block(
+      `static async connect(address: string, options?: ${file.optionsType('ClientOptions')}): Promise<${className}> {`,
+      () => {
+        file.line(`const connection = await ${file.runtime('Client')}.connect(address, options);`);
+        file.line(`const client = new ${className}(connection);`);
+        file.line('client.#connection = connection;');
+        file.line('return client;');
+      },
+    );
     for (const method of methods) {
       file.line();
       emitMethod(file, method);
@@ -63,7 +68,12 @@ function emitMethod(file: FileWriter, method: MethodModel): void {
     argument = file.call('withParameters', `{ ${entries.join(', ')} }`, local);
     resumed = `{ ${[...upload.parameters.map((one) => `${propertyKey(one.name)}: ${file.fieldText(one)}`), `${propertyKey(stream.name)}: ${source}`].join('; ')} }`;
     const given = [...entries, propertyKey(stream.name) === local ? local : `${propertyKey(stream.name)}: ${local}`];
-    if (streams) options = file.call('resumingUpload', `{ name: ${quote(stream.name)}, given: { ${given.join(', ')} } }`, 'options');
+    if (streams)
+      options = file.call(
+        'resumingUpload',
+        `{ name: ${quote(stream.name)}, given: { ${given.join(', ')} } }`,
+        'options',
+      );
   } else if (request.kind === 'stream') {
     argument = locals.claim(request.name);
     parameters.push(`${argument}: ${file.runtimeType('StreamSource')}<${file.typeText(request.item)}>`);
@@ -80,7 +90,9 @@ function emitMethod(file: FileWriter, method: MethodModel): void {
     if (second) resumed = `{ ${request.parameters.map((parameter) => memberText(file, parameter)).join('; ')} }`;
     else if (first && streams) options = `${file.runtime('resumingBy')}(${quote(first.name)}, options)`;
   }
-  parameters.push(`options?: ${streams ? file.optionsType('StreamOptions', `<${resumed}, ${type}>`) : file.optionsType('CallOptions')}`);
+  parameters.push(
+    `options?: ${streams ? file.optionsType('StreamOptions', `<${resumed}, ${type}>`) : file.optionsType('CallOptions')}`,
+  );
   const descriptor = propertyAccess(file.sibling(`${file.names.prefix}Methods`, 'codec'), name);
   file.doc(method.doc);
   file.block(`${propertyKey(name)}(${parameters.join(', ')}): ${result} {`, () =>

@@ -28,7 +28,11 @@ export function emitErrors(file: FileWriter, error: TypeModel): void {
 }
 
 /** One maker for each member of a union, named after its tag. */
-function emitMakers(file: FileWriter, { discriminant, variants }: Extract<ShapeBody, { kind: 'union' }>, type: string): void {
+function emitMakers(
+  file: FileWriter,
+  { discriminant, variants }: Extract<ShapeBody, { kind: 'union' }>,
+  type: string,
+): void {
   const { prefix, service } = file.names;
   const keys = makerKeys(variants.map(({ tag }) => String(tag)));
   const options = `options?: ${file.optionsType('TypedErrorOptions')}`;
@@ -37,7 +41,8 @@ function emitMakers(file: FileWriter, { discriminant, variants }: Extract<ShapeB
     variants.forEach(({ tag, fields }, index) => {
       const isOptional = fields.every((field) => field.optional);
       const member = `Extract<${type}, { ${propertyKey(discriminant)}: ${literalText(tag)} }>`;
-      const fieldsText = (): string => (service.isUntyped === true ? `Omit<${member}, ${quote(discriminant)}>` : file.structText(fields));
+      const fieldsText = (): string =>
+        service.isUntyped === true ? `Omit<${member}, ${quote(discriminant)}>` : file.structText(fields);
       const parameters = fields.length === 0 ? options : `fields${isOptional ? '?' : ''}: ${fieldsText()}, ${options}`;
       file.line(`readonly ${keys[index]}: (${parameters}) => ${file.runtimeType('TypedError')}<${member}>;`);
     });
@@ -63,12 +68,16 @@ function emitMakers(file: FileWriter, { discriminant, variants }: Extract<ShapeB
 function makerKeys(tags: readonly string[]): readonly string[] {
   const names = tags.map(toCamelCase);
   // In a literal a plain `__proto__` would set what the object inherits from.
-  return (new Set(names).size === tags.length ? names : tags).map((name) => (name === '__proto__' ? "['__proto__']" : propertyKey(name)));
+  return (new Set(names).size === tags.length ? names : tags).map((name) =>
+    name === '__proto__' ? "['__proto__']" : propertyKey(name),
+  );
 }
 
 function toCamelCase(tag: string): string {
   const words = tag.split(/[^A-Za-z0-9]+/u).filter((word) => word !== '');
   const spelled = words.map((word) => (word === word.toUpperCase() ? word.toLowerCase() : word));
-  const joined = spelled.map((word, index) => word.slice(0, 1)[index === 0 ? 'toLowerCase' : 'toUpperCase']() + word.slice(1)).join('');
+  const joined = spelled
+    .map((word, index) => word.slice(0, 1)[index === 0 ? 'toLowerCase' : 'toUpperCase']() + word.slice(1))
+    .join('');
   return joined === '' ? tag : joined;
 }

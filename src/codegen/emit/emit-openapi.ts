@@ -52,7 +52,10 @@ export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
         ...operation,
         requestBody: { required: true, content: { 'application/json': { schema: schemas.ofFields(parameters) } } },
       };
-      const inQuery = { operationId: `${operation.operationId}.get`, parameters: parameters.map((one) => queryParameter(one, schemas)) };
+      const inQuery = {
+        operationId: `${operation.operationId}.get`,
+        parameters: parameters.map((one) => queryParameter(one, schemas)),
+      };
       paths[path] = method.safe ? { get: { ...operation, ...inQuery }, post } : { post };
     }
   }
@@ -70,12 +73,18 @@ export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
 /** A JSON schema, or another part of the document. Keys with the value `undefined` are not written. */
 type JsonSchema = Readonly<Record<string, unknown>>;
 
-function operationOf(service: ServiceModel, method: MethodModel, schemas: Schemas): JsonSchema & { readonly operationId: string } {
+function operationOf(
+  service: ServiceModel,
+  method: MethodModel,
+  schemas: Schemas,
+): JsonSchema & { readonly operationId: string } {
   const { response, kind } = method;
   const schema = response && schemas.of(response);
   const base = { $ref: '#/components/schemas/RpcError' };
   // Generators of clients drop keywords beside a `$ref`.
-  const error = service.error ? { allOf: [base, { type: 'object', properties: { details: schemas.of(service.error) } }] } : base;
+  const error = service.error
+    ? { allOf: [base, { type: 'object', properties: { details: schemas.of(service.error) } }] }
+    : base;
   const success =
     kind === 'serverStreaming' || kind === 'bidirectional'
       ? { 200: eventStreamOf(schema ?? { type: 'null' }) }
@@ -97,7 +106,10 @@ function uploadRequestOf(
   schemas: Schemas,
 ): JsonSchema {
   const file = { type: 'string', format: 'binary' };
-  const fields = schemas.ofFields(parameters) as { readonly properties: JsonSchema; readonly required?: readonly string[] };
+  const fields = schemas.ofFields(parameters) as {
+    readonly properties: JsonSchema;
+    readonly required?: readonly string[];
+  };
   const { properties, required = [] } = fields;
   const form = { ...fields, properties: { ...properties, [stream.name]: file }, required: [...required, stream.name] };
   const needed = required.length === 0 ? '' : ` Required either way: ${required.join(', ')}.`;
@@ -124,7 +136,11 @@ function eventStreamOf(item: JsonSchema): JsonSchema {
     properties: { event: { const: name }, data: { ...data, contentSchema } },
     required: name === 'message' ? ['data'] : ['event', 'data'],
   });
-  const events = [event('message', item), event('end', { type: 'object' }), event('error', { $ref: '#/components/schemas/RpcError' })];
+  const events = [
+    event('message', item),
+    event('end', { type: 'object' }),
+    event('error', { $ref: '#/components/schemas/RpcError' }),
+  ];
   return {
     description: 'Server-sent events: one for each item, with JSON as its data. The last event is `end` or `error`.',
     content: { 'text/event-stream': { schema: { type: 'string' }, 'x-itemSchema': { oneOf: events } } },
@@ -147,7 +163,9 @@ function withoutNull(type: TypeModel): TypeModel {
 }
 
 function isScalar(type: TypeModel): boolean {
-  return type.kind === 'literals' || (type.kind === 'scalar' && type.scalar !== 'json' && !isTypedArrayName(type.scalar));
+  return (
+    type.kind === 'literals' || (type.kind === 'scalar' && type.scalar !== 'json' && !isTypedArrayName(type.scalar))
+  );
 }
 
 /** Writes types as JSON schemas. Named ones are components. */
@@ -166,7 +184,9 @@ class Schemas {
       case 'set':
         return { type: 'array', items: this.of(type.item) };
       case 'map':
-        return hasTextKeys(type) ? { type: 'object', additionalProperties: this.of(type.value) } : this.#pairs(type.key, type.value);
+        return hasTextKeys(type)
+          ? { type: 'object', additionalProperties: this.of(type.value) }
+          : this.#pairs(type.key, type.value);
       case 'record':
         return { type: 'object', additionalProperties: this.of(type.value) };
       case 'tuple':
@@ -181,7 +201,10 @@ class Schemas {
       case 'alias':
         return this.#alias(type);
       case 'shape':
-        return this.#component(keyOf(type.shape), type.shape.name, () => ({ ...this.#body(type.shape), ...docOf(type.shape.declaration) }));
+        return this.#component(keyOf(type.shape), type.shape.name, () => ({
+          ...this.#body(type.shape),
+          ...docOf(type.shape.declaration),
+        }));
     }
   }
 
@@ -209,20 +232,30 @@ class Schemas {
     if (bare.kind === 'scalar') return { ...scalarSchema(bare.scalar, limits), ...patternsOf(layers) };
     const isList = bare.kind === 'list' || bare.kind === 'set' || (bare.kind === 'map' && !hasTextKeys(bare));
     const { minLength: least, maxLength: most } = limits;
-    return { ...this.of(type.inner), ...(isList ? { minItems: least, maxItems: most } : { minProperties: least, maxProperties: most }) };
+    return {
+      ...this.of(type.inner),
+      ...(isList ? { minItems: least, maxItems: most } : { minProperties: least, maxProperties: most }),
+    };
   }
 
   #body({ body }: Shape): JsonSchema {
-    if (body?.kind === 'anyOf') return body.members.length === 0 ? { not: {} } : { anyOf: body.members.map((member) => this.of(member)) };
+    if (body?.kind === 'anyOf')
+      return body.members.length === 0 ? { not: {} } : { anyOf: body.members.map((member) => this.of(member)) };
     if (body?.kind === 'open') return { ...this.ofFields(body.fields), additionalProperties: this.of(body.rest) };
     if (body?.kind !== 'union') return this.ofFields(body?.fields ?? []);
-    return { oneOf: body.variants.map(({ tag, fields }) => this.ofFields(fields, { [body.discriminant]: { const: literalJson(tag) } })) };
+    return {
+      oneOf: body.variants.map(({ tag, fields }) =>
+        this.ofFields(fields, { [body.discriminant]: { const: literalJson(tag) } }),
+      ),
+    };
   }
 
   /** Generic aliases are written out: each use is another type. */
   #alias({ declaration, expression, target }: AliasModel): JsonSchema {
     const write = (): JsonSchema => ({ ...(target && this.of(target)), ...docOf(declaration) });
-    return expression === undefined && declaration !== undefined ? this.#component(declaration, declaration.name, write) : write();
+    return expression === undefined && declaration !== undefined
+      ? this.#component(declaration, declaration.name, write)
+      : write();
   }
 
   #component(key: Declaration | string, name: string, write: () => JsonSchema): JsonSchema {
@@ -237,7 +270,10 @@ class Schemas {
   }
 
   #pairs(key: TypeModel, value: TypeModel): JsonSchema {
-    return { type: 'array', items: { type: 'array', prefixItems: [this.of(key), this.of(value)], minItems: 2, maxItems: 2 } };
+    return {
+      type: 'array',
+      items: { type: 'array', prefixItems: [this.of(key), this.of(value)], minItems: 2, maxItems: 2 },
+    };
   }
 
   #tuple({ items, required, rest }: TupleModel): JsonSchema {
@@ -254,11 +290,13 @@ class Schemas {
 /** Each service has its own copy of a type. Copies share their name and their place in the source. */
 function keyOf(shape: Shape): Declaration | string {
   const { declaration, at } = shape;
-  const places = [at, ...(shape.expression?.parts ?? []).flatMap(shapesIn).map((part) => part.at)].map(({ file, start }) => [
-    file.path,
-    start,
-  ]);
-  return declaration ?? JSON.stringify([places, shape.name, typeText({ kind: 'shape', shape }, AS_DEFINED), bodyText(shape, AS_DEFINED)]);
+  const places = [at, ...(shape.expression?.parts ?? []).flatMap(shapesIn).map((part) => part.at)].map(
+    ({ file, start }) => [file.path, start],
+  );
+  return (
+    declaration ??
+    JSON.stringify([places, shape.name, typeText({ kind: 'shape', shape }, AS_DEFINED), bodyText(shape, AS_DEFINED)])
+  );
 }
 
 function hasTextKeys({ key }: Extract<TypeModel, { kind: 'map' }>): boolean {
@@ -363,13 +401,18 @@ function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
       return bigintSchema(0n, 2n ** 64n - 1n, limits);
     default: {
       const [least, most] = INTEGER_RANGES[scalar];
-      return { type: 'integer', minimum: Math.max(least, limits.min ?? least), maximum: Math.min(most, limits.max ?? most) };
+      return {
+        type: 'integer',
+        minimum: Math.max(least, limits.min ?? least),
+        maximum: Math.min(most, limits.max ?? most),
+      };
     }
   }
 }
 
 /** In prose, because with a union of number and text, generated clients could not compute with any number. */
-const NUMBERS = 'JSON has no NaN and no infinities, so such a number is sent as the text "NaN", "Infinity" or "-Infinity".';
+const NUMBERS =
+  'JSON has no NaN and no infinities, so such a number is sent as the text "NaN", "Infinity" or "-Infinity".';
 
 /** Text, because JSON numbers lose digits. Those that lose none may be sent as numbers. */
 function bigintSchema(least: bigint | undefined, most: bigint | undefined, { min, max }: Limits): JsonSchema {

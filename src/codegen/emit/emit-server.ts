@@ -18,16 +18,19 @@ export function emitServer(file: FileWriter): void {
   });
   file.line();
   file.doc([`Combines ${name} with its handler. Pass the result to \`server.register\`.`]);
-  file.block(`export function ${prefix}Service(handler: ${stem}Handler): ${file.runtimeType('ServiceRegistration')} {`, () => {
-    const entries = (): void => {
-      for (const method of methods) emitRegistration(file, method);
-    };
-    const registration = (): void => {
-      file.line(`name: ${quote(name)},`);
-      file.block('methods: [', entries, '],');
-    };
-    file.block('return {', registration, '};');
-  });
+  file.block(
+    `export function ${prefix}Service(handler: ${stem}Handler): ${file.runtimeType('ServiceRegistration')} {`,
+    () => {
+      const entries = (): void => {
+        for (const method of methods) emitRegistration(file, method);
+      };
+      const registration = (): void => {
+        file.line(`name: ${quote(name)},`);
+        file.block('methods: [', entries, '],');
+      };
+      file.block('return {', registration, '};');
+    },
+  );
   file.line();
   file.doc([`A server for ${name}. To serve several services, register each of them with a \`Server\`.`]);
   file.block(`export class ${stem}Server extends ${file.runtime('Server')} {`, () => {
@@ -70,7 +73,9 @@ function emitRegistration(file: FileWriter, method: MethodModel): void {
           `  ${file.call('splitParameters', 'requests', `(request, items) => ${call}(${values.join(', ')}, items, context)`)},`,
         );
       }
-      return file.line(`handle: (requests: AsyncIterableIterator<${file.typeText(request.item)}>, context) => ${call}(requests, context),`);
+      return file.line(
+        `handle: (requests: AsyncIterableIterator<${file.typeText(request.item)}>, context) => ${call}(requests, context),`,
+      );
     }
     if (request.parameters.length === 0) return file.line(`handle: (_request: void, context) => ${call}(context),`);
     const type = file.siblingType(file.names.parameters(method), 'codec');

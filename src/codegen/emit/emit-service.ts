@@ -45,7 +45,12 @@ export function emitService(service: ServiceModel, options: EmitOptions): readon
   };
   const { exports = [] } = service;
   const types = exports.map(({ name }) => `type ${name}`);
-  add('types', (file) => emitTypes(file, exports, (source) => withExtension(relativePath(folder, source), options.importExtension)), types);
+  add(
+    'types',
+    (file) =>
+      emitTypes(file, exports, (source) => withExtension(relativePath(folder, source), options.importExtension)),
+    types,
+  );
   if (only !== 'types') {
     add('codec', emitCodec, [`${prefix}Methods`]);
     if (error !== undefined) add('errors', (file) => emitErrors(file, error), [`${prefix}Error`, `is${stem}Error`]);
@@ -63,7 +68,10 @@ function emitTypes(file: FileWriter, exports: readonly TypeExport[], moduleOf: (
     const module = 'path' in source ? moduleOf(source.path) : source.specifier;
     if (original === undefined) file.line(`export type * as ${name} from ${quote(module)};`);
     else
-      byModule.set(module, [...(byModule.get(module) ?? []), `type ${original === name ? name : `${propertyKey(original)} as ${name}`}`]);
+      byModule.set(module, [
+        ...(byModule.get(module) ?? []),
+        `type ${original === name ? name : `${propertyKey(original)} as ${name}`}`,
+      ]);
   }
   for (const [module, names] of [...byModule].sort(([a], [b]) => (a < b ? -1 : 1))) exportNames(file, names, module);
   if (exports.length === 0) file.line('export {};');
@@ -73,7 +81,8 @@ function emitTypes(file: FileWriter, exports: readonly TypeExport[], moduleOf: (
 function exportNames(file: FileWriter, names: readonly string[], module: string): void {
   const isTypeOnly = names.every((name) => name.startsWith('type '));
   const items = isTypeOnly ? names.map((name) => name.slice('type '.length)).sort() : names;
-  for (const line of wrapItems(isTypeOnly ? 'export type { ' : 'export { ', items, ` } from ${quote(module)};`)) file.line(line);
+  for (const line of wrapItems(isTypeOnly ? 'export type { ' : 'export { ', items, ` } from ${quote(module)};`))
+    file.line(line);
 }
 
 /** How a file in `folder` names `path`, as an import does: with `./` or `../` first. */

@@ -1,6 +1,15 @@
 import type { Declaration } from '../definition-files.ts';
 import type { Field, LiteralValue, Scalar, Shape, TypeModel, WrittenType } from '../model.ts';
-import { claimName, fieldText, literalText, quote, SCALAR_TEXTS, structText, type TypeNames, typeText } from '../type-text.ts';
+import {
+  claimName,
+  fieldText,
+  literalText,
+  quote,
+  SCALAR_TEXTS,
+  structText,
+  type TypeNames,
+  typeText,
+} from '../type-text.ts';
 import { DESCRIBED_TYPES, type ServiceNames } from './names.ts';
 
 /** How generated files end their relative imports. */
@@ -152,7 +161,9 @@ export class FileWriter implements TypeNames {
 
   /** The text of the file. */
   print(header: string): string {
-    const imports = [...this.#imports].sort(([a], [b]) => (a < b ? -1 : 1)).flatMap(([module, names]) => importLines(module, names));
+    const imports = [...this.#imports]
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+      .flatMap(([module, names]) => importLines(module, names));
     const parts = [`// ${header}`, imports.join('\n'), this.#lines.join('\n').trim(), this.constants.lines.join('\n')];
     return `${parts.filter((part) => part !== '').join('\n\n')}\n`;
   }

@@ -1,4 +1,10 @@
-import { type LayoutType, type LayoutTypes, layoutText, type MethodSchema, renameReferences } from '../../rpc/wire/type-layout/layout.ts';
+import {
+  type LayoutType,
+  type LayoutTypes,
+  layoutText,
+  type MethodSchema,
+  renameReferences,
+} from '../../rpc/wire/type-layout/layout.ts';
 
 /**
  * The fingerprints of a service's methods: 16 hex digits over everything that shapes a method's bytes. That is its kind, the order, names,

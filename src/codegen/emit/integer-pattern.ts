@@ -24,7 +24,9 @@ function naturals(from: bigint, to: bigint | undefined): string[] {
     const first = head % 10n;
     const fitting = first + (to - start + 1n) / size - 1n;
     const last = fitting < 9n ? fitting : 9n;
-    blocks.push(`${head < 10n ? '' : head / 10n}${first === last ? first : `[${first}-${last}]`}${free === 0 ? '' : `[0-9]{${free}}`}`);
+    blocks.push(
+      `${head < 10n ? '' : head / 10n}${first === last ? first : `[${first}-${last}]`}${free === 0 ? '' : `[0-9]{${free}}`}`,
+    );
     start += (last - first + 1n) * size;
   }
   return blocks;

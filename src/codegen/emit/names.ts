@@ -40,7 +40,9 @@ export class ServiceNames {
     this.folder = toKebabCase(this.stem);
     const { shapes, aliases } = reachableFrom(service);
     this.codecShapes = reachableFrom(service, 'compact').shapes;
-    this.described = new Map(this.codecShapes.filter(({ body }) => isDescribedBody(body)).map((shape, index) => [shape, index]));
+    this.described = new Map(
+      this.codecShapes.filter(({ body }) => isDescribedBody(body)).map((shape, index) => [shape, index]),
+    );
     this.shapes = shapes;
     this.aliases = aliases;
     this.declared = new Set(service.exports?.map(({ name }) => name));
@@ -158,7 +160,10 @@ export class LocalNames {
    */
   #isReserved(name: string): boolean {
     return (
-      this.#reserved.has(name) || /^(?:write|read)[A-Z]/u.test(name) || /(?:Methods|Codec|Service)$/u.test(name) || /^[A-Z]/u.test(name)
+      this.#reserved.has(name) ||
+      /^(?:write|read)[A-Z]/u.test(name) ||
+      /(?:Methods|Codec|Service)$/u.test(name) ||
+      /^[A-Z]/u.test(name)
     );
   }
 }

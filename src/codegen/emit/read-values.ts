@@ -38,8 +38,10 @@ export function emitReadFunction(file: FileWriter, shape: Shape): void {
   file.block(`function read${names.shape(shape)}(${reader}): ${file.shapeText(shape)} {`, () => {
     if (isRecursive) file.line(`${file.call('checkReadDepth', 'depth')};`);
     const { body } = shape;
-    if (isDescribedBody(body)) return file.line(`return ${DESCRIBED_TYPES}.read(reader, ${names.described.get(shape)});`);
-    if (body?.kind !== 'union') return emitReadFields(file, body === undefined ? [] : codecFields(body), { inside: shape });
+    if (isDescribedBody(body))
+      return file.line(`return ${DESCRIBED_TYPES}.read(reader, ${names.described.get(shape)});`);
+    if (body?.kind !== 'union')
+      return emitReadFields(file, body === undefined ? [] : codecFields(body), { inside: shape });
     file.line('const tag = reader.readVarint();');
     file.block('switch (tag) {', () => {
       body.variants.forEach((variant, index) => {
@@ -104,7 +106,8 @@ function readOptionalFields(
   );
   words.forEach(({ word }, index) => {
     const previous = words[index - 1]?.word;
-    const call = previous === undefined ? file.call('readPresence', 'reader') : file.call('readNextPresence', 'reader', previous);
+    const call =
+      previous === undefined ? file.call('readPresence', 'reader') : file.call('readNextPresence', 'reader', previous);
     file.line(`const ${word} = ${call};`);
   });
   const last = words.at(-1)?.word ?? '';
@@ -123,7 +126,10 @@ function readOptionalFields(
         // Old programs still send a removed field: it is read to get behind it.
         if (reserved !== undefined) file.line(`void ${local};`);
         else if (!isIndex(name)) file.line(`${propertyAccess(result, name)} = ${local};`);
-        else file.line(`${file.call('setEntry', `${result} as { [key: string]: unknown }`, quote(name), local, 'reader')};`);
+        else
+          file.line(
+            `${file.call('setEntry', `${result} as { [key: string]: unknown }`, quote(name), local, 'reader')};`,
+          );
       });
     });
   }
@@ -149,7 +155,9 @@ export function emitRead(file: FileWriter, type: TypeModel, place: ReadPlace): v
       return file.line(`const ${local} = ${file.call(read, 'reader', ...(argument === undefined ? [] : [argument]))};`);
     }
     case 'literals':
-      return file.line(`const ${local} = ${file.call('readLiteral', 'reader', file.constants.literals(bare.values, hint))};`);
+      return file.line(
+        `const ${local} = ${file.call('readLiteral', 'reader', file.constants.literals(bare.values, hint))};`,
+      );
     case 'nullable':
     case 'undefinable':
       file.line(`let ${local}: ${file.valueText(type)} = ${bare.kind === 'nullable' ? 'null' : 'undefined'};`);
@@ -195,7 +203,12 @@ function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): vo
 
 /** Whether a count is read before the items. */
 function isCounted(type: BareType): type is CollectionModel {
-  return type.kind === 'set' || type.kind === 'map' || type.kind === 'record' || (type.kind === 'list' && !isNumber(type.item));
+  return (
+    type.kind === 'set' ||
+    type.kind === 'map' ||
+    type.kind === 'record' ||
+    (type.kind === 'list' && !isNumber(type.item))
+  );
 }
 
 function isNumber(type: TypeModel): boolean {
@@ -221,7 +234,8 @@ function readCollection(
   const value = type.kind === 'list' || type.kind === 'set' ? type.item : type.value;
   const key = type.kind === 'map' ? type.key : type.kind === 'record' ? scalar('string') : undefined;
   // Numbers have a fixed size, so a list of them is read in one go.
-  if (type.kind === 'list' && isNumber(value)) return file.line(`const ${local} = ${file.call('readNumbers', 'reader')};`);
+  if (type.kind === 'list' && isNumber(value))
+    return file.line(`const ${local} = ${file.call('readNumbers', 'reader')};`);
   const count = locals.claim('count');
   const index = locals.claim('i');
   const read = (name: string, part: TypeModel): string => {
@@ -248,7 +262,12 @@ function readCollection(
 }
 
 /** What an item or entry takes in bytes, where it is more than in an array (measured on Node 20 and 26). */
-const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = { list: [], set: [40], map: [40], record: [16] };
+const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = {
+  list: [],
+  set: [40],
+  map: [40],
+  record: [16],
+};
 
 /** What an array without items takes. */
 const ARRAY_MEMORY = 48;
@@ -259,7 +278,10 @@ const ARRAY_MEMORY = 48;
 function canCollide(type: TypeModel): boolean {
   const bare = withoutLimits(type);
   if (bare.kind === 'scalar') return !HARMLESS_KEYS.has(bare.scalar);
-  return (bare.kind === 'nullable' || bare.kind === 'undefinable' || bare.kind === 'choice') && partsOf(bare).some(canCollide);
+  return (
+    (bare.kind === 'nullable' || bare.kind === 'undefinable' || bare.kind === 'choice') &&
+    partsOf(bare).some(canCollide)
+  );
 }
 
 const HARMLESS_KEYS: ReadonlySet<Scalar> = new Set(['boolean', 'bytes', 'date', 'null', 'int8', 'uint8']);
@@ -272,7 +294,10 @@ function collectionCode(
 ): readonly [declaration: string, store: (item: string, key: string) => string] {
   switch (type.kind) {
     case 'list':
-      return [`const ${local} = new Array<${file.valueText(type.item)}>(${count});`, (item) => `${local}[${index}] = ${item};`];
+      return [
+        `const ${local} = new Array<${file.valueText(type.item)}>(${count});`,
+        (item) => `${local}[${index}] = ${item};`,
+      ];
     case 'set':
       return [`const ${local} = new Set<${file.valueText(type.item)}>();`, (item) => `${local}.add(${item});`];
     case 'map':
@@ -309,11 +334,15 @@ function readTuple(file: FileWriter, type: TupleModel, place: ReadPlace): void {
   if (rest === undefined) file.line(`${file.call('checkTupleCount', count, more)};`);
   file.line(`const ${list}: unknown[] = [${first.join(', ')}];`);
   items.slice(required).forEach((item, index) => {
-    file.block(`if (${count} > ${index}) {`, () => file.line(`${list}.push(${read(`item${required + index}`, item)});`));
+    file.block(`if (${count} > ${index}) {`, () =>
+      file.line(`${list}.push(${read(`item${required + index}`, item)});`),
+    );
   });
   if (rest !== undefined) {
     const index = locals.claim('i');
-    file.block(`for (let ${index} = ${more}; ${index} < ${count}; ${index}++) {`, () => file.line(`${list}.push(${read('item', rest)});`));
+    file.block(`for (let ${index} = ${more}; ${index} < ${count}; ${index}++) {`, () =>
+      file.line(`${list}.push(${read('item', rest)});`),
+    );
   }
   file.line(`const ${local} = ${list} as unknown as ${file.valueText(type)};`);
 }
@@ -361,5 +390,8 @@ function minBytes(type: TypeModel): number {
 function minBodyBytes({ body }: Shape): number {
   if (body?.kind !== 'struct') return 1;
   const required = body.fields.filter((field) => !field.optional);
-  return required.reduce((sum, field) => sum + (unwrapAlias(field.type).kind === 'shape' ? 1 : minBytes(field.type)), 0);
+  return required.reduce(
+    (sum, field) => sum + (unwrapAlias(field.type).kind === 'shape' ? 1 : minBytes(field.type)),
+    0,
+  );
 }

@@ -1,4 +1,8 @@
-import { isTypedArrayName, TYPED_ARRAY_NAMES, type TypedArrayName } from '../../rpc/wire/type-layout/typed-array-names.ts';
+import {
+  isTypedArrayName,
+  TYPED_ARRAY_NAMES,
+  type TypedArrayName,
+} from '../../rpc/wire/type-layout/typed-array-names.ts';
 import {
   type BareType,
   codecFields,
@@ -36,7 +40,8 @@ export function emitWriteFunction(file: FileWriter, shape: Shape): void {
   const isRecursive = names.recursive.has(shape);
   const writer = `${isEmpty(shape) ? '_writer' : 'writer'}: ${file.runtimeType('ByteWriter')}${isRecursive ? ', depth: number' : ''}`;
   file.block(`function write${names.shape(shape)}(value: ${file.shapeText(shape)}, ${writer}): void {`, () => {
-    if (isDescribedBody(shape.body)) return file.line(`${DESCRIBED_TYPES}.write(writer, ${names.described.get(shape)}, value);`);
+    if (isDescribedBody(shape.body))
+      return file.line(`${DESCRIBED_TYPES}.write(writer, ${names.described.get(shape)}, value);`);
     if (isRecursive) file.line(`${file.call('checkWriteDepth', 'depth')};`);
     refuseUnless(file, [file.call('isObject', 'value'), 'an object'], { local: 'value', path: [] });
     if (shape.body?.kind === 'union') writeUnion(file, shape, shape.body);
@@ -66,13 +71,18 @@ export function emitWrite(file: FileWriter, type: TypeModel, place: WritePlace):
       return writeScalar(file, bare.scalar, place);
     case 'literals': {
       const table = file.constants.literals(bare.values, hintOf(place));
-      return file.line(`if (!${file.call('writeLiteral', 'writer', table, local)}) throw ${mismatch(file, table, place)};`);
+      return file.line(
+        `if (!${file.call('writeLiteral', 'writer', table, local)}) throw ${mismatch(file, table, place)};`,
+      );
     }
     case 'nullable':
     case 'undefinable':
       // One byte says whether the value is there.
       return file.branches([
-        [`if (${local} === ${bare.kind === 'nullable' ? 'null' : 'undefined'}) {`, () => file.line('writer.writeUint8(0);')],
+        [
+          `if (${local} === ${bare.kind === 'nullable' ? 'null' : 'undefined'}) {`,
+          () => file.line('writer.writeUint8(0);'),
+        ],
         [
           'else {',
           () => {
@@ -110,7 +120,11 @@ export function emitWrite(file: FileWriter, type: TypeModel, place: WritePlace):
 }
 
 /** The statement that writes the body of a shape. */
-export function writeCall({ names }: FileWriter, shape: Shape, { local, inside }: Pick<WritePlace, 'local' | 'inside'>): string {
+export function writeCall(
+  { names }: FileWriter,
+  shape: Shape,
+  { local, inside }: Pick<WritePlace, 'local' | 'inside'>,
+): string {
   const depth = inside !== undefined && names.recursive.has(inside) ? 'depth + 1' : '0';
   return `write${names.shape(shape)}(${local}, writer${names.recursive.has(shape) ? `, ${depth}` : ''});`;
 }
@@ -120,7 +134,11 @@ export function isEmpty({ body }: Shape): boolean {
   return body?.kind === 'struct' && body.fields.length === 0;
 }
 
-function writeUnion(file: FileWriter, shape: Shape, { discriminant, variants }: Extract<ShapeBody, { kind: 'union' }>): void {
+function writeUnion(
+  file: FileWriter,
+  shape: Shape,
+  { discriminant, variants }: Extract<ShapeBody, { kind: 'union' }>,
+): void {
   file.block(`switch (${propertyAccess('value', discriminant)}) {`, () => {
     variants.forEach((variant, index) => {
       file.block(`case ${literalText(variant.tag)}: {`, () => {
@@ -174,7 +192,9 @@ function writeOptionalFields(
     file.line(`${isNeeded}writer.writeVarint(${word});`);
   });
   for (const { field, local } of present) {
-    file.block(`if (${local} !== undefined) {`, () => emitWrite(file, field.type, { local, path: [quote(field.name)], locals, inside }));
+    file.block(`if (${local} !== undefined) {`, () =>
+      emitWrite(file, field.type, { local, path: [quote(field.name)], locals, inside }),
+    );
   }
 }
 
@@ -253,7 +273,11 @@ function writeSet(file: FileWriter, item: TypeModel, place: WritePlace): void {
   refuseRoundedAlike(file, item, place);
 }
 
-function writeMap(file: FileWriter, { key: keyType, value }: Extract<TypeModel, { kind: 'map' }>, place: WritePlace): void {
+function writeMap(
+  file: FileWriter,
+  { key: keyType, value }: Extract<TypeModel, { kind: 'map' }>,
+  place: WritePlace,
+): void {
   const { local, locals } = place;
   const index = locals.claim('i');
   const key = locals.claim('key');
@@ -276,10 +300,16 @@ function writeMap(file: FileWriter, { key: keyType, value }: Extract<TypeModel, 
 function refuseRoundedAlike(file: FileWriter, type: TypeModel, place: WritePlace): void {
   const hasFloat32 = (part: TypeModel): boolean => {
     const bare = unwrapAlias(part);
-    return bare.kind === 'scalar' ? bare.scalar === 'float32' : IN_PLACE.has(bare.kind) && partsOf(bare).some(hasFloat32);
+    return bare.kind === 'scalar'
+      ? bare.scalar === 'float32'
+      : IN_PLACE.has(bare.kind) && partsOf(bare).some(hasFloat32);
   };
   if (hasFloat32(type))
-    refuseUnless(file, [file.call('areDistinctFloats', place.local), 'entries that differ when rounded to float32'], place);
+    refuseUnless(
+      file,
+      [file.call('areDistinctFloats', place.local), 'entries that differ when rounded to float32'],
+      place,
+    );
 }
 
 /** Types whose values are those of their parts. */
@@ -341,7 +371,9 @@ function itemCount({ items, rest, required }: TupleModel): string {
 
 /** A union told apart by what its values are: the index of the member, then the value. */
 function writeChoice(file: FileWriter, members: readonly TypeModel[], place: WritePlace): void {
-  const entries = members.map((member, index) => ({ member, index, ...recognize(file, member, place) })).sort((a, b) => a.rank - b.rank);
+  const entries = members
+    .map((member, index) => ({ member, index, ...recognize(file, member, place) }))
+    .sort((a, b) => a.rank - b.rank);
   const branches = entries.map(({ member, index, test }, order): readonly [string, () => void] => [
     `${order === 0 ? '' : 'else '}if (${test}) {`,
     () => {
@@ -352,7 +384,9 @@ function writeChoice(file: FileWriter, members: readonly TypeModel[], place: Wri
     },
   ]);
   const words = [...new Set(entries.sort((a, b) => a.index - b.index).flatMap(({ expected }) => expected))];
-  const expected = quote(words.length === 1 ? (words[0] as string) : `${words.slice(0, -1).join(', ')} or ${words.at(-1)}`);
+  const expected = quote(
+    words.length === 1 ? (words[0] as string) : `${words.slice(0, -1).join(', ')} or ${words.at(-1)}`,
+  );
   file.branches([...branches, ['else {', () => file.line(`throw ${mismatch(file, expected, place)};`)]]);
 }
 
@@ -373,12 +407,18 @@ function recognize(file: FileWriter, member: TypeModel, place: WritePlace): Reco
   const bare = withoutLimits(member);
   if (bare.kind === 'literals') {
     const test = file.call('isLiteral', file.constants.literals(bare.values, hintOf(place)), local);
-    return { test, rank: 0, expected: bare.values.map((value) => (typeof value === 'string' ? `'${value}'` : String(value))) };
+    return {
+      test,
+      rank: 0,
+      expected: bare.values.map((value) => (typeof value === 'string' ? `'${value}'` : String(value))),
+    };
   }
   if (bare.kind === 'scalar') {
     const type = bare.scalar === 'json' ? 'object' : SCALAR_TEXTS[bare.scalar];
     const check = CLASS_CHECKS[type];
-    const other = isTypedArrayName(type) ? file.call('isTypedArray', local, quote(type)) : `typeof ${local} === '${type}'`;
+    const other = isTypedArrayName(type)
+      ? file.call('isTypedArray', local, quote(type))
+      : `typeof ${local} === '${type}'`;
     const test = check === undefined ? other : file.call(check, local);
     return { test, rank: 1, expected: [SCALAR_CALLS[bare.scalar].expected] };
   }
@@ -439,7 +479,11 @@ function rangeChecks(bare: BareType, { min, max }: Limits, { local }: LimitPlace
   return [{ isOutside, expected: `${isBigint ? 'a bigint' : 'a number'} ${range}` }];
 }
 
-function lengthChecks(file: FileWriter, bare: BareType, place: LimitPlace & { readonly limits: Limits }): readonly LimitCheck[] {
+function lengthChecks(
+  file: FileWriter,
+  bare: BareType,
+  place: LimitPlace & { readonly limits: Limits },
+): readonly LimitCheck[] {
   const { local, isCount = false } = place;
   const { minLength, maxLength } = place.limits;
   if (minLength === undefined && maxLength === undefined) return [];
@@ -450,7 +494,10 @@ function lengthChecks(file: FileWriter, bare: BareType, place: LimitPlace & { re
     minLength === undefined ? '' : isText ? file.call('isShorterThan', local, minLength) : `${size} < ${minLength}`,
     maxLength === undefined ? '' : isText ? file.call('isLongerThan', local, maxLength) : `${size} > ${maxLength}`,
   ];
-  const range = minLength !== undefined && maxLength !== undefined ? `from ${minLength} to ${maxLength}` : boundText(minLength, maxLength);
+  const range =
+    minLength !== undefined && maxLength !== undefined
+      ? `from ${minLength} to ${maxLength}`
+      : boundText(minLength, maxLength);
   const expected = `${minLength === maxLength ? `exactly ${minLength}` : range} ${unit}`;
   return [{ isOutside: outside.filter((test) => test !== '').join(' || '), expected }];
 }
@@ -488,16 +535,34 @@ interface ScalarCalls {
 
 function signed(bits: number): ScalarCalls {
   const max = 2 ** (bits - 1) - 1;
-  return { write: 'writeSigned', read: 'readSigned', argument: max, expected: `an integer from ${-max - 1} to ${max}`, minBytes: 1 };
+  return {
+    write: 'writeSigned',
+    read: 'readSigned',
+    argument: max,
+    expected: `an integer from ${-max - 1} to ${max}`,
+    minBytes: 1,
+  };
 }
 
 function unsigned(bits: number): ScalarCalls {
   const max = 2 ** bits - 1;
-  return { write: 'writeUnsigned', read: 'readUnsigned', argument: max, expected: `an integer from 0 to ${max}`, minBytes: 1 };
+  return {
+    write: 'writeUnsigned',
+    read: 'readUnsigned',
+    argument: max,
+    expected: `an integer from 0 to ${max}`,
+    minBytes: 1,
+  };
 }
 
 function typedArray(name: TypedArrayName): ScalarCalls {
-  return { write: 'writeTypedArray', read: 'readTypedArray', argument: quote(name), expected: `an instance of ${name}`, minBytes: 1 };
+  return {
+    write: 'writeTypedArray',
+    read: 'readTypedArray',
+    argument: quote(name),
+    expected: `an instance of ${name}`,
+    minBytes: 1,
+  };
 }
 
 export const SCALAR_CALLS: Readonly<Record<Scalar, ScalarCalls>> = {
@@ -517,6 +582,9 @@ export const SCALAR_CALLS: Readonly<Record<Scalar, ScalarCalls>> = {
   float32: { write: 'writeFloat32', read: 'readFloat32', expected: 'a number in the range of float32', minBytes: 4 },
   int64: { write: 'writeInt64', read: 'readInt64', expected: 'a bigint from -2^63 to 2^63 - 1', minBytes: 8 },
   uint64: { write: 'writeUint64', read: 'readUint64', expected: 'a bigint from 0 to 2^64 - 1', minBytes: 8 },
-  ...(Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, typedArray(name)])) as Record<TypedArrayName, ScalarCalls>),
+  ...(Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, typedArray(name)])) as Record<
+    TypedArrayName,
+    ScalarCalls
+  >),
   json: { write: 'writeJson', read: 'readJson', expected: 'a JSON value', minBytes: 1 },
 };

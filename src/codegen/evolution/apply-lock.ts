@@ -48,7 +48,11 @@ class LockedModel {
 
   apply(): LockedService {
     const { methods, error } = this.#service;
-    const service = { ...this.#service, methods: methods.map((one) => this.#method(one)), error: error && this.#type(error, ERROR_PLACE) };
+    const service = {
+      ...this.#service,
+      methods: methods.map((one) => this.#method(one)),
+      error: error && this.#type(error, ERROR_PLACE),
+    };
     const names = shapeNames(service);
     const origins = new Map<string, string>();
     for (const [shape, copy] of this.#shapes) {
@@ -132,8 +136,16 @@ class LockedModel {
       return { ...body, fields: this.#fields(body.fields, undefined).fields, rest: this.#type(body.rest, undefined) };
     if (body.kind === 'struct') return { kind: 'struct', ...this.#fields(body.fields, place) };
     const { discriminant } = body;
-    const variants = inOrder(body.variants, this.#orders.at(place?.field(discriminant), 'variants'), ({ tag }) => literalName(tag));
-    return { ...body, variants: variants.map(({ tag, fields }) => ({ tag, ...this.#fields(fields, place?.variant(discriminant, tag)) })) };
+    const variants = inOrder(body.variants, this.#orders.at(place?.field(discriminant), 'variants'), ({ tag }) =>
+      literalName(tag),
+    );
+    return {
+      ...body,
+      variants: variants.map(({ tag, fields }) => ({
+        tag,
+        ...this.#fields(fields, place?.variant(discriminant, tag)),
+      })),
+    };
   }
 
   #fields(fields: readonly Field[], place: Place | undefined): FieldList {
@@ -150,7 +162,11 @@ class LockedModel {
       optional.delete(field.name);
       return present ?? reservedField(field, this.#service.at);
     });
-    return [...inOrder(required, this.#orders.at(place, 'required'), ({ name }) => name), ...kept, ...optional.values()];
+    return [
+      ...inOrder(required, this.#orders.at(place, 'required'), ({ name }) => name),
+      ...kept,
+      ...optional.values(),
+    ];
   }
 }
 
@@ -163,5 +179,7 @@ function inOrder<T>(items: readonly T[], names: readonly string[], nameOf: (item
 
 /** Equal for two copies of a type whose literals and members have the same order. */
 function orderText(type: TypeModel): string {
-  return type.kind === 'literals' ? type.values.map(literalName).join() : `${memberKindOf(type)}(${partsOf(type).map(orderText).join()})`;
+  return type.kind === 'literals'
+    ? type.values.map(literalName).join()
+    : `${memberKindOf(type)}(${partsOf(type).map(orderText).join()})`;
 }

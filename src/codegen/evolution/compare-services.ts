@@ -23,14 +23,20 @@ export interface ServiceChange {
 }
 
 /** Every change between two versions of some services, breaking ones first. */
-export function compareServices(before: ReadonlyMap<string, ServiceSchema>, after: readonly ServiceSchema[]): readonly ServiceChange[] {
+export function compareServices(
+  before: ReadonlyMap<string, ServiceSchema>,
+  after: readonly ServiceSchema[],
+): readonly ServiceChange[] {
   const names = new Set(after.map((service) => service.name));
   const changes = after.flatMap((service) => {
     const old = before.get(service.name);
     return old === undefined ? [wholeService('compatible', service.name, 'is a new service')] : changesOf(old, service);
   });
   for (const name of before.keys()) if (!names.has(name)) changes.push(wholeService('breaking', name, 'was removed'));
-  return [...changes.filter(({ verdict }) => verdict === 'breaking'), ...changes.filter(({ verdict }) => verdict === 'compatible')];
+  return [
+    ...changes.filter(({ verdict }) => verdict === 'breaking'),
+    ...changes.filter(({ verdict }) => verdict === 'compatible'),
+  ];
 }
 
 /** One line for a change, for example `breaking: ShopService.find, order: Item.price changed from string to number`. */
@@ -45,12 +51,20 @@ function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[]
   for (const [name, method] of after.methods) {
     const old = before.methods.get(name);
     if (old === undefined) changes.push(wholeMethod('compatible', `${after.name}.${name}`, 'is a new method'));
-    else shared.add(name, compareLayouts(methodSchema(before, old), methodSchema(after, method), fallsBackToSmallerMember));
+    else
+      shared.add(
+        name,
+        compareLayouts(methodSchema(before, old), methodSchema(after, method), fallsBackToSmallerMember),
+      );
   }
   for (const name of before.methods.keys()) {
     if (!after.methods.has(name)) changes.push(wholeMethod('breaking', `${after.name}.${name}`, 'was removed'));
   }
-  const ofEnums = compareEnums(before.enums, after.enums).map((change) => ({ ...change, service: after.name, methods: [] }));
+  const ofEnums = compareEnums(before.enums, after.enums).map((change) => ({
+    ...change,
+    service: after.name,
+    methods: [],
+  }));
   return [...changes, ...ofEnums, ...shared.changes()];
 }
 

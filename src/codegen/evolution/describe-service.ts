@@ -34,7 +34,8 @@ export function shapeNames(service: ServiceModel): ReadonlyMap<Shape, string> {
   const { shapes } = reachableFrom(service);
   const names = new Map<Shape, string>();
   const taken = new Set<string>();
-  for (const shape of shapes) if (shape.declaration !== undefined) names.set(shape, claimName(taken, shape.declaration.name));
+  for (const shape of shapes)
+    if (shape.declaration !== undefined) names.set(shape, claimName(taken, shape.declaration.name));
   for (const shape of shapes) if (shape.declaration === undefined) names.set(shape, claimName(taken, shape.name));
   return names;
 }
@@ -94,7 +95,8 @@ class ServiceDescriber {
     const limits = effectiveLimits(type).flatMap((layer) => Object.entries(layer) as [string, number | string][]);
     // Patterns come last: they are slow, and lengths keep long text from them.
     limits.sort(([a], [b]) => Number(a === 'pattern') - Number(b === 'pattern'));
-    const literals = (limit: readonly LayoutLiteral[]): LayoutType[] => limit.map((value) => ({ kind: 'literals', values: [value] }));
+    const literals = (limit: readonly LayoutLiteral[]): LayoutType[] =>
+      limit.map((value) => ({ kind: 'literals', values: [value] }));
     return limits.reduce<LayoutType>(
       (inner, limit) => ({ kind: 'composite', name: 'limit', parts: [inner, ...literals(limit)] }),
       this.#type(withoutLimits(type)),
@@ -106,7 +108,9 @@ class ServiceDescriber {
   }
 
   #tuple({ items, rest, required }: Extract<TypeModel, { kind: 'tuple' }>): LayoutType {
-    const parts = items.map((item, index) => (index < required ? this.#type(item) : this.#composite('optional', [item])));
+    const parts = items.map((item, index) =>
+      index < required ? this.#type(item) : this.#composite('optional', [item]),
+    );
     if (rest !== undefined) parts.push(this.#composite('rest', [rest]));
     return { kind: 'composite', name: 'tuple', parts };
   }
@@ -114,9 +118,17 @@ class ServiceDescriber {
   #shape({ body }: Shape): LayoutType {
     if (body?.kind === 'anyOf') return this.#composite('anyOf', body.members);
     if (body?.kind === 'open')
-      return { kind: 'composite', name: 'open', parts: [{ kind: 'struct', fields: this.#fields(body.fields) }, this.#type(body.rest)] };
-    if (body?.kind !== 'union') return { kind: 'struct', fields: body === undefined ? [] : this.#fields(wireFields(body)) };
-    const variants: LayoutVariant[] = body.variants.map((variant) => ({ tag: variant.tag, fields: this.#fields(wireFields(variant)) }));
+      return {
+        kind: 'composite',
+        name: 'open',
+        parts: [{ kind: 'struct', fields: this.#fields(body.fields) }, this.#type(body.rest)],
+      };
+    if (body?.kind !== 'union')
+      return { kind: 'struct', fields: body === undefined ? [] : this.#fields(wireFields(body)) };
+    const variants: LayoutVariant[] = body.variants.map((variant) => ({
+      tag: variant.tag,
+      fields: this.#fields(wireFields(variant)),
+    }));
     return { kind: 'union', discriminant: body.discriminant, variants };
   }
 

@@ -14,7 +14,9 @@ type Enums = ReadonlyMap<string, EnumSchema>;
 /** The enums of a service by their names in the lock file, which have a number where they clash. */
 export function namedEnums({ enums = [] }: ServiceModel): ReadonlyMap<string, EnumModel> {
   const taken = new Set<string>();
-  const sorted = enums.toSorted(({ at: a }, { at: b }) => (a.file === b.file ? a.start - b.start : a.file.path < b.file.path ? -1 : 1));
+  const sorted = enums.toSorted(({ at: a }, { at: b }) =>
+    a.file === b.file ? a.start - b.start : a.file.path < b.file.path ? -1 : 1,
+  );
   return new Map(sorted.map((model) => [claimName(taken, model.name), model]));
 }
 
@@ -29,7 +31,10 @@ export function describeEnums(service: ServiceModel, shapes: ReadonlyMap<Shape, 
   return enums;
 }
 
-function* typedPlaces({ methods, error }: ServiceModel, shapes: ReadonlyMap<Shape, string>): Generator<readonly [string, TypeModel]> {
+function* typedPlaces(
+  { methods, error }: ServiceModel,
+  shapes: ReadonlyMap<Shape, string>,
+): Generator<readonly [string, TypeModel]> {
   for (const { name, request, response } of methods) {
     if (request.kind === 'stream') yield [`${name}(...)`, request.item];
     else for (const parameter of request.parameters) yield [`${name}(${parameter.name})`, parameter.type];
@@ -40,7 +45,9 @@ function* typedPlaces({ methods, error }: ServiceModel, shapes: ReadonlyMap<Shap
     // A made-up name with a position may stand for another type after an edit.
     if (body === undefined || body.kind === 'anyOf' || (declaration === undefined && /\d/u.test(owner))) continue;
     if (body.kind !== 'union') for (const { name, type } of body.fields) yield [`${owner}.${name}`, type];
-    else for (const { tag, fields } of body.variants) for (const { name, type } of fields) yield [`${owner}(${tag}).${name}`, type];
+    else
+      for (const { tag, fields } of body.variants)
+        for (const { name, type } of fields) yield [`${owner}(${tag}).${name}`, type];
   }
 }
 
@@ -90,8 +97,11 @@ function compareMembers([name, old]: NamedEnum, [type, next]: NamedEnum): readon
   return [...old.members].flatMap(([member, was]): EnumChange[] => {
     const now = next.members.get(member);
     const place = `${type}.${member}`;
-    if (now !== undefined) return now === was ? [] : [{ verdict: 'breaking', type, place, text: `changed from ${was} to ${now}` }];
+    if (now !== undefined)
+      return now === was ? [] : [{ verdict: 'breaking', type, place, text: `changed from ${was} to ${now}` }];
     const [heir] = [...next.members].find(([other, value]) => value === was && !old.members.has(other)) ?? [];
-    return heir === undefined ? [] : [{ verdict: 'compatible', type, place, text: `was renamed to ${heir}, which must mean the same` }];
+    return heir === undefined
+      ? []
+      : [{ verdict: 'compatible', type, place, text: `was renamed to ${heir}, which must mean the same` }];
   });
 }

@@ -45,7 +45,10 @@ export function lockPathOf(definition: string): string {
 }
 
 /** The text of a lock file: the same services always have the same text, with a line for each field. */
-export function lockText(services: readonly ServiceSchema[], histories: ReadonlyMap<string, History> = new Map()): string {
+export function lockText(
+  services: readonly ServiceSchema[],
+  histories: ReadonlyMap<string, History> = new Map(),
+): string {
   const kept = new Map([...histories].filter(([, history]) => history.size > 0));
   const lock = {
     about: ABOUT,
@@ -78,11 +81,15 @@ function parseLock(text: string): Readonly<Record<string, unknown>> {
   try {
     json = JSON.parse(text);
   } catch {
-    throw new LayoutSyntaxError(/^(?:<{7}|>{7})/mu.test(text) ? 'it has merge conflict markers' : 'it is not valid JSON');
+    throw new LayoutSyntaxError(
+      /^(?:<{7}|>{7})/mu.test(text) ? 'it has merge conflict markers' : 'it is not valid JSON',
+    );
   }
   const lock = object(json, 'the file');
   if (lock.version !== LOCK_VERSION) {
-    throw new LayoutSyntaxError(`it has version ${JSON.stringify(lock.version)}, but this rpcnet-gen supports version ${LOCK_VERSION}`);
+    throw new LayoutSyntaxError(
+      `it has version ${JSON.stringify(lock.version)}, but this rpcnet-gen supports version ${LOCK_VERSION}`,
+    );
   }
   return lock;
 }
@@ -106,7 +113,11 @@ function enumToJson({ members, uses }: EnumSchema): object {
 }
 
 function methodToJson({ kind, request, response }: ServiceMethod): object {
-  return { kind, request: typeToJson(request), response: response === undefined ? NO_ANSWER : layoutText(response, 'readable') };
+  return {
+    kind,
+    request: typeToJson(request),
+    response: response === undefined ? NO_ANSWER : layoutText(response, 'readable'),
+  };
 }
 
 /** The fields of an object as a list, a union as an object, everything else as text. */
@@ -140,7 +151,10 @@ function fromJson(name: string, json: unknown): ServiceSchema {
 
 function enumFromJson(json: unknown, where: string): EnumSchema {
   const { members, uses = [] } = object(json, where);
-  return { members: mapOf(members, where, (value) => number(value, where)), uses: list(uses, where).map((use) => text(use, where)) };
+  return {
+    members: mapOf(members, where, (value) => number(value, where)),
+    uses: list(uses, where).map((use) => text(use, where)),
+  };
 }
 
 function methodFromJson(json: unknown, where: string): ServiceMethod {
@@ -181,7 +195,8 @@ function within<T>(where: string, read: () => T): T {
   try {
     return read();
   } catch (error) {
-    if (error instanceof LayoutSyntaxError && !error.message.startsWith(where)) throw new LayoutSyntaxError(`${where}: ${error.message}`);
+    if (error instanceof LayoutSyntaxError && !error.message.startsWith(where))
+      throw new LayoutSyntaxError(`${where}: ${error.message}`);
     throw error;
   }
 }
@@ -214,7 +229,8 @@ function shown(json: unknown): string {
   return json === undefined ? 'nothing' : JSON.stringify(json).slice(0, 40);
 }
 
-const ABOUT = 'The layout of messages on the wire. Written by rpcnet-gen: keep it in version control and do not edit it.';
+const ABOUT =
+  'The layout of messages on the wire. Written by rpcnet-gen: keep it in version control and do not edit it.';
 
 const LOCK_VERSION = 1;
 

@@ -4,7 +4,15 @@ import type { FileSetOptions } from '../file-set.ts';
 import type { ServiceModel } from '../model.ts';
 import { applyLock, type LockedService } from './apply-lock.ts';
 import { compareEnums, namedEnums } from './enums.ts';
-import { type History, type Lock, lockPathOf, lockText, readHistories, readLock, type ServiceSchema } from './lock-file.ts';
+import {
+  type History,
+  type Lock,
+  lockPathOf,
+  lockText,
+  readHistories,
+  readLock,
+  type ServiceSchema,
+} from './lock-file.ts';
 import { Orders } from './orders.ts';
 
 /** Which lock files to read. */
@@ -32,7 +40,8 @@ export class LockSet {
       const isOrphan = vanished.includes(definition);
       if (isOrphan) diagnostics.warnOfFile(path, 'this lock file has no definition', ORPHAN_HINT);
       try {
-        if (text !== undefined) this.#files.set(definition, { services: readLock(text), histories: readHistories(text) });
+        if (text !== undefined)
+          this.#files.set(definition, { services: readLock(text), histories: readHistories(text) });
       } catch (error) {
         if (!(error instanceof LayoutSyntaxError)) throw error;
         if (!isOrphan) diagnostics.reportFile(path, `cannot read the lock file: ${error.message}`, RESTORE_HINT);
@@ -56,7 +65,8 @@ export class LockSet {
     const file = this.#files.get(definition);
     const histories = new Map(file?.histories);
     for (const [name, schema] of file?.services ?? [])
-      if (!services.some(({ service }) => service.name === name)) histories.set(name, new Orders(schema, histories.get(name)).all);
+      if (!services.some(({ service }) => service.name === name))
+        histories.set(name, new Orders(schema, histories.get(name)).all);
     for (const { service, history } of services) histories.set(service.name, history);
     const schemas = services.map(({ schema }) => schema);
     return lockText(schemas, histories);

@@ -10,7 +10,8 @@ export function reservedField(locked: LayoutField, at: SourceRange): Field {
 
 /** Objects are skipped by their length, so their types need not be kept. */
 export function withoutReferences(type: LayoutType): LayoutType {
-  if (type.kind === 'reference' || type.kind === 'struct' || type.kind === 'union') return { kind: 'scalar', name: ANY_OBJECT };
+  if (type.kind === 'reference' || type.kind === 'struct' || type.kind === 'union')
+    return { kind: 'scalar', name: ANY_OBJECT };
   return type.kind === 'composite' ? { ...type, parts: type.parts.map(withoutReferences) } : type;
 }
 
@@ -53,7 +54,9 @@ function skippedComposite(name: string, parts: readonly LayoutType[]): TypeModel
 
 function skippedTuple(parts: readonly LayoutType[]): TypeModel {
   const unmarked = (part: LayoutType): TypeModel =>
-    skippedType(part.kind === 'composite' && (part.name === 'optional' || part.name === 'rest') ? (part.parts[0] ?? part) : part);
+    skippedType(
+      part.kind === 'composite' && (part.name === 'optional' || part.name === 'rest') ? (part.parts[0] ?? part) : part,
+    );
   const isMarked = (part: LayoutType, mark: string): boolean => part.kind === 'composite' && part.name === mark;
   const items = parts.filter((part) => !isMarked(part, 'rest'));
   const rest = parts.find((part) => isMarked(part, 'rest'));

@@ -139,7 +139,10 @@ function withDiscriminant({ body, at }: Shape, discriminant: string): ShapeBody 
       allowsUndefined: false,
       at,
     };
-    variants.push({ tag: type.values[0] as LiteralValue, fields: [plain, ...fields.filter((other) => other !== field)] });
+    variants.push({
+      tag: type.values[0] as LiteralValue,
+      fields: [plain, ...fields.filter((other) => other !== field)],
+    });
   }
   const isDistinct = new Set(variants.map(({ tag }) => tag)).size === variants.length;
   return isDistinct ? { kind: 'union', discriminant, variants } : undefined;

@@ -17,7 +17,9 @@ function losesProperty(sender: readonly Outline[], receiver: readonly Outline[])
     const [own, others] = [receiver.filter(isTwin), sender.filter(isTwin)];
     const count = (twins: readonly Outline[], path: string): number => twins.filter((twin) => twin.has(path)).length;
     const paths = [...meant.keys()].filter((path) => count(others, path) < count(own, path));
-    return paths.some((path) => sender.some((sent) => sent.has(path) && isAlike(meant, sent) && drops(receiver, sent, path)));
+    return paths.some((path) =>
+      sender.some((sent) => sent.has(path) && isAlike(meant, sent) && drops(receiver, sent, path)),
+    );
   });
 }
 
@@ -32,7 +34,9 @@ function drops(receiver: readonly Outline[], sent: Outline, path: string): boole
 }
 
 function takes(member: Outline, sent: Outline): boolean {
-  const hasRequired = [...member].every(([path, { parent, isRequired }]) => !isRequired || !sent.has(parent) || sent.get(path)?.isRequired);
+  const hasRequired = [...member].every(
+    ([path, { parent, isRequired }]) => !isRequired || !sent.has(parent) || sent.get(path)?.isRequired,
+  );
   return hasRequired && isAlike(member, sent);
 }
 
@@ -62,9 +66,15 @@ function outlineOf({ type: member, types }: TypeInTable): Outline {
   for (const visit of queue) {
     const { reference, path, parent, isRequired, depth } = visit;
     const type = resolveReference(reference, types) ?? reference;
-    outline.set(path, { parent, isRequired, kind: kindOf(type), literals: type.kind === 'literals' ? type.values : undefined });
+    outline.set(path, {
+      parent,
+      isRequired,
+      kind: kindOf(type),
+      literals: type.kind === 'literals' ? type.values : undefined,
+    });
     if (depth === MAX_DEPTH) continue;
-    if (type.kind === 'composite' && WRAPPERS.includes(type.name)) queue.push({ ...visit, reference: type.parts[0] as LayoutType });
+    if (type.kind === 'composite' && WRAPPERS.includes(type.name))
+      queue.push({ ...visit, reference: type.parts[0] as LayoutType });
     for (const { name, type: inner, optional } of partsOf(type))
       queue.push({ reference: inner, path: `${path}\n${name}`, parent: path, isRequired: !optional, depth: depth + 1 });
   }
@@ -77,7 +87,9 @@ function kindOf(type: LayoutType): string | undefined {
   return type.kind === 'struct' ? type.kind : undefined;
 }
 
-function partsOf(type: LayoutType): readonly { readonly name: string; readonly type: LayoutType; readonly optional: boolean }[] {
+function partsOf(
+  type: LayoutType,
+): readonly { readonly name: string; readonly type: LayoutType; readonly optional: boolean }[] {
   if (type.kind === 'struct') return type.fields.filter(({ isReserved }) => !isReserved);
   const parts = type.kind === 'composite' && COLLECTIONS.includes(type.name) ? type.parts : [];
   return parts.map((part, index) => ({ name: String(index), type: part, optional: false }));

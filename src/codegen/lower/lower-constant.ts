@@ -40,10 +40,12 @@ function withMemberNames(type: TSType, owner: EnumMember['owner'], path: readonl
 }
 
 function plainTypeOf({ node }: Constant): TSType {
-  const annotation = (node.id as { readonly typeAnnotation?: { readonly typeAnnotation: TSType } | null }).typeAnnotation?.typeAnnotation;
+  const annotation = (node.id as { readonly typeAnnotation?: { readonly typeAnnotation: TSType } | null })
+    .typeAnnotation?.typeAnnotation;
   if (annotation === undefined) return node.init === null ? unevaluated(node) : typeOfExpression(node.init, false);
   // That is how declaration files have the schemas of libraries such as zod.
-  const isGeneric = (annotation.type === 'TSTypeReference' || annotation.type === 'TSImportType') && annotation.typeArguments !== null;
+  const isGeneric =
+    (annotation.type === 'TSTypeReference' || annotation.type === 'TSImportType') && annotation.typeArguments !== null;
   return isGeneric ? unevaluated(node) : annotation;
 }
 
@@ -74,7 +76,9 @@ function typeOfExpression(node: Expression, isConst: boolean): TSType {
     case 'TSAsExpression':
     case 'TSTypeAssertion': {
       const type = node.typeAnnotation;
-      return type.type === 'TSTypeReference' && namePath(type.typeName)?.[0] === 'const' ? typeOfExpression(node.expression, true) : type;
+      return type.type === 'TSTypeReference' && namePath(type.typeName)?.[0] === 'const'
+        ? typeOfExpression(node.expression, true)
+        : type;
     }
     case 'ArrayExpression': {
       const items = node.elements.map((item) =>
@@ -82,27 +86,33 @@ function typeOfExpression(node: Expression, isConst: boolean): TSType {
           ? syntax(item, 'TSRestType', { typeAnnotation: typeOfExpression(item.argument, true) })
           : item && typeOfExpression(item, true),
       );
-      return isConst && !items.includes(null) ? syntax(node, 'TSTupleType', { elementTypes: items }) : unevaluated(node);
+      return isConst && !items.includes(null)
+        ? syntax(node, 'TSTupleType', { elementTypes: items })
+        : unevaluated(node);
     }
     case 'ObjectExpression':
       return typeOfObject(node, isConst);
     case 'CallExpression': {
       const [value] = node.arguments;
-      const isFrozen = namePath(node.callee)?.join('.') === 'Object.freeze' && value !== undefined && value.type !== 'SpreadElement';
+      const isFrozen =
+        namePath(node.callee)?.join('.') === 'Object.freeze' && value !== undefined && value.type !== 'SpreadElement';
       return isFrozen ? typeOfExpression(value, isFlatObject(value)) : unevaluated(node);
     }
     case 'Identifier':
     case 'MemberExpression':
       return namePath(node) === undefined ? unevaluated(node) : syntax(node, 'TSTypeQuery', { exprName: node });
     default:
-      return node.type === 'Literal' && node.raw === 'null' ? syntax(node, 'TSNullKeyword', {}) : literalType(node, literalValue(node));
+      return node.type === 'Literal' && node.raw === 'null'
+        ? syntax(node, 'TSNullKeyword', {})
+        : literalType(node, literalValue(node));
   }
 }
 
 /** `Object.freeze` keeps the literal types of such an object, as `as const` does. */
 function isFlatObject(node: Expression): boolean {
   return (
-    node.type === 'ObjectExpression' && node.properties.every((one) => one.type === 'Property' && literalValue(one.value) !== undefined)
+    node.type === 'ObjectExpression' &&
+    node.properties.every((one) => one.type === 'Property' && literalValue(one.value) !== undefined)
   );
 }
 
@@ -115,7 +125,10 @@ function typeOfObject(node: ObjectExpression, isConst: boolean): TSType {
   return members.includes(undefined) ? unevaluated(node) : syntax(node, 'TSTypeLiteral', { members });
 }
 
-function enumMembers({ id: owner, body }: TSEnumDeclaration): readonly { readonly key: Spanned; readonly type: TSType }[] {
+function enumMembers({
+  id: owner,
+  body,
+}: TSEnumDeclaration): readonly { readonly key: Spanned; readonly type: TSType }[] {
   const values = new Map<string, EnumValue>();
   const numbers = new Map<string, number>();
   let next: EnumValue = 0;
@@ -127,7 +140,8 @@ function enumMembers({ id: owner, body }: TSEnumDeclaration): readonly { readonl
     if (typeof value === 'number' && Number.isFinite(value)) numbers.set(name, value);
     next = typeof value === 'number' ? value + 1 : undefined;
     // What has no value here may name a member of another enum, or a constant.
-    const type = value === undefined && initializer !== null ? typeOfExpression(initializer, false) : literalType(member, value);
+    const type =
+      value === undefined && initializer !== null ? typeOfExpression(initializer, false) : literalType(member, value);
     return { key: id, type: asMember(type, { owner, name, numbers }) };
   });
 }
@@ -162,7 +176,8 @@ export function literalValue(literal: Expression): LiteralValue | undefined {
     case 'TemplateLiteral':
       return literal.expressions.length === 0 ? (literal.quasis[0]?.value.cooked ?? undefined) : undefined;
     case 'UnaryExpression': {
-      const value = literal.operator === '-' && literal.argument.type === 'Literal' ? literal.argument.value : undefined;
+      const value =
+        literal.operator === '-' && literal.argument.type === 'Literal' ? literal.argument.value : undefined;
       if (typeof value === 'bigint') return -value;
       // Minus zero is the same type as zero.
       return typeof value === 'number' ? 0 - value : undefined;
@@ -177,7 +192,12 @@ function literalType(at: Spanned, value: LiteralValue | undefined): TSType {
 }
 
 function property(key: Spanned, type: TSType): unknown {
-  return syntax(key, 'TSPropertySignature', { key, computed: false, optional: false, typeAnnotation: { typeAnnotation: type } });
+  return syntax(key, 'TSPropertySignature', {
+    key,
+    computed: false,
+    optional: false,
+    typeAnnotation: { typeAnnotation: type },
+  });
 }
 
 function unevaluated(at: Spanned): TSType {

@@ -9,7 +9,11 @@ import { isObjectType, type ObjectType, type ShapeOptions } from './shapes.ts';
  * Lowers `A & B`: the values that have both types. Of object types, that is an object with the properties of all. An object type beside any
  * other type is a brand, as in `string & { brand: 'id' }`, and values do not have it.
  */
-export function lowerIntersection(lowering: TypeLowering, node: TSIntersectionType, place: TypePlace): TypeModel | undefined {
+export function lowerIntersection(
+  lowering: TypeLowering,
+  node: TSIntersectionType,
+  place: TypePlace,
+): TypeModel | undefined {
   const models = flattenIntersection(node.types).map((member, index) => lowering.lowerPart(member, place, index + 1));
   if (models.includes(undefined)) return undefined;
   const members = models as readonly TypeModel[];
@@ -18,7 +22,9 @@ export function lowerIntersection(lowering: TypeLowering, node: TSIntersectionTy
   const type = (members as readonly (TypeModel | undefined)[]).reduce(
     (left, right) => left && right && intersect(lowering, [left, right], at),
   );
-  return type ?? lowering.refuse(node, place, { message: 'no value has all of these types', hint: 'remove one of them' });
+  return (
+    type ?? lowering.refuse(node, place, { message: 'no value has all of these types', hint: 'remove one of them' })
+  );
 }
 
 function flattenIntersection(types: readonly TSType[]): TSType[] {
@@ -37,10 +43,13 @@ function intersect(lowering: TypeLowering, [left, right]: Pair<TypeModel>, at: T
   const expand = (type: TypeModel): readonly TypeModel[] =>
     membersOf(type).flatMap((member) => {
       const bare = unwrapAlias(member);
-      const body = bare.kind === 'shape' && bare.shape.isMixed === true ? lowering.shapes.bodyOf(bare.shape) : undefined;
+      const body =
+        bare.kind === 'shape' && bare.shape.isMixed === true ? lowering.shapes.bodyOf(bare.shape) : undefined;
       return body?.kind === 'anyOf' ? body.members.flatMap(expand) : [member];
     });
-  const members = expand(left).flatMap((one) => expand(right).flatMap((other) => intersectMembers(lowering, [one, other], at) ?? []));
+  const members = expand(left).flatMap((one) =>
+    expand(right).flatMap((other) => intersectMembers(lowering, [one, other], at) ?? []),
+  );
   return members.length === 0 ? undefined : unionOf(lowering, members, at);
 }
 
@@ -68,7 +77,11 @@ function intersectMembers(lowering: TypeLowering, pair: Pair<TypeModel>, at: Typ
     const item = intersect(lowering, [one.item, other.item], at);
     return item && { ...one, item };
   }
-  const isSized = one.kind === 'scalar' && other.kind === 'scalar' && one.scalar !== 'json' && SCALAR_TEXTS[one.scalar] === other.scalar;
+  const isSized =
+    one.kind === 'scalar' &&
+    other.kind === 'scalar' &&
+    one.scalar !== 'json' &&
+    SCALAR_TEXTS[one.scalar] === other.scalar;
   return isSized ? narrow : undefined;
 }
 
@@ -92,19 +105,27 @@ function holdsLiteral(type: TypeModel, value: LiteralValue): boolean {
 }
 
 /** A union among the members gives a union. */
-function intersectObjects(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt & Pick<ShapeOptions, 'key'>): TypeModel {
+function intersectObjects(
+  lowering: TypeLowering,
+  members: readonly TypeModel[],
+  at: TypeAt & Pick<ShapeOptions, 'key'>,
+): TypeModel {
   const refuse = (message: string, hint: string): ShapeBody => {
     lowering.refuse(at.node, at.place, { message, hint });
     return { kind: 'struct', fields: [] };
   };
   return lowering.shapes.create(at, {
     key: at.key,
-    expression: { parts: members, text: (parts) => parts.map((part) => (part.includes(' | ') ? `(${part})` : part)).join(' & ') },
+    expression: {
+      parts: members,
+      text: (parts) => parts.map((part) => (part.includes(' | ') ? `(${part})` : part)).join(' & '),
+    },
     read: (shape) => {
       let combined: readonly ObjectType[] = [{ fields: [] }];
       for (const member of members) {
         const objects = lowering.shapes.objectsOf(member);
-        if (objects === undefined) return refuse(`'${shape.name}' circularly references itself`, 'refer to it in a property instead');
+        if (objects === undefined)
+          return refuse(`'${shape.name}' circularly references itself`, 'refer to it in a property instead');
         if (combined.length * objects.length > MAX_MEMBERS)
           return refuse(`this intersection has more than ${MAX_MEMBERS} members`, 'combine fewer unions');
         const merged = combined.flatMap((object) => objects.map((more) => mergeObjects(lowering, [object, more], at)));
@@ -119,17 +140,26 @@ function intersectObjects(lowering: TypeLowering, members: readonly TypeModel[],
 }
 
 /** Returns the properties of both sides, or the name of one that can have no value. */
-function mergeObjects(lowering: TypeLowering, [left, right]: Pair<ObjectType>, { node, place }: TypeAt): ObjectType | string {
-  const within = (name: string): TypeAt => ({ node, place: { ...place, inlineName: `${place.inlineName}${name}`, naming: undefined } });
+function mergeObjects(
+  lowering: TypeLowering,
+  [left, right]: Pair<ObjectType>,
+  { node, place }: TypeAt,
+): ObjectType | string {
+  const within = (name: string): TypeAt => ({
+    node,
+    place: { ...place, inlineName: `${place.inlineName}${name}`, naming: undefined },
+  });
   const fields = new Map<string, Field>(left.fields.map((field) => [field.name, field]));
   for (const field of right.fields) {
     const other = fields.get(field.name) ?? field;
     const type = intersect(lowering, [other.type, field.type], within(toPascalCase(field.name)));
     const optional = field.optional && other.optional;
-    if (type !== undefined) fields.set(field.name, { ...other, type, optional, allowsUndefined: optional && field.allowsUndefined });
+    if (type !== undefined)
+      fields.set(field.name, { ...other, type, optional, allowsUndefined: optional && field.allowsUndefined });
     else if (optional) fields.delete(field.name);
     else return field.name;
   }
-  const rest = left.rest && right.rest ? intersect(lowering, [left.rest, right.rest], within('Value')) : (left.rest ?? right.rest);
+  const rest =
+    left.rest && right.rest ? intersect(lowering, [left.rest, right.rest], within('Value')) : (left.rest ?? right.rest);
   return { fields: [...fields.values()], rest };
 }

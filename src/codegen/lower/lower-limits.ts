@@ -10,7 +10,11 @@ import { describedUnion } from './lower-union.ts';
 import { NOT_UTF8 } from './refusals.ts';
 
 /** Adds the limits among some tags to a type. In a union, each limit goes to the members that it fits. */
-export function withLimits(lowering: TypeLowering, type: TypeModel | undefined, { file, tags }: Tags): TypeModel | undefined {
+export function withLimits(
+  lowering: TypeLowering,
+  type: TypeModel | undefined,
+  { file, tags }: Tags,
+): TypeModel | undefined {
   const { report, warn } = reporters(lowering, file);
   const limits = readLimits(tags, report, warn);
   if (type === undefined) return undefined;
@@ -84,11 +88,14 @@ export function isLimit(name: string): name is keyof Limits {
 /** Such as `10 MB` or `64KiB`. */
 function readByteCount(text: string): number | undefined {
   const [, count, prefix = '', binary] = /^(\d+(?:\.\d+)?) ?([KMG])(i?)B\b/iu.exec(text) ?? [];
-  return count === undefined ? undefined : Math.floor(Number(count) * (binary ? 1024 : 1000) ** ('KMG'.indexOf(prefix.toUpperCase()) + 1));
+  return count === undefined
+    ? undefined
+    : Math.floor(Number(count) * (binary ? 1024 : 1000) ** ('KMG'.indexOf(prefix.toUpperCase()) + 1));
 }
 
 /** Words that multiply the number before them. */
-const SCALE_WORD = /^(?:[kK]|M|G|[kKMGT]i?[bB]|[mg]b|[KMG]i|(?:kilo|mega|giga|kibi|mebi|gibi)\w*|thousand|million|billion|[*x×^])[.,;]?$/u;
+const SCALE_WORD =
+  /^(?:[kK]|M|G|[kKMGT]i?[bB]|[mg]b|[KMG]i|(?:kilo|mega|giga|kibi|mebi|gibi)\w*|thousand|million|billion|[*x×^])[.,;]?$/u;
 
 function readNumber(tag: DocTag, report: Report, warn: Report): number | undefined {
   const [word = '', next = ''] = tag.text.split(/\s+/u);
@@ -124,13 +131,21 @@ function readPattern(tag: DocTag, report: Report, warn: Report): string | undefi
     return undefined;
   }
   if (/^(?:[^[\\]|\\.|\[(?:[^\]\\]|\\.)*\])*\$[/"'`]?\s/u.test(pattern)) {
-    report(tag, "'@pattern' goes on after its '$', so no text matches", 'the pattern ends with its line: put the explanation on another');
+    report(
+      tag,
+      "'@pattern' goes on after its '$', so no text matches",
+      'the pattern ends with its line: put the explanation on another',
+    );
     return undefined;
   }
   if (quoted === undefined && /^(["'`]).*\1$/u.test(pattern))
     warn(tag, "the quotes are part of this '@pattern'", `remove them; to match a quote, write [${pattern[0]}]`);
   if (/^\/.+\/[dgimsuvy]{1,3}$/u.test(tag.text)) {
-    report(tag, "'@pattern' takes no flags", "write '[aA]' for both cases; if this is a path, write its first slash as '[/]'");
+    report(
+      tag,
+      "'@pattern' takes no flags",
+      "write '[aA]' for both cases; if this is a path, write its first slash as '[/]'",
+    );
     return undefined;
   }
   try {
@@ -150,11 +165,17 @@ function isInRange(type: TypeModel, { tag, name, value, isInBytes = false }: Lim
   };
   const bare = withoutLimits(type);
   if (isInBytes && itemBytes(bare) === undefined)
-    return refuse(`'@${name}' counts the characters or items of this type, not bytes`, 'write their number, without a unit');
+    return refuse(
+      `'@${name}' counts the characters or items of this type, not bytes`,
+      'write their number, without a unit',
+    );
   if (bare.kind !== 'scalar' || typeof value === 'string' || !(name === 'min' || name === 'max')) return true;
   const [lowest, highest] = RANGES[bare.scalar] ?? [-Infinity, Infinity];
   if (value < lowest || value > highest)
-    return refuse(`'@${name} ${value}' is outside the range of ${bare.scalar}`, `use a value from ${lowest} to ${highest}`);
+    return refuse(
+      `'@${name} ${value}' is outside the range of ${bare.scalar}`,
+      `use a value from ${lowest} to ${highest}`,
+    );
   if (categoryOf(bare) === 'bigint' && !Number.isSafeInteger(value))
     return refuse(`'@${name}' of a bigint needs a whole number`, 'use a whole number of at most 2^53 - 1');
   return true;
@@ -162,7 +183,9 @@ function isInRange(type: TypeModel, { tag, name, value, isInBytes = false }: Lim
 
 /** A length in bytes as a number of items. */
 function inItems(type: TypeModel, limit: Limit): Limit {
-  return limit.isInBytes === true ? { ...limit, value: Math.floor((limit.value as number) / (itemBytes(type) ?? 1)) } : limit;
+  return limit.isInBytes === true
+    ? { ...limit, value: Math.floor((limit.value as number) / (itemBytes(type) ?? 1)) }
+    : limit;
 }
 
 function itemBytes(type: TypeModel): number | undefined {
@@ -192,7 +215,8 @@ const FITTING: Readonly<Record<keyof Limits, readonly string[]>> = {
   pattern: ['string'],
 };
 
-const RANGE_HINT = '@min and @max are for number and bigint; to limit the items of an array, declare a type alias for them with the tag';
+const RANGE_HINT =
+  '@min and @max are for number and bigint; to limit the items of an array, declare a type alias for them with the tag';
 const LENGTH_HINT = '@minLength and @maxLength are for string, Uint8Array, arrays, Set, Map and Record';
 
 const MISFIT_HINTS: Readonly<Record<keyof Limits, string>> = {

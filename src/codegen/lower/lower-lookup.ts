@@ -5,7 +5,11 @@ import { membersOf, unionOf } from './lower-union.ts';
 import type { Refusal } from './refusals.ts';
 
 /** Lowers `T['name']` and `T[number]`. Only the properties that it names are read, so the others may be of any type. */
-export function lowerIndexedAccess(lowering: TypeLowering, node: TSIndexedAccessType, place: TypePlace): TypeModel | undefined {
+export function lowerIndexedAccess(
+  lowering: TypeLowering,
+  node: TSIndexedAccessType,
+  place: TypePlace,
+): TypeModel | undefined {
   const object = lowering.lowerPart(node.objectType, place, '');
   const index = lowering.lowerPart(node.indexType, place, 'Key');
   if (object === undefined || index === undefined) return undefined;
@@ -42,7 +46,11 @@ const ANY_KEYS: ReadonlyMap<string, Key> = new Map<string, Key>([
   ['number', ANY_NUMBER],
 ]);
 
-function typesAt(lowering: TypeLowering, type: TypeModel, at: TypeAt & { readonly key: Key }): readonly (TypeModel | undefined)[] {
+function typesAt(
+  lowering: TypeLowering,
+  type: TypeModel,
+  at: TypeAt & { readonly key: Key },
+): readonly (TypeModel | undefined)[] {
   const { key, node, place } = at;
   const name = typeof key === 'symbol' ? undefined : String(key);
   const missing = (): readonly undefined[] => {
@@ -62,7 +70,9 @@ function typesAt(lowering: TypeLowering, type: TypeModel, at: TypeAt & { readonl
     case 'tuple': {
       if (key === ANY_NUMBER) return bare.rest === undefined ? bare.items : [...bare.items, bare.rest];
       const item = typeof key === 'number' ? (bare.items[key] ?? bare.rest) : undefined;
-      return item === undefined ? missing() : [(key as number) < bare.required ? item : { kind: 'undefinable', inner: item }];
+      return item === undefined
+        ? missing()
+        : [(key as number) < bare.required ? item : { kind: 'undefinable', inner: item }];
     }
     case 'record':
       return [bare.value];
@@ -82,8 +92,15 @@ function typesAt(lowering: TypeLowering, type: TypeModel, at: TypeAt & { readonl
 }
 
 /** One for each member of a union; `undefined` instead of a list while the shape is being read. */
-function propertyTypes(lowering: TypeLowering, shape: Shape, name: string | undefined): readonly (TypeModel | undefined)[] | undefined {
-  const objects = lowering.shapes.objectsOf({ kind: 'shape', shape }, { keeps: (other) => other === name, isLookup: true });
+function propertyTypes(
+  lowering: TypeLowering,
+  shape: Shape,
+  name: string | undefined,
+): readonly (TypeModel | undefined)[] | undefined {
+  const objects = lowering.shapes.objectsOf(
+    { kind: 'shape', shape },
+    { keeps: (other) => other === name, isLookup: true },
+  );
   return objects?.map(({ fields, rest }) => {
     const field = fields.find((other) => other.name === name);
     if (field === undefined) return rest;
@@ -108,10 +125,17 @@ export function lowerKeyof(lowering: TypeLowering, node: TSTypeOperator, place: 
   return members.length === 0 ? lowering.refuse(node, place, NO_KEYS) : unionOf(lowering, members, { node, place });
 }
 
-const BAD_KEY: Refusal = { message: 'this type cannot be an index', hint: "write T['name'] or T[number]", checker: 'mayHelp' };
+const BAD_KEY: Refusal = {
+  message: 'this type cannot be an index',
+  hint: "write T['name'] or T[number]",
+  checker: 'mayHelp',
+};
 const NO_KEYS: Refusal = {
   message: "'keyof' requires one object type with properties",
   hint: "list the names: 'a' | 'b'",
   checker: 'mayHelp',
 };
-const CIRCULAR: Refusal = { message: 'this type circularly references itself', hint: 'declare the type of the property by name' };
+const CIRCULAR: Refusal = {
+  message: 'this type circularly references itself',
+  hint: 'declare the type of the property by name',
+};

@@ -5,20 +5,33 @@ import { membersOf } from './lower-union.ts';
 import { needsChecker } from './refusals.ts';
 
 /** Lowers a template literal type, such as that of texts that begin with `user_`, to a string with a pattern. */
-export function lowerTemplate(lowering: TypeLowering, node: TSTemplateLiteralType, place: TypePlace): TypeModel | undefined {
+export function lowerTemplate(
+  lowering: TypeLowering,
+  node: TSTemplateLiteralType,
+  place: TypePlace,
+): TypeModel | undefined {
   const types = node.types.map((type, index) => lowering.lowerPart(type, place, index + 1));
   if (types.includes(undefined)) return undefined;
   lowering.needsCompiler();
   const texts = node.quasis.map(({ value }) => value.cooked ?? '');
-  return templateOf(texts, types as readonly TypeModel[]) ?? lowering.refuse(node, place, needsChecker('this template literal type'));
+  return (
+    templateOf(texts, types as readonly TypeModel[]) ??
+    lowering.refuse(node, place, needsChecker('this template literal type'))
+  );
 }
 
 /** The strings that have values of these types between these texts; `undefined` if one of the types has no pattern. */
 export function templateOf(texts: readonly string[], types: readonly TypeModel[]): TypeModel | undefined {
   const gaps = types.map((type) => membersOf(type).flatMap(patternsFor));
   if (gaps.flat().includes(undefined)) return undefined;
-  const pieces = texts.map((text, index) => `${escapePattern(text)}${gaps[index] ? `(?:${gaps[index].join('|')})` : ''}`);
-  return { kind: 'limited', inner: scalar('string'), limits: { pattern: `^${pieces.join('')}$`, maxLength: MAX_TEXT_LENGTH } };
+  const pieces = texts.map(
+    (text, index) => `${escapePattern(text)}${gaps[index] ? `(?:${gaps[index].join('|')})` : ''}`,
+  );
+  return {
+    kind: 'limited',
+    inner: scalar('string'),
+    limits: { pattern: `^${pieces.join('')}$`, maxLength: MAX_TEXT_LENGTH },
+  };
 }
 
 function patternsFor(type: TypeModel): readonly (string | undefined)[] {

@@ -1,5 +1,14 @@
 import type { TSType, TSUnionType } from 'oxc-parser';
-import { type Field, type LiteralValue, type Shape, type ShapeBody, scalar, type TypeModel, unwrapAlias, withoutLimits } from '../model.ts';
+import {
+  type Field,
+  type LiteralValue,
+  type Shape,
+  type ShapeBody,
+  scalar,
+  type TypeModel,
+  unwrapAlias,
+  withoutLimits,
+} from '../model.ts';
 import { SCALAR_TEXTS } from '../type-text.ts';
 import type { TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
 import { REFUSED_SYNTAX, type Refusal } from './refusals.ts';
@@ -29,7 +38,11 @@ function flatten(types: readonly TSType[]): TSType[] {
  * `Array.isArray` or their class, and the objects by a discriminant, the union has a compact layout. Otherwise its values describe
  * themselves. `null` and `undefined` are not members: they are wrapped around the result.
  */
-export function unionOf(lowering: TypeLowering, types: readonly TypeModel[], { node, place }: TypeAt): TypeModel | undefined {
+export function unionOf(
+  lowering: TypeLowering,
+  types: readonly TypeModel[],
+  { node, place }: TypeAt,
+): TypeModel | undefined {
   const all = types.flatMap(membersOf);
   const [hasNull, hasUndefined] = [all.includes(NULL), all.includes(UNDEFINED)];
   /** By their keys: equal types count once. */
@@ -39,7 +52,11 @@ export function unionOf(lowering: TypeLowering, types: readonly TypeModel[], { n
     if (!members.has(key)) members.set(key, member);
   }
   if (members.size === 0 && !hasNull)
-    return lowering.refuse(node, place, REFUSED_SYNTAX[hasUndefined ? 'TSUndefinedKeyword' : 'TSNeverKeyword'] as Refusal);
+    return lowering.refuse(
+      node,
+      place,
+      REFUSED_SYNTAX[hasUndefined ? 'TSUndefinedKeyword' : 'TSNeverKeyword'] as Refusal,
+    );
   const inner = hasNull || hasUndefined ? { ...place, naming: undefined } : place;
   const merged = members.size === 0 ? NULL : mergeMembers(lowering, [...members.values()], { node, place: inner });
   const bare = unwrapAlias(merged);
@@ -77,13 +94,17 @@ function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at:
   );
   const distinct = merged.filter((member) => !shapes.includes(member) || member === shapes[0]);
   const descriptions = distinct.flatMap(describeValues);
-  const isToldApart = distinct.length === 1 || (!descriptions.includes('json') && new Set(descriptions).size === descriptions.length);
+  const isToldApart =
+    distinct.length === 1 || (!descriptions.includes('json') && new Set(descriptions).size === descriptions.length);
   const hasTooMany = literals?.kind === 'literals' && literals.values.length > MAX_MEMBERS;
   if (!isToldApart || hasTooMany || shapes.some(isMixed)) return describedUnion(lowering, merged, at);
   if (distinct.length === 1) return distinct[0] as TypeModel;
   const place = { ...at.place, inlineName: `${at.place.inlineName}Object`, naming: undefined };
   const objects = shapes.length > 1 ? mergeShapes(lowering, shapes, { node: at.node, place }) : shapes[0];
-  return { kind: 'choice', members: distinct.map((member) => (member === shapes[0] ? (objects as TypeModel) : member)) };
+  return {
+    kind: 'choice',
+    members: distinct.map((member) => (member === shapes[0] ? (objects as TypeModel) : member)),
+  };
 }
 
 /** A union whose values describe themselves. Without members, it is `never`. */
@@ -114,7 +135,10 @@ function mergeLiterals(members: readonly TypeModel[]): TypeModel | undefined {
   const first = types.findIndex(({ kind }) => kind === 'literals');
   const own = types[first];
   // If one member has all of them, it is kept, because it may be an alias with a name.
-  const isAll = own?.kind === 'literals' && own.values.length === values.length && own.values.every((value) => values.includes(value));
+  const isAll =
+    own?.kind === 'literals' &&
+    own.values.length === values.length &&
+    own.values.every((value) => values.includes(value));
   return isAll ? members[first] : { kind: 'literals', values };
 }
 
@@ -135,13 +159,20 @@ function mergeShapes(lowering: TypeLowering, members: readonly TypeModel[], at: 
 }
 
 /** The body of a shape whose values have one of several object types that have no names of their own. */
-export function bodyOfObjects(lowering: TypeLowering, objects: readonly ObjectType[], at: TypeAt & { readonly shape: Shape }): ShapeBody {
+export function bodyOfObjects(
+  lowering: TypeLowering,
+  objects: readonly ObjectType[],
+  at: TypeAt & { readonly shape: Shape },
+): ShapeBody {
   const body = objects.length === 1 ? objectBody(objects[0] as ObjectType) : discriminated(objects);
   if (body?.kind === 'struct' || body?.kind === 'union') return body;
   lowering.needsCompiler();
   const member = (object: ObjectType, index: number): TypeModel => {
     const place = { ...at.place, inlineName: `${at.shape.name}${index + 1}`, naming: undefined };
-    return lowering.shapes.create({ node: at.node, place }, { expression: { parts: [] }, read: () => objectBody(object) });
+    return lowering.shapes.create(
+      { node: at.node, place },
+      { expression: { parts: [] }, read: () => objectBody(object) },
+    );
   };
   return body ?? { kind: 'anyOf', members: objects.map(member) };
 }

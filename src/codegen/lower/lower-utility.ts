@@ -1,5 +1,13 @@
 import { rangeOf } from '../definition-files.ts';
-import { type Field, type LiteralValue, nameOfTypes, type Shape, type ShapeBody, type TypeModel, unwrapAlias } from '../model.ts';
+import {
+  type Field,
+  type LiteralValue,
+  nameOfTypes,
+  type Shape,
+  type ShapeBody,
+  type TypeModel,
+  unwrapAlias,
+} from '../model.ts';
 import { literalText } from '../type-text.ts';
 import { optionality } from './lower-object.ts';
 import type { TypeAt, TypeLowering, TypePlace, TypeReference } from './lower-type.ts';
@@ -10,22 +18,37 @@ import { isObjectType, type ObjectType, type Selection } from './shapes.ts';
 const KEYED_TYPES: ReadonlySet<string> = new Set(['Pick', 'Omit', 'Record', 'Exclude', 'Extract']);
 
 /** The supported utility types of TypeScript. */
-export const UTILITY_TYPES: ReadonlySet<string> = new Set(['Partial', 'Required', 'Readonly', 'NonNullable', ...KEYED_TYPES]);
+export const UTILITY_TYPES: ReadonlySet<string> = new Set([
+  'Partial',
+  'Required',
+  'Readonly',
+  'NonNullable',
+  ...KEYED_TYPES,
+]);
 
 /** Lowers `Partial<T>`, `Pick<T, K>` and the like to the resulting type. */
-export function lowerUtility(lowering: TypeLowering, { path, node, args }: TypeReference, place: TypePlace): TypeModel | undefined {
+export function lowerUtility(
+  lowering: TypeLowering,
+  { path, node, args }: TypeReference,
+  place: TypePlace,
+): TypeModel | undefined {
   const name = path.join('.');
   const [first, second] = args;
   const isKeyed = KEYED_TYPES.has(name);
   if (first === undefined || args.length !== (isKeyed ? 2 : 1)) {
     const hint = `write ${name}<${name === 'Record' ? 'string, T' : isKeyed ? "T, 'a' | 'b'" : 'T'}>`;
-    return lowering.refuse(node, place, { message: `'${name}' requires ${isKeyed ? 'two type arguments' : 'one type argument'}`, hint });
+    return lowering.refuse(node, place, {
+      message: `'${name}' requires ${isKeyed ? 'two type arguments' : 'one type argument'}`,
+      hint,
+    });
   }
   const utility = new Utility(lowering, name, { node, place });
   if (name === 'Record' && first.type === 'TSNeverKeyword') return utility.emptyObject();
   const subject = lowering.lowerPart(first, place, name === 'Record' ? 'Key' : '');
   const argument =
-    second?.type === 'TSUndefinedKeyword' && name === 'Exclude' ? UNDEFINED : second && lowering.lowerItem(second, place, 'Value');
+    second?.type === 'TSUndefinedKeyword' && name === 'Exclude'
+      ? UNDEFINED
+      : second && lowering.lowerItem(second, place, 'Value');
   if (subject === undefined || (second !== undefined && argument === undefined)) return undefined;
   if (name === 'Record') return utility.record(subject, argument as TypeModel);
   if (name === 'Exclude' || name === 'Extract') return utility.filter(subject, argument as TypeModel);
@@ -51,18 +74,26 @@ class Utility {
   /** `Record<never, T>` */
   emptyObject(): TypeModel {
     this.#lowering.needsCompiler();
-    return this.#lowering.shapes.create(this.#at, { expression: { parts: [] }, read: () => ({ kind: 'struct', fields: [] }) });
+    return this.#lowering.shapes.create(this.#at, {
+      expression: { parts: [] },
+      read: () => ({ kind: 'struct', fields: [] }),
+    });
   }
 
   /** `Exclude` and `Extract`, of literals, `null` and `undefined`. */
   filter(subject: TypeModel, argument: TypeModel): TypeModel | undefined {
     const named = membersOf(argument).flatMap(plainValues);
     if (named.includes(NO_VALUE))
-      return this.#lowering.refuse(this.#at.node, this.#at.place, needsChecker(`'${this.#name}' of other types than literals`));
+      return this.#lowering.refuse(
+        this.#at.node,
+        this.#at.place,
+        needsChecker(`'${this.#name}' of other types than literals`),
+      );
     const keeps = (value: PlainValue): boolean => named.includes(value) === (this.#name === 'Extract');
     const kept = membersOf(subject).flatMap((member): readonly TypeModel[] => {
       const bare = unwrapAlias(member);
-      if (bare.kind === 'literals') return bare.values.filter(keeps).map((value) => ({ kind: 'literals', values: [value] }));
+      if (bare.kind === 'literals')
+        return bare.values.filter(keeps).map((value) => ({ kind: 'literals', values: [value] }));
       return plainValues(member).some(keeps) ? [member] : [];
     });
     this.#lowering.needsCompiler();
@@ -80,7 +111,8 @@ class Utility {
     const bare = unwrapAlias(key);
     if (bare.kind === 'scalar' && bare.scalar === 'string') return { kind: 'record', value };
     const names = literalNames(key);
-    if (bare.kind === 'literals' && bare.values.some((value) => typeof value === 'number')) this.#lowering.needsCompiler();
+    if (bare.kind === 'literals' && bare.values.some((value) => typeof value === 'number'))
+      this.#lowering.needsCompiler();
     if (names === undefined)
       return this.#refuse("the keys of a 'Record' must be string or string literals", 'use Map<K, T> for other keys');
     const inherited = names.find((name) => INHERITED_NAMES.has(name));
@@ -90,7 +122,10 @@ class Utility {
     return this.#lowering.shapes.create(this.#at, {
       key: `Record ${JSON.stringify(names)} ${this.#lowering.keys.keyOf(value)}`,
       expression: { parts: [key, value], text: (parts) => `Record<${parts.join(', ')}>` },
-      read: () => ({ kind: 'struct', fields: names.map((name) => ({ name, type: value, optional: false, allowsUndefined: false, at })) }),
+      read: () => ({
+        kind: 'struct',
+        fields: names.map((name) => ({ name, type: value, optional: false, allowsUndefined: false, at })),
+      }),
     });
   }
 
@@ -109,7 +144,10 @@ class Utility {
     }
     const keys = argument === undefined ? [] : literalNames(argument);
     if (keys === undefined)
-      return this.#refuse(`the second type argument of '${name}' must be property names`, "write them as string literals: 'a' | 'b'");
+      return this.#refuse(
+        `the second type argument of '${name}' must be property names`,
+        "write them as string literals: 'a' | 'b'",
+      );
     if (bare.kind !== 'shape' || !isObjectType(bare))
       return this.#refuse(`'${name}' requires an object type`, `use the type without ${name}`);
     const selected = keys.length === 0 ? '' : `, ${keys.map(literalText).join(' | ')}`;
@@ -121,7 +159,10 @@ class Utility {
     });
   }
 
-  #body(source: Shape, { keys, shape }: { readonly keys: readonly string[]; readonly shape: Shape }): ShapeBody | undefined {
+  #body(
+    source: Shape,
+    { keys, shape }: { readonly keys: readonly string[]; readonly shape: Shape },
+  ): ShapeBody | undefined {
     const name = this.#name;
     const { shapes } = this.#lowering;
     // What `Pick` and `Omit` leave out is not read, so it may be of any type.
@@ -132,11 +173,17 @@ class Utility {
     if (name === 'Required' && body?.kind === 'union')
       return { ...body, variants: body.variants.map(({ tag, fields }) => ({ tag, fields: fields.map(toRequired) })) };
     const objects = shapes.objectsOf({ kind: 'shape', shape: source }, selection);
-    if (objects === undefined) return this.#refuse(`'${source.name}' circularly references itself`, 'write the properties out');
+    if (objects === undefined)
+      return this.#refuse(`'${source.name}' circularly references itself`, 'write the properties out');
     if (objects.length > 1 && selection !== undefined)
-      return this.#refuse(`'${name}' cannot be applied to a union of objects`, `apply ${name} to the members of the union that need it`);
-    const unknown = name === 'Pick' ? keys.find((key) => objects[0]?.fields.every((field) => field.name !== key)) : undefined;
-    if (unknown !== undefined) this.#refuse(`property '${unknown}' does not exist on type '${source.name}'`, 'check the spelling');
+      return this.#refuse(
+        `'${name}' cannot be applied to a union of objects`,
+        `apply ${name} to the members of the union that need it`,
+      );
+    const unknown =
+      name === 'Pick' ? keys.find((key) => objects[0]?.fields.every((field) => field.name !== key)) : undefined;
+    if (unknown !== undefined)
+      this.#refuse(`property '${unknown}' does not exist on type '${source.name}'`, 'check the spelling');
     if (name === 'Omit' && objects[0]?.rest !== undefined) this.#warnOfIndexSignature(source, keys);
     const change = name === 'Partial' ? toOptional : name === 'Required' ? toRequired : (field: Field): Field => field;
     const changed = objects.map(
@@ -182,5 +229,7 @@ function toRequired(field: Field): Field {
 function literalNames(type: TypeModel): readonly string[] | undefined {
   const bare = unwrapAlias(type);
   if (bare.kind !== 'literals') return undefined;
-  return bare.values.every((value) => typeof value === 'string' || typeof value === 'number') ? bare.values.map(String) : undefined;
+  return bare.values.every((value) => typeof value === 'string' || typeof value === 'number')
+    ? bare.values.map(String)
+    : undefined;
 }

@@ -45,7 +45,10 @@ export class NamedTypes {
     if (known !== undefined) return known.isRead ? typeOfInstance(known) : this.#recursive(known);
     if (keys.deepest(typeArguments) >= MAX_DEPTH || instances.size >= MAX_INSTANCES) {
       const message = `'${declaration.name}' references itself with ever larger type arguments`;
-      return this.#lowering.refuse(at.node, at.place, { message, hint: 'use the same type arguments as in its declaration' });
+      return this.#lowering.refuse(at.node, at.place, {
+        message,
+        hint: 'use the same type arguments as in its declaration',
+      });
     }
     if (instances.size === 0) checkStrayTags(this.#lowering, declaration);
     const instance: Instance = { place: placeOf(declaration, typeArguments), isRead: false };
@@ -61,7 +64,8 @@ export class NamedTypes {
     this.#lowering.needsCompiler();
     const { node, scope } = value;
     const syntax = node.type === 'TSEnumDeclaration' ? typeOfEnumObject(node) : typeOfConstant(value as Constant);
-    if ((syntax.type as string) === UNEVALUATED) return this.#lowering.refuse(at.node, at.place, REFUSED_SYNTAX[UNEVALUATED] as Refusal);
+    if ((syntax.type as string) === UNEVALUATED)
+      return this.#lowering.refuse(at.node, at.place, REFUSED_SYNTAX[UNEVALUATED] as Refusal);
     const inlineName = toPascalCase((node.id as { readonly name: string }).name);
     if (!this.#values.has(value)) this.#values.set(value, this.#lowering.lower(syntax, { scope, inlineName }));
     return this.#values.get(value);
@@ -96,7 +100,10 @@ export class NamedTypes {
       return instance.target === undefined ? [] : [instance.target];
     };
     this.#lowering.needsCompiler();
-    instance.recursive ??= shapes.create({ node: place.naming.declaration.node, place }, { expression: { parts: [] }, read, members });
+    instance.recursive ??= shapes.create(
+      { node: place.naming.declaration.node, place },
+      { expression: { parts: [] }, read, members },
+    );
     instance.recursive.shape.isMixed = true;
     this.#open.add(instance.recursive.shape);
     return instance.recursive;
@@ -109,7 +116,8 @@ export class NamedTypes {
       for (const member of membersOf(type).map(unwrapAlias)) {
         if (member.kind !== 'shape' || member.shape.isMixed !== true) continue;
         if (member.shape === shape) instance.target = this.#refuseCircle(instance.place);
-        else if (!this.#open.has(member.shape)) for (const inner of this.#lowering.shapes.membersOf(member.shape) ?? []) types.add(inner);
+        else if (!this.#open.has(member.shape))
+          for (const inner of this.#lowering.shapes.membersOf(member.shape) ?? []) types.add(inner);
       }
     }
     this.#open.delete(shape);
@@ -133,9 +141,13 @@ function placeOf(declaration: Declaration, typeArguments: readonly TypeModel[]):
   const naming: Naming = {
     declaration,
     name: isGeneric ? `${name}Of${nameOfTypes(typeArguments)}` : name,
-    expression: isGeneric ? { parts: typeArguments, declaration, text: (parts) => `${name}<${parts.join(', ')}>` } : undefined,
+    expression: isGeneric
+      ? { parts: typeArguments, declaration, text: (parts) => `${name}<${parts.join(', ')}>` }
+      : undefined,
   };
-  const environment = new Map(parametersOf(declaration).map((parameter, index) => [parameter.name.name, typeArguments[index]]));
+  const environment = new Map(
+    parametersOf(declaration).map((parameter, index) => [parameter.name.name, typeArguments[index]]),
+  );
   return { scope, inlineName: naming.name, environment, naming };
 }
 
@@ -146,7 +158,8 @@ function aliasOf({ declaration, expression }: Naming, target: TypeModel): TypeMo
 /** Whether a type already has the name of its alias. Only object types, and unions and intersections of them, take it. */
 function isNamedBy(type: TypeModel, { declaration, expression }: Naming): boolean {
   return (
-    type.kind === 'shape' && (expression === undefined ? type.shape.declaration === declaration : type.shape.expression === expression)
+    type.kind === 'shape' &&
+    (expression === undefined ? type.shape.declaration === declaration : type.shape.expression === expression)
   );
 }
 

@@ -19,7 +19,11 @@ export function downloadHeaders(options: DownloadOptions): Record<string, string
   if (typeof contentType !== 'string' || !/^[\w.+-]+\/[\w.+-]+(?: *;[ -~]*)?$/u.test(contentType))
     throw invalidArgument('download.contentType', 'a media type such as video/mp4', contentType);
   if (typeof fileName !== 'string') throw invalidArgument('download.fileName', 'a string', fileName);
-  return { 'content-type': contentType, 'content-disposition': contentDisposition(fileName), 'x-accel-buffering': 'no' };
+  return {
+    'content-type': contentType,
+    'content-disposition': contentDisposition(fileName),
+    'x-accel-buffering': 'no',
+  };
 }
 
 /** RFC 6266, appendix D: a plain name for all clients, and the exact one in UTF-8 where that differs. */
@@ -28,7 +32,10 @@ function contentDisposition(fileName: string): string {
   // The end has the extension.
   const name = [...fileName.replace(/[\p{Cc}\p{Cs}\p{Bidi_Control}/\\]/gu, '_')].slice(-MAX_NAME_LENGTH).join('');
   const plain = name.replace(/[^ -~]|["%]/gu, '_');
-  const encoded = encodeURIComponent(name).replace(/['()*]/gu, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`);
+  const encoded = encodeURIComponent(name).replace(
+    /['()*]/gu,
+    (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`,
+  );
   return `attachment; filename="${plain}"${plain === name ? '' : `; filename*=UTF-8''${encoded}`}`;
 }
 
@@ -37,13 +44,19 @@ function contentDisposition(fileName: string): string {
  * returns, and the connection must be cut.
  * @throws RpcError
  */
-export async function openDownload(items: AsyncIterator<unknown>, onBroken: (thrown: unknown) => Promise<Error>): Promise<Events> {
+export async function openDownload(
+  items: AsyncIterator<unknown>,
+  onBroken: (thrown: unknown) => Promise<Error>,
+): Promise<Events> {
   const read = async (): Promise<IteratorResult<Uint8Array, void>> => {
     const { done, value } = await items.next();
     if (done) return DONE;
     if (isBytes(value)) return { value };
     await items.return?.();
-    throw new RpcError('INTERNAL', `Expected a Uint8Array for a download, got ${value === null ? 'null' : typeof value}`);
+    throw new RpcError(
+      'INTERNAL',
+      `Expected a Uint8Array for a download, got ${value === null ? 'null' : typeof value}`,
+    );
   };
   let first: IteratorResult<Uint8Array, void> | undefined = await read();
   const body: Events = {

@@ -54,7 +54,9 @@ export class Drain {
         throw new RpcError('CANCELLED', `The gateway was closed before it listened on ${at}`);
       }
       // Accepting can fail at any time, when the process has too many open files.
-      http.on('error', ({ message }) => this.#runtime.logger.warn('could not accept an HTTP connection', { reason: message }));
+      http.on('error', ({ message }) =>
+        this.#runtime.logger.warn('could not accept an HTTP connection', { reason: message }),
+      );
       if (!this.#hasRequestTimeout) http.requestTimeout = 0;
       this.#servers.add(http);
       return formatAddress(parsed.host, (http.address() as AddressInfo).port);

@@ -31,7 +31,11 @@ export interface EventSettings<T> {
  * A browser's `EventSource` connects again when a response is over, and sends the id of the last event. So the last event has the id
  * {@link END_ID}, unless its error may pass: then the browser shall try again.
  */
-export function eventStream<T>(items: AsyncIterator<T>, first: Promise<IteratorResult<T>>, settings: EventSettings<T>): Events {
+export function eventStream<T>(
+  items: AsyncIterator<T>,
+  first: Promise<IteratorResult<T>>,
+  settings: EventSettings<T>,
+): Events {
   return new EventStream(items, first, settings);
 }
 

@@ -22,7 +22,12 @@ export interface PublicError {
   readonly status: number;
   /** Whether a browser should try again. */
   readonly mayPass: boolean;
-  readonly body: { readonly code: ErrorCode; readonly message: string; readonly details?: unknown; readonly retryAfterMs?: number };
+  readonly body: {
+    readonly code: ErrorCode;
+    readonly message: string;
+    readonly details?: unknown;
+    readonly retryAfterMs?: number;
+  };
 }
 
 /**
@@ -32,7 +37,8 @@ export interface PublicError {
 export function toPublicError(error: RpcError, details?: unknown): PublicError & { readonly isHidden: boolean } {
   const { retryAfterMs } = error;
   // The call reached no handler: unless its request was refused, the client has not caused that.
-  const code = isFromNoHandler(error) && error.code !== 'DEADLINE_EXCEEDED' && !isUnreadable(error) ? 'UNAVAILABLE' : error.code;
+  const code =
+    isFromNoHandler(error) && error.code !== 'DEADLINE_EXCEEDED' && !isUnreadable(error) ? 'UNAVAILABLE' : error.code;
   // Such as a message above `maxMessageBytes`. Clients repeat a request after 429, and this one can never succeed.
   const isBeyondLimit = code === 'RESOURCE_EXHAUSTED' && !error.retryable && retryAfterMs === undefined;
   const status = error instanceof HttpError ? error.status : isBeyondLimit ? 413 : HTTP_STATUS[code];

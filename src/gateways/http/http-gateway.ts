@@ -89,16 +89,24 @@ export class HttpGateway implements AsyncDisposable {
    * @param target what handles the calls: the workers of a node or pool, a `Client` or another channel, or a service of this process
    * @throws RpcError `INVALID_ARGUMENT` for another target, or a wrong option
    */
-  constructor(target: ClusterNode | Pool | Channel | ServiceRegistration, options: AllowUndefined<HttpGatewayOptions> = {}) {
+  constructor(
+    target: ClusterNode | Pool | Channel | ServiceRegistration,
+    options: AllowUndefined<HttpGatewayOptions> = {},
+  ) {
     expectNames('', options, OPTIONS);
-    const { forwardHeaders = [], maxBodyBytes = DEFAULT_MAX_BODY_BYTES, maxBufferedBytes = DEFAULT_MAX_BUFFERED_BYTES } = options;
+    const {
+      forwardHeaders = [],
+      maxBodyBytes = DEFAULT_MAX_BODY_BYTES,
+      maxBufferedBytes = DEFAULT_MAX_BUFFERED_BYTES,
+    } = options;
     expectInteger('maxBodyBytes', maxBodyBytes, 1);
     expectInteger('maxBufferedBytes', maxBufferedBytes, MIN_BUFFERED_BYTES);
     if (!Array.isArray(forwardHeaders)) throw invalidArgument('forwardHeaders', 'a list of names', forwardHeaders);
     const runtime = resolveRuntime(options);
     const maxMessageBytes = Math.max(maxBodyBytes, DEFAULT_MAX_BODY_BYTES);
     const handler = resolveTarget(target);
-    this.#local = 'unary' in handler ? undefined : createLocalClient(handler, runtime, { maxMessageBytes, maxBufferedBytes });
+    this.#local =
+      'unary' in handler ? undefined : createLocalClient(handler, runtime, { maxMessageBytes, maxBufferedBytes });
     this.#drain = new Drain(runtime);
     this.#endServing = runtime.shutdown?.noteServing('gateway');
     this.#parts = {
@@ -136,9 +144,17 @@ export class HttpGateway implements AsyncDisposable {
     chooseOptions?: ChooseOptions<TRequest, TResponse, TReceived> | RouteOptions<TRequest, TResponse, TReceived>,
   ): this {
     if (typeof method?.kind !== 'string')
-      throw invalidArgument('method', 'a method of a definition, such as greetingMethods.greet or service.methods.greet', method);
+      throw invalidArgument(
+        'method',
+        'a method of a definition, such as greetingMethods.greet or service.methods.greet',
+        method,
+      );
     const settings = typeof chooseOptions === 'function' ? { options: chooseOptions } : (chooseOptions ?? {});
-    const route = new Route({ ...this.#parts, method, settings: settings as RouteOptions<TRequest, TResponse, unknown> });
+    const route = new Route({
+      ...this.#parts,
+      method,
+      settings: settings as RouteOptions<TRequest, TResponse, unknown>,
+    });
     this.#add(path, route);
     if (route.maxFileBytes !== undefined) {
       this.#hasUploads = true;
@@ -160,9 +176,14 @@ export class HttpGateway implements AsyncDisposable {
     let made: { readonly routes: number; readonly response: HttpResponse } | undefined;
     const respond = async ({ method }: HttpRequest): Promise<HttpResponse> => {
       if (method !== 'GET' && method !== 'HEAD')
-        return jsonResponse(405, { code: 'UNIMPLEMENTED', message: `Expected GET, got ${method}` }, { allow: 'GET, HEAD' });
+        return jsonResponse(
+          405,
+          { code: 'UNIMPLEMENTED', message: `Expected GET, got ${method}` },
+          { allow: 'GET, HEAD' },
+        );
       const routes = this.#routes.size;
-      if (made?.routes !== routes) made = { routes, response: jsonResponse(200, selectFromDocument(document, this.#routes)) };
+      if (made?.routes !== routes)
+        made = { routes, response: jsonResponse(200, selectFromDocument(document, this.#routes)) };
       return made.response;
     };
     return this.#add(path, { method: undefined, respond });
@@ -170,7 +191,8 @@ export class HttpGateway implements AsyncDisposable {
 
   #add(path: string, route: Endpoint): this {
     if (!path.startsWith('/')) throw invalidArgument('path', 'a path that begins with /', path);
-    if (this.#routes.has(decodePath(path))) throw new RpcError('ALREADY_EXISTS', `The gateway serves something else at ${path}`);
+    if (this.#routes.has(decodePath(path)))
+      throw new RpcError('ALREADY_EXISTS', `The gateway serves something else at ${path}`);
     this.#routes.set(decodePath(path), route);
     return this;
   }
@@ -194,7 +216,10 @@ export class HttpGateway implements AsyncDisposable {
     if (headers['content-length'] === undefined && headers['transfer-encoding'] === undefined) return;
     const start = (): void => {
       if (request.complete || socket.destroyed) return;
-      const timer = this.#parts.runtime.clock.schedule(REQUEST_TIMEOUT_MS, () => void (request.complete || socket.destroy()));
+      const timer = this.#parts.runtime.clock.schedule(
+        REQUEST_TIMEOUT_MS,
+        () => void (request.complete || socket.destroy()),
+      );
       const stop = (): void => {
         timer.cancel();
         socket.off('close', stop);
@@ -214,9 +239,10 @@ export class HttpGateway implements AsyncDisposable {
    */
   close(options: AllowUndefined<CloseOptions> = {}): Promise<void> {
     expectCloseOptions('', options);
-    this.#closing ??= Promise.all([this.#drain.close(options.graceMs), this.#local?.close(options as CloseOptions)]).then(() =>
-      this.#endServing?.(),
-    );
+    this.#closing ??= Promise.all([
+      this.#drain.close(options.graceMs),
+      this.#local?.close(options as CloseOptions),
+    ]).then(() => this.#endServing?.());
     return this.#closing;
   }
 
@@ -246,7 +272,15 @@ export class HttpGateway implements AsyncDisposable {
     const { method } = request;
     const ended = this.#drain.begin();
     this.#endWith(request.signal, ended);
-    const result = await this.#respond({ path, host, query: search.slice(1), method, headers, signal: ended.signal, body: readBody });
+    const result = await this.#respond({
+      path,
+      host,
+      query: search.slice(1),
+      method,
+      headers,
+      signal: ended.signal,
+      body: readBody,
+    });
     const { status, body } = result;
     const init = { status, headers: result.headers };
     if (typeof body !== 'object') {
@@ -289,10 +323,23 @@ export class HttpGateway implements AsyncDisposable {
     const body = (): RequestBody => bodyOf(request);
     // Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body that is not needed is discarded.
     if (method !== 'POST' && method !== 'PUT') request.resume();
-    this.#respond({ path, host: headers[':authority'] ?? headers.host, query, method, headers, signal: ended.signal, body, invite })
+    this.#respond({
+      path,
+      host: headers[':authority'] ?? headers.host,
+      query,
+      method,
+      headers,
+      signal: ended.signal,
+      body,
+      invite,
+    })
       .then(async (result) => {
         request.resume();
-        await sendResponse(response, result, { disconnected: ended.signal, unread: this.#buffered, clock: this.#parts.runtime.clock });
+        await sendResponse(response, result, {
+          disconnected: ended.signal,
+          unread: this.#buffered,
+          clock: this.#parts.runtime.clock,
+        });
         isSent = true;
         this.#parts.memory.release(ended.signal);
       })
@@ -316,7 +363,11 @@ export class HttpGateway implements AsyncDisposable {
 function resolveTarget(target: ClusterNode | Pool | Channel | ServiceRegistration): Channel | ServiceRegistration {
   if ('unary' in Object(target)) return target as Channel;
   if (typeof (target as Pool)?.workers?.channel === 'function') return (target as Pool).workers.channel();
-  expectRegistration('the target of an HttpGateway', target as ServiceRegistration, 'a node, a pool, a Client, workers.channel(), or ');
+  expectRegistration(
+    'the target of an HttpGateway',
+    target as ServiceRegistration,
+    'a node, a pool, a Client, workers.channel(), or ',
+  );
   return target as ServiceRegistration;
 }
 
@@ -335,7 +386,8 @@ function splitTarget(url: string): { readonly path: string; readonly query: stri
 /** The default of `node:http`. */
 const REQUEST_TIMEOUT_MS = 300_000;
 
-const BODY_WAS_READ = 'The body was read before the gateway got the request: let your middleware read request.clone() instead';
+const BODY_WAS_READ =
+  'The body was read before the gateway got the request: let your middleware read request.clone() instead';
 
 /** Whether malformed frames can crash the HTTP/2 server of this version of Node.js (nodejs/node#64113 and #64850). 24.24 and 26.15 withstood a fuzzer. @internal */
 export function hasFragileHttp2(version: string): boolean {
@@ -349,16 +401,20 @@ const FRAGILE_HTTP2 =
 /** A framework may have read the body, and left it as bytes, as text or parsed. Express 4 sets it to `{}` also when it has not. */
 function bodyOf(request: IncomingMessage & { readonly body?: unknown }): RequestBody {
   const { body, readable, headers } = request;
-  if (isBytes(body) || typeof body === 'string') return { kind: 'bytes', bytes: Buffer.from(body), isAltered: typeof body === 'string' };
-  if (body !== undefined && body !== null && !(readable && isDeepStrictEqual(body, {}))) return { kind: 'parsed', json: body };
+  if (isBytes(body) || typeof body === 'string')
+    return { kind: 'bytes', bytes: Buffer.from(body), isAltered: typeof body === 'string' };
+  if (body !== undefined && body !== null && !(readable && isDeepStrictEqual(body, {})))
+    return { kind: 'parsed', json: body };
   if (request.readableEnded && headers['content-length'] !== '0') throw new RpcError('INTERNAL', BODY_IS_GONE);
   if (request.readableEncoding) throw new RpcError('INTERNAL', BODY_IS_TEXT);
   return { kind: 'chunks', chunks: request, isAltered: request.readableDidRead };
 }
 
-const BODY_IS_GONE = 'The body was read before the gateway got the request: let your middleware put it into request.body';
+const BODY_IS_GONE =
+  'The body was read before the gateway got the request: let your middleware put it into request.body';
 
-const BODY_IS_TEXT = 'A middleware has called request.setEncoding(), which loses bytes of the body: remove that call for this path';
+const BODY_IS_TEXT =
+  'A middleware has called request.setEncoding(), which loses bytes of the body: remove that call for this path';
 
 /** Clients send letters outside ASCII with percent signs. */
 function decodePath(path: string): string {

@@ -25,7 +25,8 @@ export class JsonMethod<TRequest, TResponse> {
   /** @throws RpcError `INVALID_ARGUMENT` for a method without a definition. */
   constructor(method: MethodDescriptor<TRequest, TResponse>) {
     const { name, schema } = method;
-    if (schema === undefined) throw new RpcError('INVALID_ARGUMENT', `${name} takes bytes: to serve it as JSON, define it in a service`);
+    if (schema === undefined)
+      throw new RpcError('INVALID_ARGUMENT', `${name} takes bytes: to serve it as JSON, define it in a service`);
     this.layout = schema;
     this.#typed = method;
     this.#json = toDynamicMethod({ method, layout: schema });
@@ -35,9 +36,14 @@ export class JsonMethod<TRequest, TResponse> {
   /** @throws RpcError `INVALID_ARGUMENT` naming the field. */
   toRequest(json: unknown): CheckedRequest<TRequest> {
     const described = this.#toDescribed(json);
-    const reader = described === undefined ? bytesOf(this.#json.request, json) : bytesOf(this.#typed.request, described as TRequest);
+    const reader =
+      described === undefined ? bytesOf(this.#json.request, json) : bytesOf(this.#typed.request, described as TRequest);
     const received = decodeRequest(this.#typed, reader);
-    return { request: (this.#fromDescribed ? described : received) as TRequest, received, memoryBytes: reader.memoryTaken };
+    return {
+      request: (this.#fromDescribed ? described : received) as TRequest,
+      received,
+      memoryBytes: reader.memoryTaken,
+    };
   }
 
   #toDescribed(json: unknown): unknown {

@@ -33,10 +33,15 @@ export class MultipartForm {
   static async open(contentType: string, body: UploadBody, limits: BodyLimits): Promise<MultipartForm> {
     const { Busboy } = await import('@fastify/busboy');
     try {
-      const parser = new Busboy({ headers: { 'content-type': contentType }, limits: { fieldSize: Number.POSITIVE_INFINITY } });
+      const parser = new Busboy({
+        headers: { 'content-type': contentType },
+        limits: { fieldSize: Number.POSITIVE_INFINITY },
+      });
       return new MultipartForm(parser, body, limits);
     } catch {
-      throw invalid(`Expected a Content-Type with a boundary, got ${contentType}: with FormData, let fetch set that header`);
+      throw invalid(
+        `Expected a Content-Type with a boundary, got ${contentType}: with FormData, let fetch set that header`,
+      );
     }
   }
 
@@ -51,8 +56,10 @@ export class MultipartForm {
       this.#parsed.resolve();
     });
     parser.on('field', (name = '', value) => {
-      if (this.#file !== undefined) this.#refuse(`The field ${JSON.stringify(name)} comes after the file: put the file last in the form`);
-      else if (this.fields.push([name, value]) > MAX_FIELDS) this.#refuse(`The form has more than ${MAX_FIELDS} fields`);
+      if (this.#file !== undefined)
+        this.#refuse(`The field ${JSON.stringify(name)} comes after the file: put the file last in the form`);
+      else if (this.fields.push([name, value]) > MAX_FIELDS)
+        this.#refuse(`The form has more than ${MAX_FIELDS} fields`);
     });
     parser.on('file', (...[, stream, name, , contentType]) => {
       if (this.#file !== undefined) this.#refuse('The form has more than one file: send one in each request');
@@ -95,14 +102,20 @@ export class MultipartForm {
       this.#parsed = parsed;
       if (chunk === undefined) this.#parser.end();
       else this.#parser.write(chunk, () => parsed.resolve());
-      const outcome = await waitFor(parsed.promise, { clock: runtime.clock, ms: STALL_TIMEOUT_MS, signal: this.#body.signal });
+      const outcome = await waitFor(parsed.promise, {
+        clock: runtime.clock,
+        ms: STALL_TIMEOUT_MS,
+        signal: this.#body.signal,
+      });
       if (outcome !== 'done') this.#refuse('The form could not be read to its end');
       // The parser's streams emit their events in later ticks, which all run before this promise continues.
       await new Promise((resolve) => process.nextTick(resolve));
     }
     if (this.#error !== undefined) throw this.#error;
     if (this.#otherBytes > maxBodyBytes)
-      throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The form has more than ${maxBodyBytes} bytes besides its file` });
+      throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
+        message: `The form has more than ${maxBodyBytes} bytes besides its file`,
+      });
     return chunk?.length ?? 0;
   }
 

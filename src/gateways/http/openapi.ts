@@ -26,7 +26,10 @@ export interface DescribedRoute {
 /**
  * Returns the part of a document of `rpcnet-gen --openapi` that describes some methods, with their paths. Types that only others use are left out.
  */
-export function selectFromDocument(document: object, routes: Iterable<readonly [path: string, route: DescribedRoute]>): object {
+export function selectFromDocument(
+  document: object,
+  routes: Iterable<readonly [path: string, route: DescribedRoute]>,
+): object {
   const { paths, components } = document as Document;
   const byMethod = new Map(Object.values(paths).map((item) => [item.post?.operationId, item]));
   const selected: Record<string, PathItem> = {};
@@ -59,9 +62,13 @@ function forRoute(item: PathItem, { maxFileBytes, downloadType }: DescribedRoute
     const responses = {
       ...operation.responses,
       ...(downloadType && { 200: downloadOf(downloadType) }),
-      ...(maxFileBytes && { 413: { ...operation.responses?.default, description: `The file has more than ${maxFileBytes} bytes` } }),
+      ...(maxFileBytes && {
+        413: { ...operation.responses?.default, description: `The file has more than ${maxFileBytes} bytes` },
+      }),
     };
-    return [[verb, { ...operation, responses, ...(count > 1 && { operationId: `${operation.operationId}.${count}` }) }]];
+    return [
+      [verb, { ...operation, responses, ...(count > 1 && { operationId: `${operation.operationId}.${count}` }) }],
+    ];
   });
   return { ...item, ...Object.fromEntries(operations) };
 }
@@ -69,7 +76,9 @@ function forRoute(item: PathItem, { maxFileBytes, downloadType }: DescribedRoute
 function downloadOf(mediaType: string): object {
   return {
     description: 'The file. After an error, the connection is cut before the end of the body.',
-    headers: { 'Content-Disposition': { description: '`attachment`, with the name of the file', schema: { type: 'string' } } },
+    headers: {
+      'Content-Disposition': { description: '`attachment`, with the name of the file', schema: { type: 'string' } },
+    },
     content: { [mediaType]: { schema: { type: 'string', format: 'binary' } } },
   };
 }

@@ -49,7 +49,8 @@ export async function readBody(
   const { maxBodyBytes, memory, runtime, length = 0 } = limits;
   // A body that flows to a middleware's listener would be gone after any wait.
   // Without a length, nothing would show that another reader has taken a chunk during the wait.
-  const mayWait = body instanceof IncomingMessage && body.readableFlowing === null && body.headers['content-length'] !== undefined;
+  const mayWait =
+    body instanceof IncomingMessage && body.readableFlowing === null && body.headers['content-length'] !== undefined;
   const whole = mayWait ? await takeArrived(body, maxBodyBytes) : undefined;
   if (whole !== undefined) {
     await memory.addPending(disconnected, whole.length);
@@ -111,10 +112,14 @@ export function parseBody(bytes: Buffer): ParsedJson {
     throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message: `The body is refused: ${RpcError.from(error).message}` });
   }
   const text = decodeUtf8(bytes);
-  if (text === undefined) throw new RpcError('INVALID_ARGUMENT', 'The body has bytes that are not UTF-8: send JSON in that encoding');
+  if (text === undefined)
+    throw new RpcError('INVALID_ARGUMENT', 'The body has bytes that are not UTF-8: send JSON in that encoding');
   try {
     // One character outside Latin-1 doubles the memory of a string.
-    return { json: JSON.parse(text.startsWith('\uFEFF') ? text.slice(1) : text), memoryBytes: 2 * bytes.length + valueBytes };
+    return {
+      json: JSON.parse(text.startsWith('\uFEFF') ? text.slice(1) : text),
+      memoryBytes: 2 * bytes.length + valueBytes,
+    };
   } catch (error) {
     throw new RpcError('INVALID_ARGUMENT', `The body is not JSON: ${RpcError.from(error).message}`);
   }
@@ -133,7 +138,10 @@ export function decompress(bytes: Buffer, encoding: string | undefined, maxBodyB
     return gunzipSync(bytes, { maxOutputLength: maxBodyBytes });
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ERR_BUFFER_TOO_LARGE') throw tooLargeError(maxBodyBytes);
-    throw new RpcError('INVALID_ARGUMENT', `The body is not gzip, as its Content-Encoding says: ${RpcError.from(error).message}`);
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `The body is not gzip, as its Content-Encoding says: ${RpcError.from(error).message}`,
+    );
   }
 }
 
@@ -144,7 +152,9 @@ export function tooLargeError(maxBodyBytes: number): HttpError {
 
 /** The error for a client that has stopped sending. */
 export function stalledError(): HttpError {
-  return new HttpError(408, 'DEADLINE_EXCEEDED', { message: `The body is incomplete, and no more of it came for ${STALL_TIMEOUT_MS} ms` });
+  return new HttpError(408, 'DEADLINE_EXCEEDED', {
+    message: `The body is incomplete, and no more of it came for ${STALL_TIMEOUT_MS} ms`,
+  });
 }
 
 async function discard(chunks: AsyncIterator<Uint8Array>): Promise<void> {

@@ -30,7 +30,8 @@ export class RequestMemory {
     const bodyBytes = (this.#pending.get(request) ?? 0) + bytes;
     this.#pending.set(request, bodyBytes);
     this.#pendingBytes += bytes;
-    if (bodyBytes > UNPAUSED_BYTES && this.#isFull && this.#oldest !== request) await this.#wait(this.#waitingToRead, request);
+    if (bodyBytes > UNPAUSED_BYTES && this.#isFull && this.#oldest !== request)
+      await this.#wait(this.#waitingToRead, request);
   }
 
   /**

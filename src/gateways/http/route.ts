@@ -46,7 +46,9 @@ export interface HttpCall<TRequest> {
 
 /** The options of a call. The signal is not among them: the call ends when the client leaves. */
 export type HttpCallOptions<TRequest, TResponse> = {
-  readonly [K in Exclude<keyof StreamOptions<TRequest, TResponse>, 'signal'>]?: StreamOptions<TRequest, TResponse>[K] | undefined;
+  readonly [K in Exclude<keyof StreamOptions<TRequest, TResponse>, 'signal'>]?:
+    | StreamOptions<TRequest, TResponse>[K]
+    | undefined;
 };
 
 /** Returns the options of the call that a request becomes. To refuse the request, it throws an `RpcError`. */
@@ -55,7 +57,11 @@ export type ChooseOptions<TRequest, TResponse, TReceived = TRequest> = (
 ) => HttpCallOptions<TRequest, TResponse> | Promise<HttpCallOptions<TRequest, TResponse>>;
 
 /** For an upload, the parameters before the stream. */
-type ParametersOf<T> = string extends keyof T ? T : '$parameters' extends keyof T ? Exclude<T['$parameters' & keyof T], undefined> : T;
+type ParametersOf<T> = string extends keyof T
+  ? T
+  : '$parameters' extends keyof T
+    ? Exclude<T['$parameters' & keyof T], undefined>
+    : T;
 
 /** Settings of a route; every one optional. */
 export interface RouteOptions<TRequest, TResponse, TReceived = TRequest> {
@@ -121,12 +127,16 @@ export class Route<TRequest, TResponse> {
     const { options, maxFileBytes, download } = parts.settings;
     this.#parts = parts;
     this.#json = new JsonMethod(parts.method);
-    this.#upload = kind === 'clientStreaming' || kind === 'bidirectional' ? new UploadMethod(parts.method, this.#json) : undefined;
+    this.#upload =
+      kind === 'clientStreaming' || kind === 'bidirectional' ? new UploadMethod(parts.method, this.#json) : undefined;
     this.#limits = { ...parts, maxFileBytes: maxFileBytes ?? DEFAULT_MAX_FILE_BYTES };
     expectInteger('maxFileBytes', this.#limits.maxFileBytes, 1);
     if (options !== undefined && typeof options !== 'function') throw invalidArgument('options', 'a function', options);
     if (maxFileBytes !== undefined && this.#upload === undefined)
-      throw new RpcError('INVALID_ARGUMENT', `${name} takes no stream, so maxFileBytes has no effect: maxBodyBytes limits its requests`);
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `${name} takes no stream, so maxFileBytes has no effect: maxBodyBytes limits its requests`,
+      );
     if (download !== undefined && !returnsBytes(this.#json.layout))
       throw new RpcError('INVALID_ARGUMENT', `${name} cannot be a download: let it return a stream of Uint8Array`);
     if (download !== undefined && typeof download !== 'function') downloadHeaders(download);
@@ -158,7 +168,8 @@ export class Route<TRequest, TResponse> {
       // An EventSource gives up for good at any other status than 200, so it gets an error that may pass as an event.
       if (error.mayPass && http.method === 'GET' && http.headers.accept === 'text/event-stream')
         return { status: 200, headers: EVENT_STREAM, body: errorEvent(error) };
-      const retryAfter = body.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(body.retryAfterMs / 1_000)) };
+      const retryAfter =
+        body.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(body.retryAfterMs / 1_000)) };
       return jsonResponse(status, body, {
         ...retryAfter,
         ...(status === 401 && { 'www-authenticate': 'Bearer' }),
@@ -181,7 +192,10 @@ export class Route<TRequest, TResponse> {
       const { file, fields, chunks } = await openUpload(http, body, this.#limits);
       const { request, received } = await memory.activate(http.signal, () => {
         const checked = upload.toParameters(fieldsOf(http.query), fields);
-        const characters = (fields ?? []).reduce((sum, [name, value]) => sum + name.length + value.length, http.query.length);
+        const characters = (fields ?? []).reduce(
+          (sum, [name, value]) => sum + name.length + value.length,
+          http.query.length,
+        );
         return { ...checked, memoryBytes: checked.memoryBytes + 2 * characters };
       });
       const call = { request: (await received) as Readonly<unknown>, headers: http.headers, file };
@@ -230,9 +244,15 @@ export class Route<TRequest, TResponse> {
     return kind === 'serverStreaming' || kind === 'bidirectional';
   }
 
-  async #download(http: Exchange, request: RequestOrStream<TRequest>, options: StreamOptions<TRequest, TResponse>): Promise<Events> {
+  async #download(
+    http: Exchange,
+    request: RequestOrStream<TRequest>,
+    options: StreamOptions<TRequest, TResponse>,
+  ): Promise<Events> {
     const { method, channel } = this.#parts;
-    const items = this.#hasItems ? channel.stream(method, request, options) : oneItem(channel.unary(method, request, options));
+    const items = this.#hasItems
+      ? channel.stream(method, request, options)
+      : oneItem(channel.unary(method, request, options));
     return openDownload(items, async (thrown) => {
       // The client gets no message, so the log has it, whatever its code.
       if (!http.signal.aborted) this.#logFailure(http.upload?.failure ?? thrown, http);
@@ -252,7 +272,10 @@ export class Route<TRequest, TResponse> {
     const items = channel.stream(method, call.request, call.options);
     const first = items.next();
     // An error that comes soon gets a status of its own.
-    const outcome = await waitFor(first, { clock: runtime.clock, ms: http.method === 'GET' ? SUBSCRIPTION_HEADERS_MS : KEEP_ALIVE_MS });
+    const outcome = await waitFor(first, {
+      clock: runtime.clock,
+      ms: http.method === 'GET' ? SUBSCRIPTION_HEADERS_MS : KEEP_ALIVE_MS,
+    });
     const body = eventStream(items, first, {
       clock: runtime.clock,
       counter: eventCounter,
@@ -292,7 +315,10 @@ export class Route<TRequest, TResponse> {
       (await options.resume?.(request, item, count + more)) ?? request;
     const rest = await after(last as TResponse, 0);
     const received = { request: (await this.#json.toReceived(rest)) as Readonly<unknown>, headers: http.headers };
-    return { request: rest, options: { ...(await this.#callOptions(http, received)), resume: (_, item, more) => after(item, more) } };
+    return {
+      request: rest,
+      options: { ...(await this.#callOptions(http, received)), resume: (_, item, more) => after(item, more) },
+    };
   }
 
   /** Where an `EventSource` was when it lost its connection. @throws RpcError `INVALID_ARGUMENT` */
@@ -358,7 +384,10 @@ export class Route<TRequest, TResponse> {
     try {
       const options = await settings.options?.(call);
       const metadata: Metadata = { ...pick(headers, forwardHeaders), ...options?.metadata };
-      return Object.assign({}, options, { metadata, signal, isRelaying: () => !signal.aborted }) as StreamOptions<TRequest, TResponse>;
+      return Object.assign({}, options, { metadata, signal, isRelaying: () => !signal.aborted }) as StreamOptions<
+        TRequest,
+        TResponse
+      >;
     } catch (thrown) {
       throw fromCallback(thrown, 'chooseOptions');
     }
@@ -439,7 +468,10 @@ function fieldsOf(query: string): URLSearchParams {
     // URLSearchParams would replace such bytes without a word. It takes a `%` without digits as it is.
     decodeURIComponent(query.replace(/%(?![0-9a-f]{2})/gi, '_'));
   } catch {
-    throw new RpcError('INVALID_ARGUMENT', 'The query has bytes that are not UTF-8: encode its values with encodeURIComponent()');
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      'The query has bytes that are not UTF-8: encode its values with encodeURIComponent()',
+    );
   }
   return new URLSearchParams(query);
 }
@@ -449,7 +481,11 @@ function pick(headers: HttpRequest['headers'], names: readonly string[]): Record
 }
 
 /** A response with JSON. */
-export function jsonResponse(status: number, value: unknown, headers: Readonly<Record<string, string>> = {}): HttpResponse {
+export function jsonResponse(
+  status: number,
+  value: unknown,
+  headers: Readonly<Record<string, string>> = {},
+): HttpResponse {
   const body = JSON.stringify(value);
   const own = { 'content-type': 'application/json', 'content-length': String(Buffer.byteLength(body)) };
   // A literal that begins with a spread would give each response a hidden class of its own in Node.js 20.

@@ -16,18 +16,30 @@ export interface SentResponse {
 }
 
 /** Counts what the clients of a gateway have yet to read, and disconnects those that it drops. */
-export function unreadResponses(maxBufferedBytes: number, clock: Clock, log: ThrottledLog): BufferedResponses<ServerResponse> {
+export function unreadResponses(
+  maxBufferedBytes: number,
+  clock: Clock,
+  log: ThrottledLog,
+): BufferedResponses<ServerResponse> {
   return new BufferedResponses(maxBufferedBytes, clock, (response) => {
-    log.note('warn', 'too many large responses are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow', {
-      key: '',
-      fields: () => ({ maxBufferedBytes }),
-    });
+    log.note(
+      'warn',
+      'too many large responses are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow',
+      {
+        key: '',
+        fields: () => ({ maxBufferedBytes }),
+      },
+    );
     cutOff(response, unreadError());
   });
 }
 
 /** Sends no faster than the client reads. The headers of a stream go out at once. Rejects when the client disconnects. */
-export function sendResponse(response: ServerResponse, { status, headers, body }: SentResponse, reader: Reader): Promise<void> {
+export function sendResponse(
+  response: ServerResponse,
+  { status, headers, body }: SentResponse,
+  reader: Reader,
+): Promise<void> {
   if (typeof body === 'object' && 'next' in body) return sendStream(response, { status, headers, body }, reader);
   // A socket would keep a text as well as its bytes. With a text, Node.js also writes the headers as UTF-8.
   const bytes = typeof body === 'string' && (reader.ownsServer || body.length > LARGE_BODY) ? Buffer.from(body) : body;
@@ -49,7 +61,11 @@ async function sendWhole(
   const length = Array.isArray(body) ? lengthOf(body) : 0;
   if (!Array.isArray(body) || length <= LARGE_BODY) {
     response.writeHead(status, withLengthLast(headers));
-    return endResponse(response, !Array.isArray(body) ? body : body.length === 1 ? body[0] : Buffer.concat(body), clock);
+    return endResponse(
+      response,
+      !Array.isArray(body) ? body : body.length === 1 ? body[0] : Buffer.concat(body),
+      clock,
+    );
   }
   response.writeHead(status, withLengthLast({ ...headers, 'content-length': length }));
   // In slices, so that a client which reads can be told from one that does not.
@@ -69,7 +85,8 @@ async function sendWhole(
 
 function toSlices(bytes: Uint8Array): Uint8Array[] {
   const slices: Uint8Array[] = [];
-  for (let start = 0; start < bytes.length; start += SLICE_BYTES) slices.push(bytes.subarray(start, start + SLICE_BYTES));
+  for (let start = 0; start < bytes.length; start += SLICE_BYTES)
+    slices.push(bytes.subarray(start, start + SLICE_BYTES));
   return slices;
 }
 
@@ -125,7 +142,9 @@ function flushAsLatin1(response: ServerResponse): void {
 
 /** Whether the body is sent in chunks (RFC 9112, 6.3). */
 function isChunked({ req, statusCode }: ServerResponse, headers: SentResponse['headers']): boolean {
-  return statusCode === 200 && req.httpVersion === '1.1' && req.method !== 'HEAD' && headers['content-length'] === undefined;
+  return (
+    statusCode === 200 && req.httpVersion === '1.1' && req.method !== 'HEAD' && headers['content-length'] === undefined
+  );
 }
 
 /**

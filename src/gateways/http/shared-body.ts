@@ -17,7 +17,9 @@ export function iterateBody(body: AsyncIterable<Uint8Array>): AsyncIterator<Uint
   const chunks = body[Symbol.asyncIterator]();
   if (!(body instanceof Readable)) return chunks;
   // An earlier reader may have put its bytes back with `unshift()`. Only the total can show that.
-  const minBytes = body.readableDidRead ? Number((body as Partial<IncomingMessage>).headers?.['content-length'] ?? 1) : 0;
+  const minBytes = body.readableDidRead
+    ? Number((body as Partial<IncomingMessage>).headers?.['content-length'] ?? 1)
+    : 0;
   let emittedBytes = 0;
   let receivedBytes = 0;
   let hasFailed = false;

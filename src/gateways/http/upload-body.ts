@@ -120,4 +120,5 @@ function endedError(): RpcError {
 /** Each chunk becomes a message, and the body of a `Request` can be a single chunk of any size. */
 const MAX_CHUNK_BYTES = 65_536;
 
-const BODY_IS_ALTERED = 'A middleware has read or parsed the upload before the gateway got the request: turn it off for this path';
+const BODY_IS_ALTERED =
+  'A middleware has read or parsed the upload before the gateway got the request: turn it off for this path';

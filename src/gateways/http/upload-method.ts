@@ -4,7 +4,13 @@ import type { UploadMessage } from '../../rpc/streams/upload.ts';
 import { layoutTypes } from '../../rpc/wire/dynamic/dynamic-method.ts';
 import { readForm, readQuery } from '../../rpc/wire/dynamic/read-fields.ts';
 import type { AnyMethod, MethodLayout } from '../../rpc/wire/method.ts';
-import { type LayoutType, type LayoutTypes, layoutText, readLayoutType, resolveReference } from '../../rpc/wire/type-layout/layout.ts';
+import {
+  type LayoutType,
+  type LayoutTypes,
+  layoutText,
+  readLayoutType,
+  resolveReference,
+} from '../../rpc/wire/type-layout/layout.ts';
 import type { CheckedRequest, JsonMethod } from './json-method.ts';
 
 type Field = readonly [name: string, value: string];
@@ -29,7 +35,10 @@ export class UploadMethod<TRequest, TResponse> {
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the field, with which `received` can reject too */
   toParameters(query: Iterable<Field>, form: readonly Field[] | undefined): CheckedRequest<unknown> {
-    const layout: MethodLayout = { ...this.#json.layout, request: this.#parameters ? layoutText(this.#parameters) : '{}' };
+    const layout: MethodLayout = {
+      ...this.#json.layout,
+      request: this.#parameters ? layoutText(this.#parameters) : '{}',
+    };
     const json = form === undefined ? readQuery(query, layout) : readForm(query, form, layout);
     if (this.#parameters === undefined) return { request: json, received: json, memoryBytes: 0 };
     try {
@@ -72,6 +81,7 @@ function parametersIn(message: unknown): unknown {
 function refuse(thrown: unknown, form: readonly Field[] | undefined): never {
   const { code, message } = RpcError.from(thrown);
   // What follows the file has not been read yet. Each schema library has its own word for an absent field.
-  const advice = form !== undefined && /undefined|missing|required/iu.test(message) ? '. In a form, fields go before the file' : '';
+  const advice =
+    form !== undefined && /undefined|missing|required/iu.test(message) ? '. In a form, fields go before the file' : '';
   throw new RpcError(code, message.replace(/\.\$parameters|\["\$parameters"\]/gu, '') + advice);
 }

@@ -31,7 +31,10 @@ interface RequestHead {
 export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: UploadLimits): void {
   const { method, headers } = http;
   if (method !== 'POST' && method !== 'PUT')
-    throw new HttpError(405, 'UNIMPLEMENTED', { message: `Expected POST or PUT, got ${method}`, headers: { allow: 'POST, PUT' } });
+    throw new HttpError(405, 'UNIMPLEMENTED', {
+      message: `Expected POST or PUT, got ${method}`,
+      headers: { allow: 'POST, PUT' },
+    });
   // Any page can POST a form or a file with the user's cookies. Before a PUT, browsers send a CORS preflight.
   if (method === 'POST' && isCrossOrigin(http))
     throw new HttpError(403, 'PERMISSION_DENIED', {
@@ -56,7 +59,9 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
   }
   // A browser's form that is not multipart sends the name of its file in place of the content.
   if (headers['sec-fetch-mode'] === 'navigate')
-    throw new HttpError(415, 'INVALID_ARGUMENT', { message: 'The form has sent no file: give it enctype="multipart/form-data"' });
+    throw new HttpError(415, 'INVALID_ARGUMENT', {
+      message: 'The form has sent no file: give it enctype="multipart/form-data"',
+    });
   if (Number(headers['content-length']) > maxFileBytes) throw fileTooLargeError(maxFileBytes);
 }
 
@@ -67,7 +72,11 @@ export async function openUpload(http: RequestHead, body: UploadBody, limits: Up
   if (form !== undefined) http.invite?.();
   const file = (await form?.readFields(http.signal)) ?? { name: undefined, contentType };
   const mayBeEmpty = form !== undefined || !(Number(http.headers['content-length']) > 0);
-  return { file, fields: form?.fields, chunks: readFile(form ?? body, body, { maxFileBytes: limits.maxFileBytes, mayBeEmpty }) };
+  return {
+    file,
+    fields: form?.fields,
+    chunks: readFile(form ?? body, body, { maxFileBytes: limits.maxFileBytes, mayBeEmpty }),
+  };
 }
 
 async function* readFile(

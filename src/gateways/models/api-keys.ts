@@ -16,7 +16,8 @@ export class ApiKeys {
     const expected = 'a list of keys or of { key, name }, each key one word of ASCII characters';
     if (!Array.isArray(keys)) throw invalidSecret('apiKeys', expected);
     for (const [index, entry] of (keys as readonly ApiKey[]).entries()) {
-      const { key, name } = typeof entry === 'object' && entry !== null ? entry : { key: entry, name: `key-${index + 1}` };
+      const { key, name } =
+        typeof entry === 'object' && entry !== null ? entry : { key: entry, name: `key-${index + 1}` };
       if (!isKey(key) || typeof name !== 'string') throw invalidSecret('apiKeys', expected);
       this.#names.set(hashOf(key), name);
       // A client that reads the same file or variable may send the quotes too.
@@ -37,7 +38,9 @@ export class ApiKeys {
     const name = keys.map((key) => this.#names.get(hashOf(key))).find((found) => found !== undefined);
     if (name !== undefined) return name;
     const message =
-      keys.length === 0 ? 'Send an API key in the header "Authorization: Bearer KEY" or "x-api-key: KEY"' : 'The API key is wrong';
+      keys.length === 0
+        ? 'Send an API key in the header "Authorization: Bearer KEY" or "x-api-key: KEY"'
+        : 'The API key is wrong';
     throw new RequestError(401, 'invalid_api_key', { message, headers: { 'www-authenticate': 'Bearer' } });
   }
 }

@@ -21,12 +21,17 @@ export interface ModelNodeOptions extends JoinOptions {
  * @param own the names of the caller's own options, which are left out
  * @throws RpcError `INVALID_ARGUMENT`
  */
-export function nodeOptions(options: AllowUndefined<ModelNodeOptions>, own: Readonly<Record<string, true>>): JoinOptions {
+export function nodeOptions(
+  options: AllowUndefined<ModelNodeOptions>,
+  own: Readonly<Record<string, true>>,
+): JoinOptions {
   expectNames('', options, { ...own, maxBodyBytes: true, ...OWN_OPTIONS, ...CLUSTER_OPTIONS });
   const { maxBodyBytes = DEFAULT_MAX_BODY_BYTES, ...others } = withoutUndefined(options);
   expectInteger('maxBodyBytes', maxBodyBytes, 1);
   const join: JoinOptions = Object.fromEntries(Object.entries(others).filter(([name]) => !Object.hasOwn(own, name)));
-  warnOfWrongTypes(resolveRuntime({ runtime: join.runtime, logger: join.server?.logger }).logger, 'object', { tags: join.tags });
+  warnOfWrongTypes(resolveRuntime({ runtime: join.runtime, logger: join.server?.logger }).logger, 'object', {
+    tags: join.tags,
+  });
   const maxMessageBytes = maxBodyBytes + BEYOND_BODY_BYTES;
   return {
     closeOnSignal: { graceMs: GRACE_MS },
@@ -42,7 +47,9 @@ export function showModels({ server, cluster }: ClusterNode): void {
   server.serviceMeters.slots.add(() => {
     const { inFlight: used = 0, capacity = 0 } = server.limits.get(MODEL_SERVICE) ?? {};
     const isReady = server.health.notServing.every((service) => service !== '' && service !== MODEL_SERVICE);
-    const names = Object.keys(cluster.node(cluster.localNodeId())?.tags ?? {}).filter((key) => key.startsWith(MODEL_TAG));
+    const names = Object.keys(cluster.node(cluster.localNodeId())?.tags ?? {}).filter((key) =>
+      key.startsWith(MODEL_TAG),
+    );
     return names.map((name) => ({ name, used, capacity: isReady ? capacity : 0 }));
   });
 }
@@ -51,13 +58,18 @@ export function showModels({ server, cluster }: ClusterNode): void {
 export function expectPaths(name: string, paths: readonly string[]): void {
   if (!Array.isArray(paths)) throw invalidArgument(name, 'a list of paths', paths);
   const expected =
-    name === 'health' ? 'a path such as /health' : `a path such as /predict, /jobs/* or /results/{name}, or "${DEFAULT_PATHS}"`;
+    name === 'health'
+      ? 'a path such as /health'
+      : `a path such as /predict, /jobs/* or /results/{name}, or "${DEFAULT_PATHS}"`;
   for (const path of paths) {
     if (typeof path !== 'string' || !(isPathPattern(path) || (path === DEFAULT_PATHS && name === 'paths')))
       throw invalidArgument(name, `${expected}, without a query`, path);
     const advice = name === 'health' ? undefined : adviceFor(path);
     if (advice !== undefined)
-      throw new RpcError('INVALID_ARGUMENT', `The path ${JSON.stringify(path)} would not match its requests: ${advice}`);
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `The path ${JSON.stringify(path)} would not match its requests: ${advice}`,
+      );
   }
 }
 

@@ -88,7 +88,9 @@ function columnsOf(boxes, relations) {
   const roles = [...new Set(boxes.map(({ role }) => role))];
   const depths = depthsOf(roles, relations);
   const used = [...new Set(depths.values())].sort((a, b) => a - b);
-  return used.map((depth) => roles.filter((role) => depths.get(role) === depth).map((role) => boxes.filter((box) => box.role === role)));
+  return used.map((depth) =>
+    roles.filter((role) => depths.get(role) === depth).map((role) => boxes.filter((box) => box.role === role)),
+  );
 }
 
 /**
@@ -118,7 +120,8 @@ function depthsOf(roles, relations) {
   const called = new Set(others.map(([, to]) => to));
   for (const role of [...roles.filter((each) => !called.has(each)), ...roles]) if (!open.has(role)) visit(role);
   for (const role of done.reverse())
-    for (const [from, to] of forward) if (from === role) depths.set(to, Math.max(depths.get(to) ?? 0, (depths.get(from) ?? 0) + 1));
+    for (const [from, to] of forward)
+      if (from === role) depths.set(to, Math.max(depths.get(to) ?? 0, (depths.get(from) ?? 0) + 1));
   return depths;
 }
 

@@ -81,7 +81,10 @@ function plot({ history, nowMs, shown, isPointed, point }, lines, { least, text 
   };
   const paths = lines.map(({ of, kind }) => {
     const line = history
-      .map((moment, i) => `${isGap(history[i - 1], moment) ? 'M' : 'L'}${xOf(moment).toFixed(1)} ${yOf(of(moment)).toFixed(1)}`)
+      .map(
+        (moment, i) =>
+          `${isGap(history[i - 1], moment) ? 'M' : 'L'}${xOf(moment).toFixed(1)} ${yOf(of(moment)).toFixed(1)}`,
+      )
       .join('');
     const first = history[0];
     const area =

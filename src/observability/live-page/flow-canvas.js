@@ -64,7 +64,8 @@ export class FlowCanvas {
       routes.map((route) => {
         const key = `${route.from}\n${route.to}`;
         const known = before.get(key) ?? { thickness: 0, dueMs: 1_000 * Math.random(), dots: [] };
-        const points = 'points' in known && known.points.length === route.points.length ? known.points : route.points.slice();
+        const points =
+          'points' in known && known.points.length === route.points.length ? known.points : route.points.slice();
         return [key, { ...known, route, points }];
       }),
     );
@@ -132,7 +133,8 @@ export class FlowCanvas {
         context.fillStyle = isFailed ? failures : calls;
         context.beginPath();
         for (const line of this.#lines.values())
-          if (this.#isFaded(line.route) === isFaded) for (const dot of line.dots) if (dot.isFailed === isFailed) addDot(context, line, dot);
+          if (this.#isFaded(line.route) === isFaded)
+            for (const dot of line.dots) if (dot.isFailed === isFailed) addDot(context, line, dot);
         context.fill();
       }
   }
@@ -192,7 +194,11 @@ function approach(line, part) {
 function moveDots(line, elapsedMs) {
   const { route, dots } = line;
   for (const dot of dots) dot.at += elapsedMs * SPEED;
-  for (line.dueMs -= elapsedMs; line.dueMs <= 0; line.dueMs += (1_000 * (0.4 + 1.2 * Math.random())) / dotsPerSecond(callsOf(route)))
+  for (
+    line.dueMs -= elapsedMs;
+    line.dueMs <= 0;
+    line.dueMs += (1_000 * (0.4 + 1.2 * Math.random())) / dotsPerSecond(callsOf(route))
+  )
     dots.push({ at: 0, side: 2 * Math.random() - 1, isFailed: Math.random() < route.faultShare });
 }
 

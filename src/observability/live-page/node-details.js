@@ -14,7 +14,8 @@ import { methodTable } from './tables.js';
 export function nodeDetails({ nodes, flows, isLarge }, nodeId, select) {
   const node = nodes.find((each) => each.nodeId === nodeId);
   const labels = new Map(nodes.map((each) => [each.nodeId, each.label]));
-  const link = (/** @type {string} */ other) => html`<button @click=${() => select(other)}>${labels.get(other) ?? other}</button>`;
+  const link = (/** @type {string} */ other) =>
+    html`<button @click=${() => select(other)}>${labels.get(other) ?? other}</button>`;
   const label = node?.label ?? nodeId;
   const close = () => select('');
   const onKey = (/** @type {KeyboardEvent} */ event) => event.key === 'Escape' && close();

@@ -125,7 +125,8 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
   if (!hasQuorum) return { state: 'failed', text: `Most of the cluster cannot be reached` };
   const inState = (/** @type {string} */ state) => nodes.filter((node) => stateOf(node) === state);
   const troubles = ['failing', 'failed', 'suspect', 'sick'].filter((state) => inState(state).length > 0);
-  if (troubles.length > 0) return { state: troubles[0], text: troubles.map((state) => troubleText(inState(state), state)).join(', ') };
+  if (troubles.length > 0)
+    return { state: troubles[0], text: troubles.map((state) => troubleText(inState(state), state)).join(', ') };
   const affected = inState('affected');
   if (affected.length > 0) return { state: 'affected', text: `${troubleText(affected, 'affected')} by failed calls` };
   const alive = nodes.filter(({ state }) => state === 'alive');
@@ -139,7 +140,10 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
  */
 function troubleText(nodes, state) {
   const workers = nodes.every(({ modelServer }) => modelServer) ? 'model servers' : 'workers';
-  const who = nodes.length === 1 ? nodes[0]?.label : `${nodes.length} ${state === 'sick' || state === 'failing' ? workers : 'nodes'}`;
+  const who =
+    nodes.length === 1
+      ? nodes[0]?.label
+      : `${nodes.length} ${state === 'sick' || state === 'failing' ? workers : 'nodes'}`;
   return `${who} ${state === 'sick' ? [...new Set(nodes.map(troubleOf))].sort().join(' or ') : state}`;
 }
 

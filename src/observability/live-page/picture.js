@@ -58,8 +58,17 @@ export class Picture {
       const node = byId.get(id);
       const isSelected = node !== undefined && id === selected;
       const content =
-        id === OUTSIDE ? clients(flows, outside) : isLarge ? this.#cells(nodes.filter(({ group }) => group === id)) : node && nodeBox(node);
-      const kind = id === OUTSIDE ? 'outside' : isLarge ? 'role-box' : `node ${node && stateOf(node)}${isSelected ? ' selected' : ''}`;
+        id === OUTSIDE
+          ? clients(flows, outside)
+          : isLarge
+            ? this.#cells(nodes.filter(({ group }) => group === id))
+            : node && nodeBox(node);
+      const kind =
+        id === OUTSIDE
+          ? 'outside'
+          : isLarge
+            ? 'role-box'
+            : `node ${node && stateOf(node)}${isSelected ? ' selected' : ''}`;
       const busy = Math.min(1, Math.max(node?.process?.busyShare ?? 0, node?.slotShare ?? 0));
       const point = (/** @type {string | undefined} */ target) => () => this.#canvas?.highlight(target);
       return html`<div class="box ${kind} ${sizeOf(place)}" .style=${`${styleOf(place)}; --busy: ${Math.round(100 * busy)}%`} @pointerenter=${point(id)} @pointerleave=${point(undefined)}
@@ -98,7 +107,9 @@ export class Picture {
     const hasCallers = this.#seen.outside.callers > 0;
     const hasClients = hasCallers || relations.some(([from]) => from === OUTSIDE);
     /** @type {Box[]} */
-    const outside = hasClients ? [{ id: OUTSIDE, role: OUTSIDE, width: hasCallers ? 136 : 104, height: () => (hasCallers ? 92 : 56) }] : [];
+    const outside = hasClients
+      ? [{ id: OUTSIDE, role: OUTSIDE, width: hasCallers ? 136 : 104, height: () => (hasCallers ? 92 : 56) }]
+      : [];
     /** @type {Arrangement | undefined} */
     let arrangement;
     for (const { height, gap, cell } of isLarge ? CELLS : SIZES) {
@@ -172,7 +183,8 @@ function nodeFigures(node) {
   const { callsPerSecond, inFlight, p99Ms, waitingCalls, slotShare, sent } = node;
   const calls = callsText(sent ?? node);
   const warning = waitingCalls > 0 ? waitingText(waitingCalls) : slotShare === 1 ? 'full' : '';
-  if (warning === '') return html`<span>${calls}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`;
+  if (warning === '')
+    return html`<span>${calls}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`;
   // A narrow box has space for only one of them.
   return html`${callsPerSecond + inFlight === 0 && !sent ? nothing : html`<span class="time">${calls}</span>`}<span class="warn">${warning}</span>`;
 }

@@ -31,7 +31,17 @@ export function routesOf(flows, arrangement, thicknessOfOne) {
     const [from, to] = [places.get(flow.from), places.get(flow.to)];
     if (from === undefined || to === undefined) return [];
     const thickness = Math.max(MIN_THICKNESS, callsOf(flow) * thicknessOfOne);
-    return [{ flow, from, to, thickness, start: middleOf(from), end: middleOf(to), passed: arrangement.columns.map(({ over }) => over) }];
+    return [
+      {
+        flow,
+        from,
+        to,
+        thickness,
+        start: middleOf(from),
+        end: middleOf(to),
+        passed: arrangement.columns.map(({ over }) => over),
+      },
+    ];
   });
   /** @type {Map<string, { other: Place, thickness: number, place: (y: number) => void }[]>} */
   const sides = new Map();
@@ -40,7 +50,11 @@ export function routesOf(flows, arrangement, thicknessOfOne) {
     const isBack = to.column < from.column;
     add(sides, `${flow.from} ${isBack ? 'left' : 'right'}`, { other: to, thickness, place: (y) => (line.start += y) });
     for (let column = Math.min(from.column, to.column) + 1; column < Math.max(from.column, to.column); column++)
-      add(sides, `over ${column}`, { other: from, thickness, place: (y) => (line.passed[column] = y + (line.passed[column] ?? 0)) });
+      add(sides, `over ${column}`, {
+        other: from,
+        thickness,
+        place: (y) => (line.passed[column] = y + (line.passed[column] ?? 0)),
+      });
     add(sides, `${flow.to} ${isBack || to.column === from.column ? 'right' : 'left'}`, {
       other: from,
       thickness,
@@ -75,7 +89,8 @@ export function callsOf({ callsPerSecond, inFlight }) {
 export function mostAtOneSide(flows) {
   /** @type {Map<string, number>} */
   const sums = new Map();
-  for (const flow of flows) for (const end of [`${flow.from} out`, `${flow.to} in`]) sums.set(end, (sums.get(end) ?? 0) + callsOf(flow));
+  for (const flow of flows)
+    for (const end of [`${flow.from} out`, `${flow.to} in`]) sums.set(end, (sums.get(end) ?? 0) + callsOf(flow));
   return Math.max(0, ...sums.values());
 }
 

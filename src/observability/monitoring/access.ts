@@ -26,11 +26,17 @@ export interface AccessOptions {
 export function refusalOf(path: string, { ip = '', headers }: Visitor, options: AccessOptions): Refusal | undefined {
   const host = hostOf(headers.host ?? '');
   if (host !== 'localhost' && isIP(host) === 0 && !options.allowedHosts?.some((name) => name.toLowerCase() === host))
-    return { status: 421, text: `The page is not served as ${JSON.stringify(host)}: add the name to allowedHosts, or use the IP address` };
+    return {
+      status: 421,
+      text: `The page is not served as ${JSON.stringify(host)}: add the name to allowedHosts, or use the IP address`,
+    };
   const isForwarded = PROXY_HEADERS.some((name) => headers[name] !== undefined);
   if (isLoopback(ip) && !isForwarded) return undefined;
   if (options.token === undefined)
-    return { status: 403, text: 'The page is only for this machine: use kubectl port-forward or an SSH tunnel, or set a token' };
+    return {
+      status: 403,
+      text: 'The page is only for this machine: use kubectl port-forward or an SSH tunnel, or set a token',
+    };
   if (!path.startsWith('/api/') || isSame(headers.authorization ?? '', `Bearer ${options.token}`)) return undefined;
   return { status: 401, text: 'The token is missing or wrong: send it as Authorization: Bearer' };
 }

@@ -67,7 +67,8 @@ export class AdminPort {
   /** @throws RpcError as `Server.enableAdmin`. @internal */
   static async open(server: MonitoredServer, options: AdminOptions, exclusive = false): Promise<AdminPort> {
     expectNames('', options, { address: true, token: true, allowedHosts: true });
-    if (!parseAddress(options.address)) throw invalidArgument('address', 'host:port, for example 127.0.0.1:9700', options.address);
+    if (!parseAddress(options.address))
+      throw invalidArgument('address', 'host:port, for example 127.0.0.1:9700', options.address);
     if (options.token !== undefined) expectText('token', options.token);
     const { allowedHosts = [] } = options;
     if (!Array.isArray(allowedHosts)) throw invalidArgument('allowedHosts', 'a list of host names', allowedHosts);
@@ -157,9 +158,17 @@ function sourceOf(server: MonitoredServer): OverviewSource {
   return {
     async status() {
       if (server.cluster !== undefined) return withDirectServers(server.cluster).status();
-      const alone = { nodeId: nodeId(), state: 'alive', address: nodeId(), gossipAddress: '', tags: {}, load: server.inFlight } as const;
+      const alone = {
+        nodeId: nodeId(),
+        state: 'alive',
+        address: nodeId(),
+        gossipAddress: '',
+        tags: {},
+        load: server.inFlight,
+      } as const;
       return { seenBy: '', nodes: [alone], hasQuorum: true, timeMs: clock.wallNow(), events: [] };
     },
-    report: async (of) => (server.cluster ? withDirectServers(server.cluster).report(of) : reportOf(server, nodeId(), callsMade)),
+    report: async (of) =>
+      server.cluster ? withDirectServers(server.cluster).report(of) : reportOf(server, nodeId(), callsMade),
   };
 }

@@ -1,4 +1,9 @@
-import { type CallReport, LAST_SHORT_BOUND_MS, type MadeCalls, type MethodReport } from '../../cluster/admin/admin-protocol.ts';
+import {
+  type CallReport,
+  LAST_SHORT_BOUND_MS,
+  type MadeCalls,
+  type MethodReport,
+} from '../../cluster/admin/admin-protocol.ts';
 import { MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
 import type { DurationBucket } from '../../rpc/meters/call-meter.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
@@ -50,7 +55,9 @@ export function servedBetween(before: CallReport, after: CallReport): readonly S
     const seconds = (after.atMs - before.atMs) / 1_000;
     const failed = method.failed - (earlier?.failed ?? 0);
     const faults = faultsOf(method.name, method) - faultsOf(method.name, earlier);
-    return [{ method: method.name, nodeId: after.nodeId, seconds, count, failed, faults, durations, inFlight: method.active }];
+    return [
+      { method: method.name, nodeId: after.nodeId, seconds, count, failed, faults, durations, inFlight: method.active },
+    ];
   });
 }
 
@@ -73,7 +80,17 @@ export function madeBetween(first: CallReport, last: CallReport): readonly MadeR
     if (count === 0 && inFlight === 0) return [];
     const failedShare = count === 0 ? 0 : (calls.failed - (before?.failed ?? 0)) / count;
     const faultShare = count === 0 ? 0 : (faultsOf(method, calls) - faultsOf(method, before)) / count;
-    return [{ from: last.nodeId, to, method, callsPerSecond: count === 0 ? 0 : (1_000 * count) / ms, inFlight, failedShare, faultShare }];
+    return [
+      {
+        from: last.nodeId,
+        to,
+        method,
+        callsPerSecond: count === 0 ? 0 : (1_000 * count) / ms,
+        inFlight,
+        failedShare,
+        faultShare,
+      },
+    ];
   });
 }
 
@@ -94,7 +111,8 @@ export function keyOf({ to, method }: Pick<MadeCalls, 'to' | 'method'>): string 
 
 /** The rate of several calls together. */
 export function rateOf(calls: readonly ServedCalls[]): Rate {
-  const sum = (valueIn: (served: ServedCalls) => number): number => calls.reduce((total, served) => total + valueIn(served), 0);
+  const sum = (valueIn: (served: ServedCalls) => number): number =>
+    calls.reduce((total, served) => total + valueIn(served), 0);
   const count = sum((served) => served.count);
   const durations = calls.flatMap((served) => served.durations).sort((a, b) => a.ms - b.ms);
   return {
@@ -131,7 +149,11 @@ function newDurations(before: MethodReport | undefined, after: MethodReport): re
 
 /** Long calls are in both lists, so they are taken out of the first one. */
 function allBuckets({ durations, longDurations = [] }: MethodReport): readonly DurationBucket[] {
-  return [...durations, ...longDurations, { upToMs: LAST_SHORT_BOUND_MS, count: -sumOf(longDurations, ({ count }) => count) }];
+  return [
+    ...durations,
+    ...longDurations,
+    { upToMs: LAST_SHORT_BOUND_MS, count: -sumOf(longDurations, ({ count }) => count) },
+  ];
 }
 
 function percentile(durations: readonly SimilarCalls[], rank: number): number {

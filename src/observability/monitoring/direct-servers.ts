@@ -12,7 +12,14 @@ export function withDirectServers(cluster: ClusterMembership): OverviewSource {
     async status() {
       const status = await inspector.status();
       const direct = [...directServers].map(
-        ([nodeId, { tags }]): NodeStatus => ({ nodeId, state: 'alive', address: nodeId, gossipAddress: '', tags, load: 0 }),
+        ([nodeId, { tags }]): NodeStatus => ({
+          nodeId,
+          state: 'alive',
+          address: nodeId,
+          gossipAddress: '',
+          tags,
+          load: 0,
+        }),
       );
       return { ...status, nodes: [...status.nodes, ...direct] };
     },

@@ -3,7 +3,11 @@ import { AddressCounts } from '../../base/util/address-counts.ts';
 
 /** Creates an HTTP server for short requests without a body. It limits connections and waiting times. */
 export function createHttpServer(): HttpServer {
-  const timeouts = { headersTimeout: REQUEST_TIMEOUT_MS, requestTimeout: REQUEST_TIMEOUT_MS, connectionsCheckingInterval: 5_000 };
+  const timeouts = {
+    headersTimeout: REQUEST_TIMEOUT_MS,
+    requestTimeout: REQUEST_TIMEOUT_MS,
+    connectionsCheckingInterval: 5_000,
+  };
   const http = createServer(timeouts);
   const perAddress = new AddressCounts();
   http.maxConnections = MAX_CONNECTIONS;

@@ -70,7 +70,8 @@ export class LiveOverview {
       const active = status.nodes.flatMap(({ nodeId, state }) => (isActive(state) ? [nodeId] : []));
       await this.#askNodes(active);
       // Not even the one that knows the others.
-      if (active.every((nodeId) => this.#silent.has(nodeId))) throw new RpcError('UNAVAILABLE', `${status.seenBy} does not answer.`);
+      if (active.every((nodeId) => this.#silent.has(nodeId)))
+        throw new RpcError('UNAVAILABLE', `${status.seenBy} does not answer.`);
       return overviewOf(status, this.#activities, this.#silent);
     } catch (error) {
       return { problem: RpcError.from(error).message };
@@ -85,7 +86,8 @@ export class LiveOverview {
     const queue = [...nodeIds.slice(this.#next), ...nodeIds.slice(0, this.#next)].slice(0, MAX_ASKED);
     const planned = queue.length;
     const askNext = async (): Promise<void> => {
-      for (let next = queue.shift(); next !== undefined; next = queue.shift()) if (!this.#asked.has(next)) await this.#ask(next);
+      for (let next = queue.shift(); next !== undefined; next = queue.shift())
+        if (!this.#asked.has(next)) await this.#ask(next);
     };
     const all = Promise.all(Array.from({ length: ASKED_AT_ONCE - this.#asked.size }, askNext));
     await waitFor(all, { clock: this.#clock, ms: PATIENCE_MS });
@@ -118,7 +120,8 @@ export class LiveOverview {
   /** The node that is asked can make up thousands of others, and answer for each. */
   #roomFor(nodeId: string): number {
     let room = MAX_SIZE;
-    for (const [other, reports] of this.#reports) if (other !== nodeId) room -= reports.reduce((most, { size }) => Math.max(most, size), 0);
+    for (const [other, reports] of this.#reports)
+      if (other !== nodeId) room -= reports.reduce((most, { size }) => Math.max(most, size), 0);
     return Math.min(room, MAX_SIZE / 4);
   }
 }

@@ -53,7 +53,9 @@ interface ReadableMetric extends Metric {
 }
 
 /** Reads every metric that has a value: those of all clients of the process and, if given, those of a server and its cluster. */
-export function readMetrics(server?: MonitoredServer): readonly (Metric & { readonly values: readonly MetricValue[] })[] {
+export function readMetrics(
+  server?: MonitoredServer,
+): readonly (Metric & { readonly values: readonly MetricValue[] })[] {
   const sources = {
     clients: (server?.runtime ?? resolveRuntime({})).meter,
     server,
@@ -65,7 +67,9 @@ export function readMetrics(server?: MonitoredServer): readonly (Metric & { read
         )
       : [],
   };
-  return METRICS.map((metric) => ({ ...metric, values: metric.read(sources) })).filter(({ values }) => values.length > 0);
+  return METRICS.map((metric) => ({ ...metric, values: metric.read(sources) })).filter(
+    ({ values }) => values.length > 0,
+  );
 }
 
 /** Every metric there is. `docs/metrics.md` lists them. */
@@ -75,7 +79,8 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'histogram',
     unit: 's',
     description: 'Time from the arrival of a request until its answer is written.',
-    read: ({ server }) => (server?.meter.entries() ?? []).flatMap((entry) => durationsOf(entry, (status) => SERVER_FAULTS.has(status))),
+    read: ({ server }) =>
+      (server?.meter.entries() ?? []).flatMap((entry) => durationsOf(entry, (status) => SERVER_FAULTS.has(status))),
   },
   {
     name: 'rpc.client.call.duration',
@@ -116,7 +121,8 @@ export const METRICS: readonly ReadableMetric[] = [
     name: 'rpcnet.service.waiting_calls',
     kind: 'gauge',
     unit: '{call}',
-    description: 'Calls of this node and its outside callers that wait for a worker, and calls that wait here for their keys.',
+    description:
+      'Calls of this node and its outside callers that wait for a worker, and calls that wait here for their keys.',
     read: byService((reading) => waitingIn(reading).waiting),
   },
   {
@@ -171,7 +177,10 @@ export const METRICS: readonly ReadableMetric[] = [
     description: 'Requests of clients that a gateway has answered.',
     read: byModel(({ requests }) =>
       [...requests].map(([status, value]) => ({
-        attributes: { 'http.response.status_code': String(status), ...(isFailedStatus(status) ? { 'error.type': String(status) } : {}) },
+        attributes: {
+          'http.response.status_code': String(status),
+          ...(isFailedStatus(status) ? { 'error.type': String(status) } : {}),
+        },
         value,
       })),
     ),
@@ -250,7 +259,8 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'gauge',
     unit: '{node}',
     description: 'Workers that get no calls for a while because they failed.',
-    read: ({ clients }) => one([...clients.clusterClients].reduce((sum, client) => sum + client.stats().ejectedWorkers.length, 0)),
+    read: ({ clients }) =>
+      one([...clients.clusterClients].reduce((sum, client) => sum + client.stats().ejectedWorkers.length, 0)),
   },
   {
     name: 'rpcnet.connections',
@@ -265,7 +275,9 @@ export const METRICS: readonly ReadableMetric[] = [
     unit: '{connection}',
     description: 'Connections that were opened, refused or could not be opened.',
     read: (sources) =>
-      bySide(sources, ({ attempts }) => [...attempts].map(([status, value]) => ({ attributes: errorType(status), value }))),
+      bySide(sources, ({ attempts }) =>
+        [...attempts].map(([status, value]) => ({ attributes: errorType(status), value })),
+      ),
   },
   {
     name: 'rpcnet.io',
@@ -318,7 +330,12 @@ export const METRICS: readonly ReadableMetric[] = [
     description: 'Probes of other nodes.',
     read: ofCluster((cluster) => {
       const { probesSent, probesFailed, probesSavedIndirectly, probesVetoed } = cluster.stats().counters;
-      const counts = { sent: probesSent, failed: probesFailed, savedIndirectly: probesSavedIndirectly, vetoed: probesVetoed };
+      const counts = {
+        sent: probesSent,
+        failed: probesFailed,
+        savedIndirectly: probesSavedIndirectly,
+        vetoed: probesVetoed,
+      };
       return by('outcome', Object.entries(counts));
     }),
   },
@@ -373,7 +390,10 @@ export const METRICS: readonly ReadableMetric[] = [
     unit: '{datagram}',
     description: 'Datagrams, or parts of them, that were dropped.',
     read: ofCluster((cluster) =>
-      by('reason', Object.entries({ ...cluster.stats().counters.dropped, ...cluster.security.status().refusedDatagrams })),
+      by(
+        'reason',
+        Object.entries({ ...cluster.stats().counters.dropped, ...cluster.security.status().refusedDatagrams }),
+      ),
     ),
   },
   {
@@ -421,7 +441,10 @@ function bySide(
 ): readonly MetricValue[] {
   const sides = Object.entries({ server: server?.meter, client: clients });
   return sides.flatMap(([side, meter]) =>
-    (meter ? read(meter.connections) : []).map(({ attributes, value }) => ({ attributes: { side, ...attributes }, value })),
+    (meter ? read(meter.connections) : []).map(({ attributes, value }) => ({
+      attributes: { side, ...attributes },
+      value,
+    })),
   );
 }
 
@@ -462,7 +485,11 @@ function modelServers({ server, cluster, services }: Sources): readonly MetricVa
     if (condition === undefined) return [];
     const state = condition === 'ready' && avoided.has(node.nodeId) ? 'avoided' : condition.replace(' ', '_');
     const rows = Object.keys(node.tags).filter(isModelRow);
-    return (rows.length > 0 ? rows : [MODEL_SERVICE]).map((name) => ({ 'rpc.service': name, 'server.address': address, state }));
+    return (rows.length > 0 ? rows : [MODEL_SERVICE]).map((name) => ({
+      'rpc.service': name,
+      'server.address': address,
+      state,
+    }));
   });
   // Two sidecars of one server must not repeat a series.
   return [...new Map(all.map((attributes) => [JSON.stringify(attributes), { attributes, value: 1 }])).values()];

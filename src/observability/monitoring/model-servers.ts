@@ -27,7 +27,8 @@ export function withGatewayFailures(made: readonly MadeRate[]): (calls: ServedCa
 export function withoutReplacedSidecars(nodes: readonly NodeStatus[]): readonly NodeStatus[] {
   const silenceOf = ({ state, seenMsAgo = Number.MAX_VALUE }: NodeStatus): number => (isActive(state) ? -1 : seenMsAgo);
   const latest = new Map<string, NodeStatus>();
-  for (const node of nodes.toSorted((a, b) => silenceOf(b) - silenceOf(a))) latest.set(serverAddressOf(node) ?? '', node);
+  for (const node of nodes.toSorted((a, b) => silenceOf(b) - silenceOf(a)))
+    latest.set(serverAddressOf(node) ?? '', node);
   return nodes.filter((node) => {
     const address = serverAddressOf(node);
     return address === undefined || isActive(node.state) || latest.get(address) === node;
@@ -38,7 +39,9 @@ export function withoutReplacedSidecars(nodes: readonly NodeStatus[]): readonly 
 export function labelsOf(nodes: readonly NodeStatus[]): ReadonlyMap<string, string> {
   return new Map(
     [...groupBy(nodes, labelOf)].flatMap(([label, same]) =>
-      same.map(({ nodeId }) => [nodeId, same.length === 1 || label === nodeId ? label : `${label} (${nodeId})`] as const),
+      same.map(
+        ({ nodeId }) => [nodeId, same.length === 1 || label === nodeId ? label : `${label} (${nodeId})`] as const,
+      ),
     ),
   );
 }

@@ -153,11 +153,15 @@ export function overviewOf(
   // The last calls of a node that has just died explain what others have served.
   const made = [...reported.values()].flatMap((activity) => activity.made);
   const correct = withGatewayFailures(made.filter(({ from }) => !silent.has(from)));
-  const activities = new Map([...reported].map(([nodeId, activity]) => [nodeId, { ...activity, served: activity.served.map(correct) }]));
+  const activities = new Map(
+    [...reported].map(([nodeId, activity]) => [nodeId, { ...activity, served: activity.served.map(correct) }]),
+  );
   const tagCharacters = ALL_TAG_CHARACTERS / seen.length;
   const services = servicesOf(seen, activities, silent);
   const current = withoutReplacedSidecars(seen);
-  const shown = current.filter(({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS);
+  const shown = current.filter(
+    ({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS,
+  );
   const rates = serviceRates(services);
   const avoided = avoidedWorkers(services);
   const labels = labelsOf(shown);
@@ -185,7 +189,8 @@ export function overviewOf(
     seenBy,
     // The membership counts each replaced sidecar as a node that cannot be reached.
     hasQuorum:
-      hasQuorum || (failedIn(current) < failedIn(seen) && current.filter(({ state }) => isActive(state)).length > failedIn(current)),
+      hasQuorum ||
+      (failedIn(current) < failedIn(seen) && current.filter(({ state }) => isActive(state)).length > failedIn(current)),
     total: { ...rateOf(entering), faultShare: faultShareOf(entering) },
     waitingCalls: sumOf(rates, ({ name, waitingCalls }) => (isModelRow(name) ? 0 : waitingCalls)),
     services: withoutRelayRow(rates).map((rate) => (isModelRow(rate.name) ? { ...rate, isModelRow: true } : rate)),
@@ -212,14 +217,19 @@ function servicesOf(
   silent: ReadonlySet<string>,
 ): ReadonlyMap<string, readonly NodeService[]> {
   const present = [...activities].filter(([nodeId]) => !silent.has(nodeId));
-  const made = present.flatMap(([, activity]) => activity.made).map(({ to, method, inFlight }) => ({ to, method, active: inFlight }));
+  const made = present
+    .flatMap(([, activity]) => activity.made)
+    .map(({ to, method, inFlight }) => ({ to, method, active: inFlight }));
   return servicesOfNodes(nodes, new Map(present.map(([nodeId, { services }]) => [nodeId, services])), made);
 }
 
 type Fullness = Pick<NodeOverview, 'waitingCalls' | 'slotShare'>;
 
 function fullnessOf(services: readonly NodeService[], outside: OutsideReport | undefined): Fullness {
-  const slotShare = services.reduce((most, { usedSlots = 0, capacity }) => (capacity ? Math.max(most, usedSlots / capacity) : most), 0);
+  const slotShare = services.reduce(
+    (most, { usedSlots = 0, capacity }) => (capacity ? Math.max(most, usedSlots / capacity) : most),
+    0,
+  );
   // A request that waits for a model is in the row of its service too.
   const ofServices = services.filter(({ name }) => !isModelRow(name));
   const own = sumOf(ofServices, ({ waitingCalls }) => waitingCalls) - (outside?.waitingCalls ?? 0);
@@ -235,7 +245,10 @@ function nodeOverview(
   const served = isSilent ? [] : (activity?.served ?? []);
   const known = isSilent || !activity?.process.pid ? {} : { process: activity.process };
   const made = isSilent || served.length > 0 ? [] : (activity?.made ?? []);
-  const sent = { callsPerSecond: sumOf(made, (calls) => calls.callsPerSecond), inFlight: sumOf(made, (calls) => calls.inFlight) };
+  const sent = {
+    callsPerSecond: sumOf(made, (calls) => calls.callsPerSecond),
+    inFlight: sumOf(made, (calls) => calls.inFlight),
+  };
   const modelServer = modelServerOf(node);
   return {
     ...status,
@@ -258,7 +271,9 @@ function ownFaultShares(present: readonly NodeActivity[]): ReadonlyMap<string, n
   );
   // When a handler times out, it cancels its own calls, and only their workers count those as faults.
   const faultsPerSecond = (calls: MadeRate): number =>
-    calls.to === calls.from ? 0 : calls.callsPerSecond * Math.max(calls.faultShare, faultShareOf(atWorkers.get(keyOf(calls)) ?? []));
+    calls.to === calls.from
+      ? 0
+      : calls.callsPerSecond * Math.max(calls.faultShare, faultShareOf(atWorkers.get(keyOf(calls)) ?? []));
   return new Map(
     present.flatMap(({ served, made }) => {
       const [first] = served;
@@ -334,7 +349,11 @@ function originsOf(present: readonly NodeActivity[], made: readonly MadeRate[]):
     all,
     made.filter(({ from }) => serving.has(from)),
   );
-  return all.map((calls) => ({ calls, outsideShare: outside.get(calls) ?? 0, enteringShare: entering.get(calls) ?? 0 }));
+  return all.map((calls) => ({
+    calls,
+    outsideShare: outside.get(calls) ?? 0,
+    enteringShare: entering.get(calls) ?? 0,
+  }));
 }
 
 /**
@@ -350,9 +369,16 @@ function sharesBesides(all: readonly ServedCalls[], made: readonly MadeRate[]): 
     const parts = replicas.map((calls) => {
       const known = methods.flatMap((method) => callers.get(keyOf({ to: calls.nodeId, method })) ?? []);
       const served = calls.count + calls.inFlight;
-      return { calls, served, rest: served - sumOf(known, ({ callsPerSecond, inFlight }) => callsPerSecond * calls.seconds + inFlight) };
+      return {
+        calls,
+        served,
+        rest: served - sumOf(known, ({ callsPerSecond, inFlight }) => callsPerSecond * calls.seconds + inFlight),
+      };
     });
-    const noise = Math.max(SMALLEST_SHARE * sumOf(parts, ({ served }) => served), Math.sqrt(sumOf(replicas, ({ count }) => count)));
+    const noise = Math.max(
+      SMALLEST_SHARE * sumOf(parts, ({ served }) => served),
+      Math.sqrt(sumOf(replicas, ({ count }) => count)),
+    );
     const hasRest = !methods.some((method) => called.has(method)) || sumOf(parts, ({ rest }) => rest) > noise;
     for (const { calls, served, rest } of parts)
       if (rest > SMALLEST_SHARE * served && (hasRest || rest > 3 * Math.sqrt(served))) shares.set(calls, rest / served);

@@ -34,8 +34,12 @@ export class ScrapeTargets {
     if (cluster === undefined) return;
     const now = runtime.clock.now();
     this.#known = new Map(cluster.nodes().map((node) => [node.nodeId, this.#note(node, now)]));
-    const due = [...this.#known.values()].filter(({ node, adminAddress, askAt }) => isActive(node.state) && !adminAddress && askAt <= now);
-    this.#asking ??= Promise.all(Array.from({ length: ASKED_AT_ONCE }, () => this.#askEach(due, cluster.inspector))).finally(() => {
+    const due = [...this.#known.values()].filter(
+      ({ node, adminAddress, askAt }) => isActive(node.state) && !adminAddress && askAt <= now,
+    );
+    this.#asking ??= Promise.all(
+      Array.from({ length: ASKED_AT_ONCE }, () => this.#askEach(due, cluster.inspector)),
+    ).finally(() => {
       this.#asking = undefined;
     });
     await waitFor(this.#asking, { clock: runtime.clock, ms: PATIENCE_MS });
@@ -49,22 +53,32 @@ export class ScrapeTargets {
     const known = [...this.#known.values()];
     const active = known.filter(({ node }) => isActive(node.state));
     // A node beyond a partition counts as failed, and Prometheus may still reach it.
-    const failed = known.filter(({ node, activeAt }) => node.state === 'failed' && runtime.clock.now() - activeAt < KEPT_MS);
+    const failed = known.filter(
+      ({ node, activeAt }) => node.state === 'failed' && runtime.clock.now() - activeAt < KEPT_MS,
+    );
     // A successor may have the port of a failed node, and its metrics must not count twice.
     const byTarget = new Map<string, ScrapeTarget>();
     for (const each of [...active, ...failed]) {
       const { node } = each;
-      const target = node.isLocal ? this.#ownTarget(node.address, asked, taggedPort(node)) : this.#targetOf(each, asked);
+      const target = node.isLocal
+        ? this.#ownTarget(node.address, asked, taggedPort(node))
+        : this.#targetOf(each, asked);
       if (target === undefined || byTarget.has(target)) continue;
       const role = roleOf(node.tags);
-      byTarget.set(target, { targets: [target], labels: { node: node.nodeId, ...(role === undefined ? {} : { role }) } });
+      byTarget.set(target, {
+        targets: [target],
+        labels: { node: node.nodeId, ...(role === undefined ? {} : { role }) },
+      });
     }
     return [...byTarget.values()];
   }
 
   #note(node: NodeInfo, now: number): KnownNode {
     const earlier = this.#known.get(node.nodeId);
-    const known = earlier?.node.epoch === node.epoch ? earlier : { node, activeAt: node.lastContactMs ?? now, foundAt: now, askAt: now };
+    const known =
+      earlier?.node.epoch === node.epoch
+        ? earlier
+        : { node, activeAt: node.lastContactMs ?? now, foundAt: now, askAt: now };
     known.node = node;
     known.activeAt = isActive(node.state) ? now : Math.max(known.activeAt, node.lastContactMs ?? known.activeAt);
     return known;
@@ -87,7 +101,9 @@ export class ScrapeTargets {
   #ownTarget(address: string, asked: HostPort, port = this.#own.port): string {
     const host = port === this.#own.port && !isLocalOnly(this.#own.host) ? this.#own.host : hostOf(address);
     if (port !== this.#own.port) return formatAddress(isLocalOnly(host) ? asked.host : host, port);
-    return isLocalOnly(host) || isLoopback(this.#own.host) ? formatAddress(asked.host, asked.port) : formatAddress(host, port);
+    return isLocalOnly(host) || isLoopback(this.#own.host)
+      ? formatAddress(asked.host, asked.port)
+      : formatAddress(host, port);
   }
 
   #targetOf({ node, adminAddress }: KnownNode, asked: HostPort): string | undefined {

@@ -58,7 +58,12 @@ export function servicesBetween(before: CallReport, after: CallReport): readonly
 
 function usageBetween(before: UsageTotals | undefined, after: UsageTotals): UsageTotals {
   const added = (name: keyof UsageTotals): number => Math.max(0, after[name] - (before?.[name] ?? 0));
-  return { requests: added('requests'), failedRequests: added('failedRequests'), runs: added('runs'), failedRuns: added('failedRuns') };
+  return {
+    requests: added('requests'),
+    failedRequests: added('failedRequests'),
+    runs: added('runs'),
+    failedRuns: added('failedRuns'),
+  };
 }
 
 /**
@@ -76,8 +81,11 @@ export function servicesOfNodes(
     active.map((node) => {
       const calls = groupBy(callsTo.get(node.nodeId) ?? [], ({ method }) => serviceOf(method));
       const services =
-        reported.get(node.nodeId) ?? [...new Set([...taggedServices(node), ...calls.keys()])].map((name) => onlyRunning(name, 0));
-      const completed = services.map((service) => withTaggedCapacity(withCallsTo(service, calls.get(service.name) ?? []), node));
+        reported.get(node.nodeId) ??
+        [...new Set([...taggedServices(node), ...calls.keys()])].map((name) => onlyRunning(name, 0));
+      const completed = services.map((service) =>
+        withTaggedCapacity(withCallsTo(service, calls.get(service.name) ?? []), node),
+      );
       return [node.nodeId, [...completed, ...pathRows(completed, node)]];
     }),
   );
@@ -88,15 +96,21 @@ type CallsTo = Pick<MadeCalls, 'to' | 'method' | 'active'>;
 /** One rate for each name, sorted by name. */
 export function serviceRates(ofNodes: ReadonlyMap<string, readonly NodeService[]>): readonly ServiceRate[] {
   const byName = groupBy(withoutAvoidedSlots(ofNodes), ({ name }) => name);
-  return [...byName].map(([name, parts]) => serviceRate(name, parts)).sort((a, b) => a.name.localeCompare(b.name, 'en'));
+  return [...byName]
+    .map(([name, parts]) => serviceRate(name, parts))
+    .sort((a, b) => a.name.localeCompare(b.name, 'en'));
 }
 
 /** By the node id of each avoided worker: the nodes that avoid it, or whose outside callers do. */
-export function avoidedWorkers(ofNodes: ReadonlyMap<string, readonly NodeService[]>): ReadonlyMap<string, readonly string[]> {
+export function avoidedWorkers(
+  ofNodes: ReadonlyMap<string, readonly NodeService[]>,
+): ReadonlyMap<string, readonly string[]> {
   const pairs = [...ofNodes].flatMap(([caller, services]) =>
     [...new Set(services.flatMap(({ avoided = [] }) => avoided))].map((worker) => ({ caller, worker })),
   );
-  return new Map([...groupBy(pairs, ({ worker }) => worker)].map(([worker, same]) => [worker, same.map(({ caller }) => caller)]));
+  return new Map(
+    [...groupBy(pairs, ({ worker }) => worker)].map(([worker, same]) => [worker, same.map(({ caller }) => caller)]),
+  );
 }
 
 /** Leaves out the row of the service that carries the requests for models, if it only repeats their rows. Requests for paths wait in it alone. */
@@ -109,7 +123,9 @@ export function withoutRelayRow(rates: readonly ServiceRate[]): readonly Service
 
 /** An avoided worker offers only the slots that are in use. */
 function withoutAvoidedSlots(ofNodes: ReadonlyMap<string, readonly NodeService[]>): readonly NodeService[] {
-  const keys = new Set([...ofNodes.values()].flat().flatMap(({ name, avoided = [] }) => avoided.map((nodeId) => `${nodeId}\n${name}`)));
+  const keys = new Set(
+    [...ofNodes.values()].flat().flatMap(({ name, avoided = [] }) => avoided.map((nodeId) => `${nodeId}\n${name}`)),
+  );
   return [...ofNodes].flatMap(([nodeId, services]) =>
     services.map((service) => {
       const { name, capacity, usedSlots = 0 } = service;
@@ -125,9 +141,9 @@ function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
   // A gateway may offer the service of its workers under the same name, and its calls must not count twice.
   const workers = limited.length > 0 ? limited : serving;
   const atCallers = parts.flatMap(({ clientFirstItemsMs }) => clientFirstItemsMs);
-  const firstItemsMs = (atCallers.length > 0 ? atCallers : workers.flatMap(({ serverFirstItemsMs }) => serverFirstItemsMs)).sort(
-    (a, b) => a - b,
-  );
+  const firstItemsMs = (
+    atCallers.length > 0 ? atCallers : workers.flatMap(({ serverFirstItemsMs }) => serverFirstItemsMs)
+  ).sort((a, b) => a - b);
   const percentile = (share: number): number => firstItemsMs[Math.ceil(share * firstItemsMs.length) - 1] as number;
   const total = (count: keyof UsageTotals): number => sumOf(parts, ({ usage }) => usage?.[count] ?? 0);
   return {
@@ -159,7 +175,9 @@ function pathRows(services: readonly NodeService[], { tags }: NodeStatus): reado
 }
 
 function taggedServices({ tags }: NodeStatus): readonly string[] {
-  return Object.keys(tags).flatMap((key) => (key.startsWith(CAPACITY_TAG_PREFIX) ? [key.slice(CAPACITY_TAG_PREFIX.length)] : []));
+  return Object.keys(tags).flatMap((key) =>
+    key.startsWith(CAPACITY_TAG_PREFIX) ? [key.slice(CAPACITY_TAG_PREFIX.length)] : [],
+  );
 }
 
 function withCallsTo(service: NodeService, calls: readonly CallsTo[]): NodeService {

@@ -10,7 +10,9 @@ export { api };
 
 /** Why all spans are dropped, if they are: the SDK has registered with another copy of the API, which is too old for this one. */
 export function otherApiProblem(): string | undefined {
-  const registered = (globalThis as unknown as Record<symbol, Registered | undefined>)[Symbol.for('opentelemetry.js.api.1')];
+  const registered = (globalThis as unknown as Record<symbol, Registered | undefined>)[
+    Symbol.for('opentelemetry.js.api.1')
+  ];
   if (registered?.trace === undefined || registered.trace === api.trace.getTracerProvider()) return undefined;
   return `calls are not traced: the OpenTelemetry SDK uses ${NAME} ${registered.version}, but RpcNet found a newer one; install only one (npm ls ${NAME})`;
 }

@@ -71,7 +71,10 @@ interface ItemWatcher {
 }
 
 /** The same items. They are not opened before they are read, because an upload can go to another worker only until then. */
-function watchItems(items: AsyncIterable<unknown>, { run, onItem, onEnd }: ItemWatcher): AsyncIterableIterator<unknown> {
+function watchItems(
+  items: AsyncIterable<unknown>,
+  { run, onItem, onEnd }: ItemWatcher,
+): AsyncIterableIterator<unknown> {
   keepErrors(items);
   let iterator: AsyncIterator<unknown> | Iterator<unknown> | undefined;
   const open = (): AsyncIterator<unknown> | Iterator<unknown> => (iterator ??= iteratorOf(items));

@@ -136,9 +136,16 @@ export class ClientConnection {
     if (this.#attempt || this.#retryTimer || this.#isClosed) return;
     if (this.#current?.isUsable) return this.#check(this.#current);
     const { clock, random, logger } = this.#options.runtime;
-    const pauseMs = this.#failures === 0 ? 0 : this.#lastFailureAt + backoffMs(this.#failures, RECONNECT_BACKOFF, random) - clock.now();
+    const pauseMs =
+      this.#failures === 0
+        ? 0
+        : this.#lastFailureAt + backoffMs(this.#failures, RECONNECT_BACKOFF, random) - clock.now();
     if (pauseMs <= 0) return this.connectNow();
-    logger.debug('connecting again after a pause', { address: this.address, pauseMs: Math.round(pauseMs), reason: this.lastFailure });
+    logger.debug('connecting again after a pause', {
+      address: this.address,
+      pauseMs: Math.round(pauseMs),
+      reason: this.lastFailure,
+    });
     this.#retryTimer = clock.schedule(pauseMs, () => {
       this.#retryTimer = undefined;
       if (this.#owner.isWaiting) this.connectNow();
@@ -199,7 +206,11 @@ export class ClientConnection {
         if (code === 'UNAUTHENTICATED' && this.#canRetryOverTls(connection)) {
           this.#opening = undefined;
           const limits = { connectTimeoutMs: Math.ceil(remainingMs()), isRefusedOverQuic: true };
-          return await this.#greet(await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error)), signal, remainingMs);
+          return await this.#greet(
+            await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error)),
+            signal,
+            remainingMs,
+          );
         }
         const isTurnedAway = code === 'RESOURCE_EXHAUSTED' || code === 'UNAVAILABLE';
         if (!isTurnedAway || address === this.address || excluded.includes(address)) throw error;
@@ -225,12 +236,20 @@ export class ClientConnection {
   ): Promise<Connection> {
     const { transport, settings } = this.#options;
     const { ca, cert, key, serverName, idleTimeoutMs } = settings;
-    const tls = { ...(ca === undefined ? {} : { ca }), ...(cert === undefined ? {} : { cert }), ...(key === undefined ? {} : { key }) };
+    const tls = {
+      ...(ca === undefined ? {} : { ca }),
+      ...(cert === undefined ? {} : { cert }),
+      ...(key === undefined ? {} : { key }),
+    };
     const onEarly = (connection: Connection): void => {
       // Its end is told again when the transport has connected.
       if (this.#opening === undefined) this.#handshake(connection, remainingMs()).catch(() => undefined);
     };
-    return transport.connect(this.address, { ...tls, ...limits, alpn: ALPN, serverName, idleTimeoutMs, onEarly }, signal);
+    return transport.connect(
+      this.address,
+      { ...tls, ...limits, alpn: ALPN, serverName, idleTimeoutMs, onEarly },
+      signal,
+    );
   }
 
   async #greet(connection: Connection, signal: AbortSignal, remainingMs: () => number): Promise<ClientCalls> {
@@ -264,7 +283,8 @@ export class ClientConnection {
         opened.resolve(calls);
       },
       onCallEnded: () => this.#owner.callEnded(),
-      onDraining: (reason) => calls && this.#dropped(calls, new RpcError('UNAVAILABLE', `${this.address} is going away: ${reason}`)),
+      onDraining: (reason) =>
+        calls && this.#dropped(calls, new RpcError('UNAVAILABLE', `${this.address} is going away: ${reason}`)),
       onClosed: (error, info) => {
         if (calls === undefined) return;
         noteEnd?.();

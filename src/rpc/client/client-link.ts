@@ -116,7 +116,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     const { method, options, deadlineAt, itemTimeoutMs } = call;
     const { clock } = this.runtime;
     const signal = abandoned ?? signalOf(options);
-    const limit = { signal, deadlineAt: itemTimeoutMs === 0 ? deadlineAt : Math.min(deadlineAt, clock.now() + itemTimeoutMs) };
+    const limit = {
+      signal,
+      deadlineAt: itemTimeoutMs === 0 ? deadlineAt : Math.min(deadlineAt, clock.now() + itemTimeoutMs),
+    };
     if (call.restarts > 1) await this.#pause(call.restarts - 1, limit);
     if (signal?.aborted) throw abortError(method.name, signal);
     for (let lost = 0, hasQueued = false; ; ) {
@@ -135,9 +138,13 @@ export class ClientLink implements ConnectionOwner, CallHolder {
       if (deadlineAt === Number.POSITIVE_INFINITY) return begin({ connection, timeoutMs: 0 });
       const timeoutMs = deadlineAt - clock.now();
       if (timeoutMs > 0) return begin({ connection, timeoutMs });
-      throw new RpcError('DEADLINE_EXCEEDED', `The time for ${method.name} was up before it could be sent to ${this.address}`, {
-        notTaken: true,
-      });
+      throw new RpcError(
+        'DEADLINE_EXCEEDED',
+        `The time for ${method.name} was up before it could be sent to ${this.address}`,
+        {
+          notTaken: true,
+        },
+      );
     }
   }
 
@@ -172,7 +179,11 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   #pause(failures: number, { signal, deadlineAt }: WaitLimit): Promise<unknown> {
     const { clock, random } = this.runtime;
-    return waitFor(undefined, { clock, signal, ms: Math.min(backoffMs(failures, RESTART_BACKOFF, random), deadlineAt - clock.now()) });
+    return waitFor(undefined, {
+      clock,
+      signal,
+      ms: Math.min(backoffMs(failures, RESTART_BACKOFF, random), deadlineAt - clock.now()),
+    });
   }
 
   /** Calls `listener` after every change of the state. Returns a function that unsubscribes it. */
@@ -249,7 +260,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     this.#connection.connectSoon();
     const { clock, meter } = this.runtime;
     meter.waitingCalls++;
-    const outcome = await waitFor(waiter.promise, { clock, signal, ms: deadlineAt - clock.now() }).finally(() => meter.waitingCalls--);
+    const outcome = await waitFor(waiter.promise, { clock, signal, ms: deadlineAt - clock.now() }).finally(
+      () => meter.waitingCalls--,
+    );
     if (outcome === 'done') return waiter.promise;
     this.#waiting.delete(waiter);
     if (outcome === 'aborted') throw abortError(`Waiting for a connection to ${this.address}`, signal as AnySignal);
@@ -266,7 +279,8 @@ export class ClientLink implements ConnectionOwner, CallHolder {
       });
     this.#isTelling = true;
     for (let change = this.#untold.shift(); change; change = this.#untold.shift()) {
-      for (const listener of [...this.#listeners]) if (this.#listeners.has(listener)) settleQuietly(() => listener.tell(change), log);
+      for (const listener of [...this.#listeners])
+        if (this.#listeners.has(listener)) settleQuietly(() => listener.tell(change), log);
     }
     this.#isTelling = false;
     if (this.#isClosed) this.#listeners.clear();

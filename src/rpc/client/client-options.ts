@@ -48,7 +48,15 @@ export interface ClientOptions {
 /** What servers and clients can tune about a connection. */
 export interface ConnectionTuning
   extends Partial<
-    Pick<CallSettings, 'maxMetadataBytes' | 'callCreditBytes' | 'connectionCreditBytes' | 'maxLanes' | 'keepAliveMs' | 'livenessTimeoutMs'>
+    Pick<
+      CallSettings,
+      | 'maxMetadataBytes'
+      | 'callCreditBytes'
+      | 'connectionCreditBytes'
+      | 'maxLanes'
+      | 'keepAliveMs'
+      | 'livenessTimeoutMs'
+    >
   > {
   /**
    * A connection without any traffic ends after this many milliseconds. Keep-alive pings prevent it while both sides are well. Default
@@ -155,7 +163,10 @@ export const CONNECTION_TUNING: Integers<keyof ConnectionTuning> = {
   livenessTimeoutMs: [DEFAULT_CALL_SETTINGS.livenessTimeoutMs, 1],
 };
 
-const CLIENT_TUNING: Integers<keyof ClientTuning> = { ...CONNECTION_TUNING, maxWaitingCalls: [Number.MAX_SAFE_INTEGER, 0] };
+const CLIENT_TUNING: Integers<keyof ClientTuning> = {
+  ...CONNECTION_TUNING,
+  maxWaitingCalls: [Number.MAX_SAFE_INTEGER, 0],
+};
 
 const CLIENT_INTEGERS: Integers<'connectTimeoutMs' | 'defaultTimeoutMs' | 'maxMessageBytes'> = {
   connectTimeoutMs: [5_000, 1],

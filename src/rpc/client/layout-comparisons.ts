@@ -58,7 +58,11 @@ export class LayoutComparisons {
 
   async #ask(connection: ClientCalls, method: AnyMethod): Promise<void> {
     try {
-      const layout = await new UnaryCall(layoutMethod, method.name, {}).run(this.#holder, connection, ANSWER_TIMEOUT_MS);
+      const layout = await new UnaryCall(layoutMethod, method.name, {}).run(
+        this.#holder,
+        connection,
+        ANSWER_TIMEOUT_MS,
+      );
       connection.learnLayout(method, layout as ServedLayout | undefined);
     } catch (thrown) {
       const error = RpcError.from(thrown);
@@ -68,7 +72,10 @@ export class LayoutComparisons {
       if (error.code === 'UNAVAILABLE' && !connection.isUsable) return;
       const text = `${method.name} could not be compared with its definition at ${connection.address}: ${error.message}`;
       // The call itself may have time left for another server.
-      throw new RpcError(error.code === 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code, text, { notTaken: true, cause: error });
+      throw new RpcError(error.code === 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code, text, {
+        notTaken: true,
+        cause: error,
+      });
     }
   }
 }

@@ -133,7 +133,10 @@ export abstract class OutgoingCall extends ClientCall {
     if (outcome === 'done') return checked;
     const { name } = this.method;
     if (signal?.aborted) throw abortError(name, signal);
-    throw new RpcError('DEADLINE_EXCEEDED', `The schema of ${name} did not check the response in time: see what its checks wait for`);
+    throw new RpcError(
+      'DEADLINE_EXCEEDED',
+      `The schema of ${name} did not check the response in time: see what its checks wait for`,
+    );
   }
 
   override onConfirmed(): void {
@@ -360,7 +363,9 @@ export class RequestSender {
       call.cancel(
         thrown instanceof RpcError
           ? asTaken(error)
-          : new RpcError('CANCELLED', `The requests of ${call.method.name} failed: ${error.message}`, { cause: thrown }),
+          : new RpcError('CANCELLED', `The requests of ${call.method.name} failed: ${error.message}`, {
+              cause: thrown,
+            }),
       );
     }
   }
@@ -397,5 +402,7 @@ export function abortError(method: string, signal: AnySignal): RpcError {
   // The reason may be the error of another call, which says nothing about whether this one ran.
   if (reason instanceof RpcError) return unsharedError(asTaken(reason));
   const isTimeout = RpcError.from(reason).code === 'DEADLINE_EXCEEDED';
-  return new RpcError(isTimeout ? 'DEADLINE_EXCEEDED' : 'CANCELLED', `${method} was ended by the caller's signal`, { cause: reason });
+  return new RpcError(isTimeout ? 'DEADLINE_EXCEEDED' : 'CANCELLED', `${method} was ended by the caller's signal`, {
+    cause: reason,
+  });
 }

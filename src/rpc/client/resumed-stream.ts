@@ -109,7 +109,10 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   }
 
   /** Waits for the next result, through as many calls as that takes. `begun` is a read of the present call. */
-  async #read(begun: Pulled<TResponse> | undefined, before: Promise<unknown> | undefined): Promise<IteratorResult<TResponse>> {
+  async #read(
+    begun: Pulled<TResponse> | undefined,
+    before: Promise<unknown> | undefined,
+  ): Promise<IteratorResult<TResponse>> {
     this.#pendingReads++;
     try {
       if (before !== undefined) await before.catch(() => undefined);
@@ -182,7 +185,8 @@ class StreamCalls<TRequest, TResponse> {
     this.#canRestart = this.#canRepeat || (isIdempotent && (resumeFrom !== undefined || canResend(request)));
     this.#progress = new StreamProgress(!this.#canRepeat);
     this.#rest = request;
-    const second = async (): Promise<unknown> => (resumeFrom && this.#items.length === 0 ? resumeFrom(request, []) : this.#rest);
+    const second = async (): Promise<unknown> =>
+      resumeFrom && this.#items.length === 0 ? resumeFrom(request, []) : this.#rest;
     this.#stream = withSecond && isIdempotent && !this.#canRepeat ? withSecond(second) : stream;
   }
 
@@ -190,8 +194,13 @@ class StreamCalls<TRequest, TResponse> {
   open(): AsyncIterableIterator<TResponse> {
     this.#startedAt = this.#timing.clock.now();
     // The deadline may have passed during a pause, and 0 would mean no timeout.
-    const timeoutMs = this.#deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(this.#deadlineAt - this.#startedAt, 1);
-    return this.#stream(this.#call.method, this.#rest, Object.assign({}, this.#options, { timeoutMs, idempotent: this.#canRepeat }));
+    const timeoutMs =
+      this.#deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(this.#deadlineAt - this.#startedAt, 1);
+    return this.#stream(
+      this.#call.method,
+      this.#rest,
+      Object.assign({}, this.#options, { timeoutMs, idempotent: this.#canRepeat }),
+    );
   }
 
   noteItem(item: TResponse): void {
@@ -221,7 +230,9 @@ class StreamCalls<TRequest, TResponse> {
     onResume?.(error);
     if (pauseMs > 0) await this.#wait(undefined, Math.min(pauseMs, this.#deadlineAt - this.#timing.clock.now()));
     if (count === 0 && (this.#canRepeat || !resumeFrom)) return this.#rest;
-    const next = await this.#inTime(resumeFrom ? resumeFrom(request, [...this.#items]) : resume?.(request, last as TResponse, count));
+    const next = await this.#inTime(
+      resumeFrom ? resumeFrom(request, [...this.#items]) : resume?.(request, last as TResponse, count),
+    );
     if (!this.#canRepeat && isUsedUp(next)) throw changedError(error, { message: `${error.message} (${USED_UP})` });
     return next;
   }
@@ -237,7 +248,10 @@ class StreamCalls<TRequest, TResponse> {
       if (!isDone && !this.#canRepeat) settleQuietly(() => promise.then((late) => holdRequests(late)()));
     }
     if (isDone) return promise;
-    throw new RpcError('DEADLINE_EXCEEDED', `${this.#call.method.name} timed out while its resume function made the request for the rest`);
+    throw new RpcError(
+      'DEADLINE_EXCEEDED',
+      `${this.#call.method.name} timed out while its resume function made the request for the rest`,
+    );
   }
 
   /** Returns whether the promise has resolved in time. @throws RpcError when the caller gives up */
@@ -254,7 +268,10 @@ function canResend(source: unknown): boolean {
 }
 
 /** Lets `resume` take the source that the caller gave, in place of the iterable that was made of it. */
-export function resumingSource(source: unknown, options: StreamOptions<unknown, unknown>): StreamOptions<unknown, unknown> {
+export function resumingSource(
+  source: unknown,
+  options: StreamOptions<unknown, unknown>,
+): StreamOptions<unknown, unknown> {
   const { resume, resumeFrom } = options;
   return {
     ...options,
@@ -271,9 +288,11 @@ export function resumingBy<TName extends string, TParameter, TItem>(
   options: AllowUndefined<StreamOptions<TParameter, TItem>> | undefined,
 ): StreamOptions<Record<TName, TParameter>, TItem> | undefined {
   type Request = Record<TName, TParameter>;
-  if (options === undefined || !resumes(options as CallOptions)) return options as StreamOptions<Request, TItem> | undefined;
+  if (options === undefined || !resumes(options as CallOptions))
+    return options as StreamOptions<Request, TItem> | undefined;
   const { resume, resumeFrom, ...others } = options as StreamOptions<TParameter, TItem>;
-  const around = async (parameter: TParameter | PromiseLike<TParameter>): Promise<Request> => ({ [name]: await parameter }) as Request;
+  const around = async (parameter: TParameter | PromiseLike<TParameter>): Promise<Request> =>
+    ({ [name]: await parameter }) as Request;
   return {
     ...others,
     ...(resume && { resume: (request, last, count) => around(resume.call(options, request[name], last, count)) }),
@@ -281,4 +300,5 @@ export function resumingBy<TName extends string, TParameter, TItem>(
   };
 }
 
-const USED_UP = 'cannot resume with a stream that was already read: return a new one, or pass an array, a Blob or a function that opens it';
+const USED_UP =
+  'cannot resume with a stream that was already read: return a new one, or pass an array, a Blob or a function that opens it';

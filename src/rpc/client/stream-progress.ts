@@ -44,7 +44,9 @@ export class StreamProgress<TItem> {
   #repeated(request: unknown): BrokenCall['repeated'] {
     if (this.#stops.length === 0) return 'nothing';
     if (!this.#isUpload) return isDeepStrictEqual(request, this.#request) ? 'request' : 'nothing';
-    return ({ same: 'upload', different: 'nothing', unknown: 'unknown' } as const)[compareUploads(request, this.#request)];
+    return ({ same: 'upload', different: 'nothing', unknown: 'unknown' } as const)[
+      compareUploads(request, this.#request)
+    ];
   }
 }
 

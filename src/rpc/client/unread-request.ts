@@ -31,11 +31,16 @@ export async function findNewerRequest(error: RpcError, sent: SentRequest): Prom
     const writer = new ByteWriter(256);
     method.request.encode(message, writer);
     // Workers of 0.2.0 do not say that no handler ran, and a handler could throw the same text. Only their layout proves it.
-    const unknown = isUnreadable(error) || layout === undefined ? undefined : describeUnknownValue(layout, writer.view());
+    const unknown =
+      isUnreadable(error) || layout === undefined ? undefined : describeUnknownValue(layout, writer.view());
     if (!isUnreadable(error) && unknown === undefined && !mayRepeat) return undefined;
     if (!sent.isChecked && (await isRefusedHere(new ByteReader(writer.view()), sent))) return undefined;
     if (unknown === undefined) return error;
-    return changedError(error, { message: malformedText(method.name, unknown), notTaken: true, details: { reason: UNREADABLE } });
+    return changedError(error, {
+      message: malformedText(method.name, unknown),
+      notTaken: true,
+      details: { reason: UNREADABLE },
+    });
   } catch {
     // The caller's definition refuses the request too.
     return undefined;
@@ -43,9 +48,14 @@ export async function findNewerRequest(error: RpcError, sent: SentRequest): Prom
 }
 
 /** A check may wait for something that only workers have. If it takes long, the other workers decide. */
-async function isRefusedHere(reader: ByteReader, { method: { request }, clock, deadlineAt }: SentRequest): Promise<boolean> {
+async function isRefusedHere(
+  reader: ByteReader,
+  { method: { request }, clock, deadlineAt }: SentRequest,
+): Promise<boolean> {
   const { accepts } = request;
-  const accepted = accepts ? withHandledPromises(() => accepts(reader)) : Promise.resolve(request.decode(reader)).then(() => true);
+  const accepted = accepts
+    ? withHandledPromises(() => accepts(reader))
+    : Promise.resolve(request.decode(reader)).then(() => true);
   const ms = Math.min(MAX_CHECK_MS, (deadlineAt - clock.now()) / 2);
   return (await waitFor(accepted, { clock, ms })) === 'done' && !(await accepted);
 }

@@ -45,7 +45,9 @@ export class AdaptiveLimit {
 
   /** How long it may be full without an end before {@link addSlot} is due. Until a call has ended, they may just be long. */
   get stuckMs(): number {
-    return this.#usualLog === undefined ? MIN_STUCK_MS * 2 ** this.#extra : Math.max(MIN_STUCK_MS, 4 * Math.exp(this.#usualLog));
+    return this.#usualLog === undefined
+      ? MIN_STUCK_MS * 2 ** this.#extra
+      : Math.max(MIN_STUCK_MS, 4 * Math.exp(this.#usualLog));
   }
 
   /** Only streams may never end, so there is one slot at most for each of them. */
@@ -91,7 +93,9 @@ export class AdaptiveLimit {
    */
   get #isOutdated(): boolean {
     const samples = this.#samples;
-    return samples >= FEW_SAMPLES && this.#logSum / samples - this.#cutLog > OUTDATED_LOG + CHANCE_LOG / Math.sqrt(samples);
+    return (
+      samples >= FEW_SAMPLES && this.#logSum / samples - this.#cutLog > OUTDATED_LOG + CHANCE_LOG / Math.sqrt(samples)
+    );
   }
 
   #endPhase(now: number): void {

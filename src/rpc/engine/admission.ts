@@ -49,7 +49,9 @@ export class Admission extends CallLimit {
     if (this.memory.isOverdrawn) return this.memoryFull(true);
     if (head.remainingMs > 0) return undefined;
     this.noteRefusal('late');
-    return peerError('DEADLINE_EXCEEDED', `The deadline of ${method.name} had passed before it began`, { notTaken: true });
+    return peerError('DEADLINE_EXCEEDED', `The deadline of ${method.name} had passed before it began`, {
+      notTaken: true,
+    });
   }
 
   /**
@@ -94,7 +96,10 @@ export class Admission extends CallLimit {
 
   /** The error for a call that is refused because its connection already has `inFlight` calls. */
   connectionFull(inFlight: number): RpcError {
-    return this.#refusal('connectionFull', `This connection has ${inFlight} calls in flight, which is the limit (maxCalls)`);
+    return this.#refusal(
+      'connectionFull',
+      `This connection has ${inFlight} calls in flight, which is the limit (maxCalls)`,
+    );
   }
 
   /** The error for a call that would add to memory that is overdrawn. `notTaken`: no handler ran. */

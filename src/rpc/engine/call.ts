@@ -74,7 +74,8 @@ export class CallTable<T extends TableEntry<T>> {
   /** The calls as they are now, in no particular order. */
   values(): T[] {
     const entries: T[] = [];
-    for (const first of this.#places) for (let entry = first; entry !== undefined; entry = entry.nextInTable) entries.push(entry);
+    for (const first of this.#places)
+      for (let entry = first; entry !== undefined; entry = entry.nextInTable) entries.push(entry);
     return entries;
   }
 

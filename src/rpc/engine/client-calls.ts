@@ -112,7 +112,8 @@ export class ClientCalls implements ConnectionCalls {
     call.lane = call.sendLane;
     if (++this.lastId === MAX_CALL_ID) this.#isDraining = true;
     call.owner = this;
-    if (kind !== 'unary') call.openStreams(connection, { out: kind !== 'serverStreaming', in: kind !== 'clientStreaming' });
+    if (kind !== 'unary')
+      call.openStreams(connection, { out: kind !== 'serverStreaming', in: kind !== 'clientStreaming' });
     if (call.isRelayed) call.inbound?.relay();
     this.#calls.add(call);
     if (options.timeoutMs !== 0) this.#beginDeadline(call);
@@ -122,7 +123,11 @@ export class ClientCalls implements ConnectionCalls {
 
   /** Reading the clock is a tenth of the cost of a small call, so calls with long timeouts share one reading when they are sent. */
   #beginDeadline(call: ClientCall): void {
-    if (call.timeoutMs >= LONG_TIMEOUT_MS && call.method.kind === 'unary' && call.deadlineAt === Number.POSITIVE_INFINITY)
+    if (
+      call.timeoutMs >= LONG_TIMEOUT_MS &&
+      call.method.kind === 'unary' &&
+      call.deadlineAt === Number.POSITIVE_INFINITY
+    )
       return void this.#untimed.push(call);
     call.startClock(this.connection.clock.now());
     this.#deadlines.begin(call, call.timeoutMs);
@@ -158,7 +163,8 @@ export class ClientCalls implements ConnectionCalls {
   /** Ends a call from this side. */
   cancel(call: ClientCall, error: RpcError, keepsItems = false): void {
     if (call.isEnded) return;
-    if (this.connection.sending.isEncoding) return void Promise.resolve().then(() => this.cancel(call, error, keepsItems));
+    if (this.connection.sending.isEncoding)
+      return void Promise.resolve().then(() => this.cancel(call, error, keepsItems));
     call.lane?.sendEmpty(FrameType.CANCEL, call.id);
     this.#finish(call);
     call.inbound?.finish(error);
@@ -271,7 +277,8 @@ export class ClientCalls implements ConnectionCalls {
     const { reader, settings } = this.connection;
     const answer = readCallError(call.method, frame, { reader, maxMetadataBytes: settings.maxMetadataBytes });
     // A call that went early knew neither the server's definition nor its `maxCalls`.
-    const wasTooMany = answer.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
+    const wasTooMany =
+      answer.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
     const error = wasTooMany || this.mustCompare(call.method) ? tooEarly(this.address, answer) : answer;
     if (this.#hasGoaway) fromShutdown(error);
     this.#finish(call);
@@ -297,7 +304,11 @@ export class ClientCalls implements ConnectionCalls {
     for (const call of this.#calls.values()) {
       if (call.id <= lastTaken) continue;
       this.#finish(call);
-      call.onEnded(new RpcError('UNAVAILABLE', `${this.address} did not accept ${call.method.name}: ${reason}`, { notTaken: true }));
+      call.onEnded(
+        new RpcError('UNAVAILABLE', `${this.address} did not accept ${call.method.name}: ${reason}`, {
+          notTaken: true,
+        }),
+      );
     }
     this.#events.onDraining(reason);
     this.#closeWhenDrained();
@@ -318,7 +329,10 @@ export class ClientCalls implements ConnectionCalls {
   /** The server's method has another kind, which HELLO could not show because it was registered later. */
   #misused(call: ClientCall, answer: string): void {
     const { kind, name } = call.method;
-    this.cancel(call, new RpcError('INTERNAL', `${this.address} answered ${name} with ${answer}, but the client knows it as ${kind}`));
+    this.cancel(
+      call,
+      new RpcError('INTERNAL', `${this.address} answered ${name} with ${answer}, but the client knows it as ${kind}`),
+    );
   }
 
   #tooLarge(call: ClientCall): void {
@@ -333,7 +347,9 @@ export class ClientCalls implements ConnectionCalls {
     const inFlight = this.#calls.size;
     if (hello && inFlight < hello.maxCalls && !closed && !this.#isDraining) return undefined;
     if (this.#isDraining)
-      return new RpcError('UNAVAILABLE', `${this.address} is shutting down and accepts no new calls`, { notTaken: true });
+      return new RpcError('UNAVAILABLE', `${this.address} is shutting down and accepts no new calls`, {
+        notTaken: true,
+      });
     if (closed) return new RpcError(closed.code, closed.message, { notTaken: true, cause: closed });
     if (!hello) return call.canGoEarly ? undefined : tooEarly(this.address);
     const message = `${inFlight} calls are in flight to ${this.address}, which is its limit (maxCalls). Make fewer at once, or raise the limit there`;
@@ -345,7 +361,11 @@ export class ClientCalls implements ConnectionCalls {
     const lane = call.lane as FrameLane;
     const { out } = lane;
     const sendsOne = call.method.kind === 'unary' || call.method.kind === 'serverStreaming';
-    const start = out.begin(FrameType.REQUEST, (sendsOne ? FrameFlag.DATA : 0) | (call.isRelayed ? FrameFlag.RELAYED : 0), call.id);
+    const start = out.begin(
+      FrameType.REQUEST,
+      (sendsOne ? FrameFlag.DATA : 0) | (call.isRelayed ? FrameFlag.RELAYED : 0),
+      call.id,
+    );
     const remainingMs = options.timeoutMs === 0 ? Number.POSITIVE_INFINITY : options.timeoutMs;
     try {
       const head = { method: place, remainingMs, metadata: options.metadata };
@@ -465,7 +485,12 @@ export abstract class ClientCall extends Call {
 
   onDeadline(): void {
     const timeoutMs = Math.round(this.timeoutMs);
-    this.cancel(new RpcError('DEADLINE_EXCEEDED', `${this.method.name} on ${this.owner?.address} got no response within ${timeoutMs} ms`));
+    this.cancel(
+      new RpcError(
+        'DEADLINE_EXCEEDED',
+        `${this.method.name} on ${this.owner?.address} got no response within ${timeoutMs} ms`,
+      ),
+    );
   }
 }
 
@@ -486,7 +511,10 @@ function calledWhileEncoding({ name }: AnyMethod): RpcError {
  */
 function tooEarly(address: string, cause?: RpcError): RpcError {
   const reason = cause === undefined ? 'it is not open yet' : cause.message;
-  return new RpcError('UNAVAILABLE', `The connection to ${address} could not take the call early: ${reason}`, { notTaken: true, cause });
+  return new RpcError('UNAVAILABLE', `The connection to ${address} could not take the call early: ${reason}`, {
+    notTaken: true,
+    cause,
+  });
 }
 
 /** Reads the error in an ERROR frame, with its details in the service's own type. @throws MalformedBytesError */

@@ -22,7 +22,10 @@ export const CloseCode = {
 } as const;
 
 /** The error for the calls of a connection that has ended. */
-export function closeError(info: CloseInfo, connection: { readonly isOpen: boolean; readonly address: string }): RpcError {
+export function closeError(
+  info: CloseInfo,
+  connection: { readonly isOpen: boolean; readonly address: string },
+): RpcError {
   const { address, isOpen } = connection;
   const reason = info.reason === '' ? 'no reason given' : info.reason;
   if (info.by === 'local' && info.code === CloseCode.NORMAL)
@@ -35,7 +38,10 @@ export function closeError(info: CloseInfo, connection: { readonly isOpen: boole
       return new RpcError('INTERNAL', `The connection to ${address} was closed after a ${reason}`);
     case CloseCode.SILENT:
       return info.by === 'remote'
-        ? new RpcError('UNAVAILABLE', `${address} closed the connection, because this process did not answer: ${reason}`)
+        ? new RpcError(
+            'UNAVAILABLE',
+            `${address} closed the connection, because this process did not answer: ${reason}`,
+          )
         : new RpcError('UNAVAILABLE', `${address} stopped answering: ${reason}`);
     case CloseCode.NO_HELLO:
       return new RpcError('UNAVAILABLE', `${address} did not complete the handshake: ${reason}`);

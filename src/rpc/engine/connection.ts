@@ -78,7 +78,13 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   readonly #maxHelloBytes: number;
 
   constructor(transport: Connection, calls: ConnectionCalls, options: CallConnectionOptions) {
-    const { settings, environment, isServer, budget = new MemoryBudget(), traffic = { sentBytes: 0, receivedBytes: 0 } } = options;
+    const {
+      settings,
+      environment,
+      isServer,
+      budget = new MemoryBudget(),
+      traffic = { sentBytes: 0, receivedBytes: 0 },
+    } = options;
     this.transport = transport;
     this.settings = settings;
     this.clock = environment.clock;
@@ -93,7 +99,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.sending = new SendScheduler(this.memory, () => this.flushSoon(), transport.usefulBurstBytes);
     this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, owner: this });
     this.unfinished = new UnfinishedMessages(this.receiving);
-    this.readSlice = new ReadSlice(environment.scheduler, this.lanes, () => (this.#lateEnd ? this.#end(this.#lateEnd) : this.flushSoon()));
+    this.readSlice = new ReadSlice(environment.scheduler, this.lanes, () =>
+      this.#lateEnd ? this.#end(this.#lateEnd) : this.flushSoon(),
+    );
     this.#batch = new ItemBatch(environment.clock, () => {
       if (this.#dirtyLanes.length > 0) this.flushSoon();
     });
@@ -116,7 +124,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   /** Measures the round trip, which growing windows need, unless that was begun already. */
   prepareForStreams(): void {
-    if (!this.settings.isCallCreditFixed && !this.liveness.hasTimedPeer) this.liveness.measureRoundTrip(this.lanes[0] as FrameLane);
+    if (!this.settings.isCallCreditFixed && !this.liveness.hasTimedPeer)
+      this.liveness.measureRoundTrip(this.lanes[0] as FrameLane);
   }
 
   /** Whether calls are in flight. */
@@ -138,7 +147,11 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   /** How many lanes both sides and the transport allow. */
   get #maxLanes(): number {
-    return Math.min(this.settings.maxLanes, this.hello?.maxLanes ?? 1, this.transport.usefulLanes ?? Number.POSITIVE_INFINITY);
+    return Math.min(
+      this.settings.maxLanes,
+      this.hello?.maxLanes ?? 1,
+      this.transport.usefulLanes ?? Number.POSITIVE_INFINITY,
+    );
   }
 
   #openLane(): FrameLane | undefined {
@@ -158,7 +171,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   #onBulk(lane: FrameLane): void {
-    if (!this.isServer || lane.index === 0 || this.bulkLane) return this.violate('BULK is for one further lane of the client');
+    if (!this.isServer || lane.index === 0 || this.bulkLane)
+      return this.violate('BULK is for one further lane of the client');
     this.bulkLane = lane;
   }
 
@@ -178,7 +192,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   /** Closes the connection if its client wants a worker of another cluster, whose address this server has got. */
   expectCluster(hello: Hello | undefined = this.hello): void {
     const [wanted, own] = [hello?.clusterName, this.#calls.clusterName];
-    if (wanted !== undefined && own !== undefined && wanted !== own) this.close(CloseCode.NORMAL, 'the server belongs to another cluster');
+    if (wanted !== undefined && own !== undefined && wanted !== own)
+      this.close(CloseCode.NORMAL, 'the server belongs to another cluster');
   }
 
   onLane(lane: Lane): void {
@@ -259,7 +274,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       case FrameType.PONG:
         lane.isPongLast = true;
         // A PONG without the number of a PING still shows that the peer is alive.
-        if (frame.end - frame.start >= 8) this.liveness.recordPong(this.reader.reset(frame.bytes, frame.start, frame.end).readUint64());
+        if (frame.end - frame.start >= 8)
+          this.liveness.recordPong(this.reader.reset(frame.bytes, frame.start, frame.end).readUint64());
         return;
       default:
       // Types of later versions are skipped.
@@ -292,7 +308,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   /** Whether the server confirms streams of requests. It does for cluster clients, which can try another worker until then. */
   get confirmsStreams(): boolean {
-    return this.isServer ? this.hello?.clusterName !== undefined : ((this.hello?.features ?? 0) & CONFIRMS_STREAMS) !== 0;
+    return this.isServer
+      ? this.hello?.clusterName !== undefined
+      : ((this.hello?.features ?? 0) & CONFIRMS_STREAMS) !== 0;
   }
 
   /** What was written although the transport's buffers are full, in bytes. */
@@ -321,7 +339,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > this.stallTimeoutMs);
     if (!isTooLarge && !isStuck) return this.#calls.onBacklog?.();
     // This is the middle of a write. Its call may not be in the table yet, and would never learn of the end.
-    this.#environment.nextTick(() => this.close(CloseCode.NOT_READING, `${backlogBytes} bytes wait to be read at the other side`));
+    this.#environment.nextTick(() =>
+      this.close(CloseCode.NOT_READING, `${backlogBytes} bytes wait to be read at the other side`),
+    );
   }
 
   #onRelief(): void {
@@ -355,7 +375,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.#helloParts.clear();
     if (commonVersion(hello) === undefined) {
       const theirs = `${hello.minVersion} to ${hello.maxVersion}`;
-      return this.close(CloseCode.INCOMPATIBLE, `protocol versions differ: ${VERSIONS.min} to ${VERSIONS.max} here, ${theirs} there`);
+      return this.close(
+        CloseCode.INCOMPATIBLE,
+        `protocol versions differ: ${VERSIONS.min} to ${VERSIONS.max} here, ${theirs} there`,
+      );
     }
     this.expectCluster(hello);
     if (this.closed) return;
@@ -363,7 +386,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.sending.open(hello);
     if (this.isServer) {
       this.#sendHello();
-      if (this.#calls.methods.some(({ kind }) => kind === 'clientStreaming' || kind === 'bidirectional')) this.prepareForStreams();
+      if (this.#calls.methods.some(({ kind }) => kind === 'clientStreaming' || kind === 'bidirectional'))
+        this.prepareForStreams();
       // Now, because a call that came with the client's HELLO may compute for longer than the client waits for ours.
       lane.endTick();
     } else if ((hello.features & TAKES_BULK_LANE) !== 0) this.#openBulkLane();
@@ -374,10 +398,24 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   #sendHello(): void {
     const { maxMessageBytes, maxCalls, maxLanes, callCreditBytes, connectionCreditBytes, clusterName } = this.settings;
     const lane = this.lanes[0] as FrameLane;
-    const limits = { maxMessageBytes, maxCalls: this.isServer ? maxCalls : 0, maxLanes, callCreditBytes, connectionCreditBytes };
-    const features = (this.confirmsStreams ? CONFIRMS_STREAMS : 0) | (this.isServer && this.#maxLanes > 1 ? TAKES_BULK_LANE : 0);
+    const limits = {
+      maxMessageBytes,
+      maxCalls: this.isServer ? maxCalls : 0,
+      maxLanes,
+      callCreditBytes,
+      connectionCreditBytes,
+    };
+    const features =
+      (this.confirmsStreams ? CONFIRMS_STREAMS : 0) | (this.isServer && this.#maxLanes > 1 ? TAKES_BULK_LANE : 0);
     writeHelloFrames(
-      { minVersion: VERSIONS.min, maxVersion: VERSIONS.max, features, ...limits, methods: this.#calls.methods, clusterName },
+      {
+        minVersion: VERSIONS.min,
+        maxVersion: VERSIONS.max,
+        features,
+        ...limits,
+        methods: this.#calls.methods,
+        clusterName,
+      },
       lane.out,
     );
     lane.flushSoon();

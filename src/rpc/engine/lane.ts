@@ -225,7 +225,9 @@ export class FrameLane implements LaneHandler {
     const decoder = this.#decoder;
     owner.traffic.receivedBytes += bytes.length;
     this.#endInput(
-      owner.beginInput(this, bytes.length) ? owner.scope.runInAsyncScope(decoder.push, decoder, toBuffer(bytes), isBorrowed) : undefined,
+      owner.beginInput(this, bytes.length)
+        ? owner.scope.runInAsyncScope(decoder.push, decoder, toBuffer(bytes), isBorrowed)
+        : undefined,
     );
   }
 
@@ -320,7 +322,11 @@ class LentSpare implements MemoryLender {
 
 /** An async context, as `AsyncResource` has one. */
 export interface AsyncScope {
-  runInAsyncScope<This, Args extends unknown[], Result>(task: (this: This, ...args: Args) => Result, self: This, ...args: Args): Result;
+  runInAsyncScope<This, Args extends unknown[], Result>(
+    task: (this: This, ...args: Args) => Result,
+    self: This,
+    ...args: Args
+  ): Result;
 }
 
 /** The connection that a lane belongs to. */

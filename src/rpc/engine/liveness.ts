@@ -192,7 +192,10 @@ export class Liveness implements DeadlineEntry {
       if (this.#state === 'stopped') return;
       if (this.#connection.lanes.every((lane) => lane.missedChecks <= CHECKS)) return this.#check(this.#clock.now());
       const { livenessTimeoutMs } = this.#connection.settings;
-      this.#connection.close(CloseCode.SILENT, `no sign of life for ${livenessTimeoutMs} ms after a ping (livenessTimeoutMs)`);
+      this.#connection.close(
+        CloseCode.SILENT,
+        `no sign of life for ${livenessTimeoutMs} ms after a ping (livenessTimeoutMs)`,
+      );
     });
   }
 

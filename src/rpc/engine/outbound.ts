@@ -72,7 +72,8 @@ export class OutboundMessages implements Sender {
    */
   countUnreadCheck(): number {
     const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || this.#scheduler.isExhausted;
-    const isUnread = this.hasWaiting && this.#onWritable !== undefined && isOutOfCredit && !this.#isAwaited && !this.#isPulled;
+    const isUnread =
+      this.hasWaiting && this.#onWritable !== undefined && isOutOfCredit && !this.#isAwaited && !this.#isPulled;
     this.#unreadChecks = isUnread || this.#isMoving ? this.#unreadChecks + 1 : 0;
     return this.#unreadChecks;
   }
@@ -129,7 +130,9 @@ export class OutboundMessages implements Sender {
   sendInParts(from: FrameLane, start: number): void {
     const { out } = from;
     const isQueued = this.#scheduler.unaryQueuedCount >= MANY_QUEUED;
-    const cut = isQueued ? out.writer.position - this.#scheduler.encodedBytes : start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
+    const cut = isQueued
+      ? out.writer.position - this.#scheduler.encodedBytes
+      : start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
     const rest = out.writer.buffer.subarray(cut, out.writer.position);
     out.writer.position = cut;
     out.addFlags(start, FrameFlag.MORE);
@@ -276,7 +279,13 @@ export class OutboundMessages implements Sender {
 }
 
 /** Encodes a message into the frame that was begun at `start`. Returns the size of its payload. On failure the frame is dropped. */
-export function encodeInto<T>(lane: FrameLane, start: number, codec: Codec<T>, value: T, scheduler: SendScheduler): number {
+export function encodeInto<T>(
+  lane: FrameLane,
+  start: number,
+  codec: Codec<T>,
+  value: T,
+  scheduler: SendScheduler,
+): number {
   const { writer } = lane.out;
   const bodyStart = writer.position;
   const maxBytes = scheduler.maxMessageBytes;

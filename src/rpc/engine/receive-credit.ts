@@ -110,7 +110,10 @@ export class ReceiveCredit {
    * grown.
    */
   lend(bytes: number): number {
-    const leftBytes = Math.min(this.settings.connectionCreditBytes - this.memory.lentBytes, this.memory.budget.lendableBytes);
+    const leftBytes = Math.min(
+      this.settings.connectionCreditBytes - this.memory.lentBytes,
+      this.memory.budget.lendableBytes,
+    );
     const lentBytes = Math.max(0, Math.min(bytes, leftBytes));
     this.#addLoan(lentBytes);
     return lentBytes;

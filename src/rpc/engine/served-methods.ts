@@ -61,7 +61,9 @@ export class ServedMethods {
       // A method that HELLO did not announce is called by name: the server may have it by then, or refuses the call.
       this.#places.set(
         method,
-        announced === undefined ? method : definitionsDiffer(method.name, address, 'the server does not know its layout'),
+        announced === undefined
+          ? method
+          : definitionsDiffer(method.name, address, 'the server does not know its layout'),
       );
       return;
     }
@@ -69,7 +71,10 @@ export class ServedMethods {
     const error = isComparable ? judgeLayouts(method, served, address) : methodMismatch(method, served.method, address);
     if (isComparable && served.layout !== undefined) this.otherLayouts.set(method, served.layout);
     // A server that did not announce the method compares fingerprints itself, so it gets its own.
-    this.#places.set(method, error ?? announced?.index ?? { name: method.name, kind: method.kind, fingerprint: served.method.fingerprint });
+    this.#places.set(
+      method,
+      error ?? announced?.index ?? { name: method.name, kind: method.kind, fingerprint: served.method.fingerprint },
+    );
   }
 
   #placeOf(method: AnyMethod, address: string): number | HelloMethod {
@@ -82,9 +87,13 @@ export class ServedMethods {
 
   #compare(method: AnyMethod, address: string): number | HelloMethod {
     if (this.mustCompare(method)) {
-      throw new RpcError('UNAVAILABLE', `The definition of ${method.name} must be compared with the one at ${address} first`, {
-        notTaken: true,
-      });
+      throw new RpcError(
+        'UNAVAILABLE',
+        `The definition of ${method.name} must be compared with the one at ${address} first`,
+        {
+          notTaken: true,
+        },
+      );
     }
     const served = this.#byName.get(method.name);
     if (served) {
@@ -106,7 +115,11 @@ export function methodMismatch(called: HelloMethod, served: HelloMethod, where: 
     return peerError('UNIMPLEMENTED', message, { notTaken: true });
   }
   if (!isOther(called, served)) return undefined;
-  return definitionsDiffer(served.name, where, `its fingerprint is ${served.fingerprint} there and ${called.fingerprint} at the caller`);
+  return definitionsDiffer(
+    served.name,
+    where,
+    `its fingerprint is ${served.fingerprint} there and ${called.fingerprint} at the caller`,
+  );
 }
 
 /** The error for a method that a server does not have. */
@@ -124,18 +137,21 @@ function isOther(one: HelloMethod, other: HelloMethod): boolean {
 
 /** Compares a method with the server's layout of it. Returns the error that names what differs; undefined when calls are possible. */
 function judgeLayouts(called: AnyMethod, served: ServedLayout, where: string): RpcError | undefined {
-  if (called.schema === undefined || served.layout === undefined) return definitionsDiffer(called.name, where, NOTHING_TO_COMPARE);
+  if (called.schema === undefined || served.layout === undefined)
+    return definitionsDiffer(called.name, where, NOTHING_TO_COMPARE);
   let theirs: MethodSchema;
   try {
     theirs = toSchema(served.method.kind, served.layout);
   } catch (error) {
-    if (error instanceof LayoutSyntaxError) return definitionsDiffer(called.name, where, `its layout is unreadable: ${error.message}`);
+    if (error instanceof LayoutSyntaxError)
+      return definitionsDiffer(called.name, where, `its layout is unreadable: ${error.message}`);
     throw error;
   }
   const differences = compareLayouts(toSchema(called.kind, called.schema), theirs);
   const [first, ...others] = differences.filter((difference) => verdictOf(difference) === 'breaking');
   if (first === undefined) return undefined;
-  const more = others.length === 0 ? '' : `, and ${others.length} more ${others.length === 1 ? 'difference' : 'differences'}`;
+  const more =
+    others.length === 0 ? '' : `, and ${others.length} more ${others.length === 1 ? 'difference' : 'differences'}`;
   return definitionsDiffer(called.name, where, `${describeDifference(first)}${more}`);
 }
 
@@ -171,7 +187,10 @@ function describeDifference({ change, path, subject, first, second }: LayoutDiff
     case 'tooLarge':
       return `${path} is too large to compare`;
     default:
-      return `${path} (${subject === path ? 'type' : subject}) is ${first} here and ${second} there`.replace(' (type)', '');
+      return `${path} (${subject === path ? 'type' : subject}) is ${first} here and ${second} there`.replace(
+        ' (type)',
+        '',
+      );
   }
 }
 

@@ -105,7 +105,8 @@ export abstract class ServerCall extends Call {
 
   /** Lets a cluster client send more than the first item of its stream. From then on, it cannot take the call to another worker. */
   confirm(): void {
-    if (this.inbound && !this.isEnded && this.owner.connection.confirmsStreams) this.lane?.sendEmpty(FrameType.CONFIRM, this.id);
+    if (this.inbound && !this.isEnded && this.owner.connection.confirmsStreams)
+      this.lane?.sendEmpty(FrameType.CONFIRM, this.id);
   }
 
   /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */
@@ -362,12 +363,20 @@ function withMetadata(error: RpcError, metadata: Metadata): RpcError {
 export function responseError(method: AnyMethod, error: unknown): unknown {
   if (!(error instanceof RpcError)) return error;
   return error.code === 'INVALID_ARGUMENT'
-    ? callOutcome(new RpcError('INTERNAL', `The handler of ${method.name} returned a value that does not match its type: ${error.message}`))
+    ? callOutcome(
+        new RpcError(
+          'INTERNAL',
+          `The handler of ${method.name} returned a value that does not match its type: ${error.message}`,
+        ),
+      )
     : error;
 }
 
 /** Encodes details of the service's own error type, or raw bytes. Other details are not sent. A promise never rejects. */
-function encodeDetails(codec: Codec<unknown> | undefined, details: unknown): Uint8Array | undefined | Promise<Uint8Array | undefined> {
+function encodeDetails(
+  codec: Codec<unknown> | undefined,
+  details: unknown,
+): Uint8Array | undefined | Promise<Uint8Array | undefined> {
   if (details === undefined) return undefined;
   if (!codec) return isBytes(details) ? details : undefined;
   const encode = (value: unknown): Uint8Array => {

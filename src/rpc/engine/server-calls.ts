@@ -80,7 +80,11 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   /** Read once, when HELLO is written. */
   get methods(): readonly HelloMethod[] {
     this.#announced = this.#table.slots();
-    return this.#announced.map(({ method }) => ({ name: method.name, kind: method.kind, fingerprint: method.fingerprint }));
+    return this.#announced.map(({ method }) => ({
+      name: method.name,
+      kind: method.kind,
+      fingerprint: method.fingerprint,
+    }));
   }
 
   /**
@@ -220,7 +224,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     const before = Math.sign(this.abandoned);
     this.abandoned += change;
     this.admission.abandoned += change;
-    if (this.connection.closed) this.admission.memory.add((Math.sign(this.abandoned) - before) * CLOSED_CONNECTION_BYTES);
+    if (this.connection.closed)
+      this.admission.memory.add((Math.sign(this.abandoned) - before) * CLOSED_CONNECTION_BYTES);
     else if (this.#backpressure.pendingRequests > 0) this.connection.flushSoon();
   }
 
@@ -239,11 +244,14 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       this.admission.noteRefusal('otherDefinition');
       return mismatch;
     }
-    const unready = this.#isClusterClient || this.admission.isInSetup ? this.admission.refusalOfHealth(slot) : undefined;
+    const unready =
+      this.#isClusterClient || this.admission.isInSetup ? this.admission.refusalOfHealth(slot) : undefined;
     if (unready) return unready;
     const { settings, transport } = this.connection;
     const calls = this.#calls.size + (this.#isClusterClient || slot.isAlwaysTaken ? this.abandoned : 0);
-    return calls >= settings.maxCalls ? this.admission.connectionFull(calls) : this.admission.refusalAtArrival(slot, head, transport.peer);
+    return calls >= settings.maxCalls
+      ? this.admission.connectionFull(calls)
+      : this.admission.refusalAtArrival(slot, head, transport.peer);
   }
 
   #begin(call: ServerCall, remainingMs: number): void {
@@ -254,7 +262,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       call.deadlineAt = this.connection.liveness.lastInputAt + remainingMs;
       this.#deadlines.begin(call, remainingMs);
     }
-    if (kind !== 'unary') call.openStreams(this.connection, { out: kind !== 'clientStreaming', in: kind !== 'serverStreaming' });
+    if (kind !== 'unary')
+      call.openStreams(this.connection, { out: kind !== 'clientStreaming', in: kind !== 'serverStreaming' });
     // A handler may read its stream much later, and the server cannot take credit back.
     call.inbound?.relay();
     this.connection.liveness.callStarted();
@@ -277,7 +286,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   #deliverRequest(call: ServerCall, frame: Frame, dataStart: number): void {
-    const isWhole = (frame.flags & FrameFlag.MORE) === 0 && frame.end - dataStart <= this.connection.settings.maxMessageBytes;
+    const isWhole =
+      (frame.flags & FrameFlag.MORE) === 0 && frame.end - dataStart <= this.connection.settings.maxMessageBytes;
     if (isWhole || call.inbound) return this.#serve(call, frame.bytes, dataStart, frame.end);
     const outcome = call.receiveFirst(this.connection, frame, dataStart);
     if (outcome === 'tooLarge') call.failNow(this.#tooLarge(call));
@@ -287,7 +297,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   /** Runs the handler, now or when backpressure allows it. A stream of requests waits only for a slot: credit holds its messages back. */
   #serve(call: ServerCall, bytes: Buffer, start: number, end: number): void {
     const hasSlot = this.abandoned === 0 || this.#freeSlots >= 0;
-    if (call.isAlwaysTaken || (hasSlot && (call.inbound || this.#backpressure.hasCapacity()))) this.#run(call, bytes, start, end);
+    if (call.isAlwaysTaken || (hasSlot && (call.inbound || this.#backpressure.hasCapacity())))
+      this.#run(call, bytes, start, end);
     else this.#hold(call, unshared(bytes.subarray(start, end)));
   }
 
@@ -307,7 +318,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
 
   reportPending(): boolean {
     const hasPending = this.#backpressure.pendingRequests > 0;
-    if (this.admission.memory.isFull && (hasPending || this.connection.unfinished.oldest)) this.#events.onHeldUp?.('maxBufferedBytes');
+    if (this.admission.memory.isFull && (hasPending || this.connection.unfinished.oldest))
+      this.#events.onHeldUp?.('maxBufferedBytes');
     else if (hasPending && this.#freeSlots <= 0) this.#events.onHeldUp?.('maxCalls');
     return hasPending;
   }
@@ -355,7 +367,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   #count(call: ServerCall): void {
-    if (call.limit || call.metadata !== NO_METADATA || this.admission.hasWaiting) call.startedAt = this.connection.clock.now();
+    if (call.limit || call.metadata !== NO_METADATA || this.admission.hasWaiting)
+      call.startedAt = this.connection.clock.now();
     this.admission.count(call);
   }
 
@@ -373,7 +386,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   onResponsesStalled(): void {
-    const isResponse = (call: ServerCall): boolean => call.method.kind === 'unary' || call.method.kind === 'clientStreaming';
+    const isResponse = (call: ServerCall): boolean =>
+      call.method.kind === 'unary' || call.method.kind === 'clientStreaming';
     const waiting = this.all().filter((call) => isResponse(call) && call.outbound?.hasWaiting);
     const callIds = waiting.map(({ id }) => id);
     this.#failStalled(callIds, (name, ms) => `The caller did not read the response to ${name} for ${ms} ms`);
@@ -391,7 +405,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     const reasonOf = ({ method }: ServerCall): string => describe(method.name, this.#stallTimer.timeoutMs);
     for (const call of stalled) call.failNow(peerError('DEADLINE_EXCEEDED', reasonOf(call)));
     const [first] = stalled;
-    if (first && this.#calls.size === this.#backpressure.pendingRequests) this.connection.close(CloseCode.NOT_READING, reasonOf(first));
+    if (first && this.#calls.size === this.#backpressure.pendingRequests)
+      this.connection.close(CloseCode.NOT_READING, reasonOf(first));
   }
 
   #onMessage(frame: Frame): void {
@@ -402,8 +417,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     const outcome = call.receive(frame);
     if (outcome === 'overdrawn') return this.connection.violate(`more bytes than ${call.method.name} has credit for`);
     if (outcome === 'tooLarge') return call.failNow(this.#tooLarge(call));
-    if (outcome === 'unexpected') return this.connection.violate(`MESSAGE for ${call.method.name}, whose request was complete`);
-    if (outcome === 'partial' || ((frame.flags & FrameFlag.PULLED) !== 0 && call.inbound?.queue.length)) return this.#onKept(call);
+    if (outcome === 'unexpected')
+      return this.connection.violate(`MESSAGE for ${call.method.name}, whose request was complete`);
+    if (outcome === 'partial' || ((frame.flags & FrameFlag.PULLED) !== 0 && call.inbound?.queue.length))
+      return this.#onKept(call);
     if (outcome !== 'complete' || !call.whole) return;
     const { bytes, start, end } = call.whole.message;
     call.whole = undefined;
@@ -430,7 +447,9 @@ function mismatchOf({ method }: MethodSlot, head: RequestHead, flags: number): R
   const sendsOne = kind === 'unary' || kind === 'serverStreaming';
   const mismatch = typeof head.method === 'number' ? undefined : methodMismatch(head.method, method, 'this server');
   if (mismatch !== undefined || sendsOne === ((flags & FrameFlag.DATA) !== 0)) return mismatch;
-  return peerError('UNIMPLEMENTED', `${name} is ${kind} on this server, but was called as another kind`, { notTaken: true });
+  return peerError('UNIMPLEMENTED', `${name} is ${kind} on this server, but was called as another kind`, {
+    notTaken: true,
+  });
 }
 
 /** What a handler throws when it ends because of `closing`: its caller goes on at another server. */

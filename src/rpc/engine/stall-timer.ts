@@ -64,7 +64,8 @@ export class StallTimer implements DeadlineEntry {
 
   #checkStreams(): void {
     const stalled = this.#calls.all().filter(({ outbound }) => (outbound?.countUnreadCheck() ?? 0) > CHECKS);
-    if (stalled.length > 0 && this.#connection.memory.budget.isBusy) this.#calls.onStreamsStalled(stalled.map(({ id }) => id));
+    if (stalled.length > 0 && this.#connection.memory.budget.isBusy)
+      this.#calls.onStreamsStalled(stalled.map(({ id }) => id));
   }
 }
 

@@ -181,7 +181,8 @@ export class UnfinishedMessages {
   /** Predicts that a new message is as large as the last one. Returns 0 for unknown if too little was earned, or memory is short. */
   readonly foresee = (): number => {
     const bytes = this.#lastBytes;
-    if (bytes > this.#earnedBytes || this.#bytes + bytes > this.#budgetBytes || !this.credit.memory.budget.isRoomy) return 0;
+    if (bytes > this.#earnedBytes || this.#bytes + bytes > this.#budgetBytes || !this.credit.memory.budget.isRoomy)
+      return 0;
     this.#earnedBytes -= bytes;
     return bytes;
   };
@@ -223,7 +224,9 @@ export class UnfinishedMessages {
   /** Whether a message may get more credit now. */
   mayGrow(message: UnfinishedMessage): boolean {
     const { memory } = this.credit;
-    const mayGrow = memory.isShort() ? memory.mayComplete(message) : this.#bytes <= this.#budgetBytes || message === this.oldest;
+    const mayGrow = memory.isShort()
+      ? memory.mayComplete(message)
+      : this.#bytes <= this.#budgetBytes || message === this.oldest;
     this.#hasWaiting ||= !mayGrow;
     return mayGrow;
   }
@@ -282,7 +285,9 @@ export class UnfinishedMessages {
     const oldest = [memory.budget.continuing, memory.budget.beginning].map(
       (queue) => queue.values().next().value as UnfinishedMessage | undefined,
     );
-    return oldest.filter((message): message is UnfinishedMessage => message?.list === this.#messages && memory.mayComplete(message));
+    return oldest.filter(
+      (message): message is UnfinishedMessage => message?.list === this.#messages && memory.mayComplete(message),
+    );
   }
 
   #callIds(): number[] {

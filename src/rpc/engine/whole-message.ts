@@ -50,7 +50,12 @@ export class MessageAssembler {
 
   /** Whether a frame holds a complete message that can be passed on as it is. */
   isWhole(frame: Frame): boolean {
-    return !this.isPartial && !frame.isBorrowed && (frame.flags & FrameFlag.MORE) === 0 && frame.end - frame.start <= this.#maxMessageBytes;
+    return (
+      !this.isPartial &&
+      !frame.isBorrowed &&
+      (frame.flags & FrameFlag.MORE) === 0 &&
+      frame.end - frame.start <= this.#maxMessageBytes
+    );
   }
 
   /**
@@ -120,7 +125,8 @@ export class MessageAssembler {
    */
   #nextMemory(bytes: number, receivedBytes: number): Buffer {
     const isBlockDue = bytes <= BLOCK_BYTES && BLOCK_BYTES - bytes <= receivedBytes;
-    if (!isBlockDue) return Buffer.allocUnsafeSlow(Math.max(bytes, Math.min(receivedBytes, BLOCK_BYTES), MIN_PIECE_BYTES));
+    if (!isBlockDue)
+      return Buffer.allocUnsafeSlow(Math.max(bytes, Math.min(receivedBytes, BLOCK_BYTES), MIN_PIECE_BYTES));
     const block = takeBlock();
     this.#blocks ??= [];
     this.#blocks.push(block);
@@ -157,7 +163,8 @@ export class MessageAssembler {
   /** The memory is full: what was copied there becomes a fragment. */
   #leaveMemory(): void {
     const memory = this.#memory;
-    if (this.#filled > 0) this.#fragments.push(this.#filled === memory.length ? memory : memory.subarray(0, this.#filled));
+    if (this.#filled > 0)
+      this.#fragments.push(this.#filled === memory.length ? memory : memory.subarray(0, this.#filled));
     this.#memory = EMPTY;
     this.#filled = 0;
   }

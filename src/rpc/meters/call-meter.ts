@@ -138,7 +138,10 @@ export type CallError = Pick<RpcError, 'code'> & Partial<Pick<RpcError, 'notTake
  * Returns the error under which a stream is counted and traced. A stream that its worker has ended
  * because the key has moved counts as cancelled, since that is how a subscriber changes workers.
  */
-export function countedError<T extends CallError | undefined>({ kind }: { readonly kind: string }, error: T): T | CallError {
+export function countedError<T extends CallError | undefined>(
+  { kind }: { readonly kind: string },
+  error: T,
+): T | CallError {
   return kind !== 'unary' && error?.metadata?.[KEY_MOVED_KEY] !== undefined ? { code: 'CANCELLED' } : error;
 }
 

@@ -24,7 +24,8 @@ export class ServiceMeters {
    */
   readonly keyWaits: Map<string, () => WaitingFigures> = new Map();
   /** The model servers that this node calls without a sidecar, by name. Their slots count in its metrics, but not in its own report. */
-  readonly directServers: Map<string, { readonly tags: Readonly<Record<string, string>>; slots(): readonly Slots[] }> = new Map();
+  readonly directServers: Map<string, { readonly tags: Readonly<Record<string, string>>; slots(): readonly Slots[] }> =
+    new Map();
   /** Whether this node routes requests to model servers. Its metrics then have the state of each server. */
   isModelGateway = false;
   readonly outside: OutsideDemand;
@@ -44,8 +45,10 @@ export class ServiceMeters {
     };
     for (const [name, meter] of this.byName)
       add({ name, waiting: meter.waiting, running: 0, longestWaitMs: Math.round(meter.longestWaitMs) });
-    for (const read of this.callers) for (const { name, count } of read()) add({ name, waiting: 0, running: count, longestWaitMs: 0 });
-    for (const read of this.avoided) for (const row of read()) add({ ...row, waiting: 0, running: 0, longestWaitMs: 0 });
+    for (const read of this.callers)
+      for (const { name, count } of read()) add({ name, waiting: 0, running: count, longestWaitMs: 0 });
+    for (const read of this.avoided)
+      for (const row of read()) add({ ...row, waiting: 0, running: 0, longestWaitMs: 0 });
     for (const row of this.outside.totals()) add(row);
     return [...rows.values()].filter(({ name }) => !name.startsWith('rpcnet.'));
   }

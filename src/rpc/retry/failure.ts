@@ -78,7 +78,13 @@ export function isWorkerFault({ code }: RpcError): boolean {
   return FAULTS.has(code);
 }
 
-const FAULTS: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'DEADLINE_EXCEEDED', 'INTERNAL', 'UNKNOWN', 'DATA_LOSS']);
+const FAULTS: ReadonlySet<ErrorCode> = new Set([
+  'UNAVAILABLE',
+  'DEADLINE_EXCEEDED',
+  'INTERNAL',
+  'UNKNOWN',
+  'DATA_LOSS',
+]);
 
 /** Codes of calls without a connection. */
 export const CONNECTION_ERRORS: ReadonlySet<ErrorCode> = new Set([

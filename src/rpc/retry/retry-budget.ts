@@ -11,7 +11,11 @@ export class RetryBudget {
   readonly #callsPerRetry: number;
   readonly #reserve: number;
   /** What happened in each of the last ten seconds; the slot of a second is its number modulo 10. */
-  readonly #seconds: readonly Second[] = Array.from({ length: WINDOW_SECONDS }, () => ({ second: 0, calls: 0, retries: 0 }));
+  readonly #seconds: readonly Second[] = Array.from({ length: WINDOW_SECONDS }, () => ({
+    second: 0,
+    calls: 0,
+    retries: 0,
+  }));
 
   constructor({ callsPerRetry = 5, reserve = 100 }: RetryBudgetOptions = {}) {
     this.#callsPerRetry = callsPerRetry;

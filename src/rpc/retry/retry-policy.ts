@@ -24,11 +24,26 @@ export interface RetryRules {
 }
 
 const UNLIMITED = Number.POSITIVE_INFINITY;
-export const SINGLE_CALL: RetryRules = { isRelayed: false, maxRuns: UNLIMITED, crashMemoryMs: UNLIMITED, avoidsAfter: isWorkerError };
+export const SINGLE_CALL: RetryRules = {
+  isRelayed: false,
+  maxRuns: UNLIMITED,
+  crashMemoryMs: UNLIMITED,
+  avoidsAfter: isWorkerError,
+};
 /** A subscription can last for weeks, and see many crashes that it has not caused. */
-export const RESUMED_STREAM: RetryRules = { isRelayed: false, maxRuns: UNLIMITED, crashMemoryMs: 3_600_000, avoidsAfter: isWorkerError };
+export const RESUMED_STREAM: RetryRules = {
+  isRelayed: false,
+  maxRuns: UNLIMITED,
+  crashMemoryMs: 3_600_000,
+  avoidsAfter: isWorkerError,
+};
 /** A request may be what makes its servers fail. */
-export const RELAYED_REQUEST: RetryRules = { isRelayed: true, maxRuns: 3, crashMemoryMs: 0, avoidsAfter: ({ error }) => !error.notTaken };
+export const RELAYED_REQUEST: RetryRules = {
+  isRelayed: true,
+  maxRuns: 3,
+  crashMemoryMs: 0,
+  avoidsAfter: ({ error }) => !error.notTaken,
+};
 
 /** What the policy needs to know about the call that has failed. */
 export interface RetryFacts {
@@ -90,7 +105,8 @@ export class RetryPolicy {
   /** The first run avoids the workers in `failedBefore`, which have failed an earlier call with the same request. */
   constructor(rules: RetryRules, failedBefore?: readonly string[]) {
     this.rules = rules;
-    if (failedBefore?.length) this.#failedBefore = new Map(failedBefore.slice(-MAX_AVOIDED).map((nodeId) => [nodeId, true]));
+    if (failedBefore?.length)
+      this.#failedBefore = new Map(failedBefore.slice(-MAX_AVOIDED).map((nodeId) => [nodeId, true]));
   }
 
   /** The node ids of the workers to stay away from. */
@@ -217,7 +233,8 @@ export class RetryPolicy {
     if (isProgress) this.#forgetSetbacks();
     if (isFromShutdown(error) || this.#lastFailure?.kind === 'shutdown') return askedMs;
     this.#setbacks += call.lastItemAt === undefined && !isProgress ? Math.max(this.#countedAttempts, 1) : 1;
-    if (this.#setbacks >= MAX_SETBACKS) throw gaveUp(error, `the stream failed ${this.#setbacks} times without progress`);
+    if (this.#setbacks >= MAX_SETBACKS)
+      throw gaveUp(error, `the stream failed ${this.#setbacks} times without progress`);
     return Math.max(askedMs, isProgress ? spacingMs : backoffMs(this.#setbacks, RESUME_BACKOFF, random));
   }
 
@@ -259,13 +276,16 @@ export class RetryPolicy {
     const isTimeout = code === 'DEADLINE_EXCEEDED';
     if (notTaken && !isTimeout && code !== 'RESOURCE_EXHAUSTED') return unread;
     if (!notTaken && !isTimeout && this.#lastFailure?.kind !== 'lost') return error;
-    return changedError(error, { message: `${error.message}. Another worker has refused the request: ${unread.message}` });
+    return changedError(error, {
+      message: `${error.message}. Another worker has refused the request: ${unread.message}`,
+    });
   }
 
   #afterRefusal(error: RpcError, facts: RetryFacts): number {
     if (!REFUSALS.has(error.code) || facts.outlook === 'noWorker') throw error;
     if (facts.outlook === 'otherWorker') return 0;
-    if (error.retryAfterMs !== undefined && !this.rules.isRelayed) return this.#backOff({ error, hasCrashed: false }, facts);
+    if (error.retryAfterMs !== undefined && !this.rules.isRelayed)
+      return this.#backOff({ error, hasCrashed: false }, facts);
     if (!facts.isStuck()) return askedPauseMs(error) ?? backoffMs(1, BACKOFF, facts.random);
     this.giveUp();
     throw error;
@@ -279,8 +299,12 @@ export class RetryPolicy {
     return backoffMs(Math.max(this.#runs, 1), BACKOFF, random);
   }
 
-  #backOff({ error, hasCrashed }: Pick<Failure, 'error' | 'hasCrashed'>, { maxAttempts, budget, now, random }: RetryFacts): number {
-    if (++this.#countedAttempts >= maxAttempts) throw gaveUp(error, maxAttempts === 1 ? '1 attempt' : `${maxAttempts} attempts`);
+  #backOff(
+    { error, hasCrashed }: Pick<Failure, 'error' | 'hasCrashed'>,
+    { maxAttempts, budget, now, random }: RetryFacts,
+  ): number {
+    if (++this.#countedAttempts >= maxAttempts)
+      throw gaveUp(error, maxAttempts === 1 ? '1 attempt' : `${maxAttempts} attempts`);
     if (!hasCrashed && !budget.tryRetry(now)) throw gaveUp(error, 'too many calls are being retried');
     return Math.max(backoffMs(this.#countedAttempts, BACKOFF, random), askedPauseMs(error) ?? 0);
   }
@@ -305,7 +329,10 @@ function isWorkerError({ kind }: Failure): boolean {
 }
 
 /** A subscription repeats its request, and may be silent for days. Only time tells it from a job that starts over. */
-function hasProgressed({ error, now, lastItemAt, hasNewItem, itemCount, repeated }: BrokenCall, startedAt: number): boolean {
+function hasProgressed(
+  { error, now, lastItemAt, hasNewItem, itemCount, repeated }: BrokenCall,
+  startedAt: number,
+): boolean {
   // The silence before a timeout is no sign of life.
   const aliveMs = (error.code === 'UNAVAILABLE' && !error.notTaken ? now : (lastItemAt ?? startedAt)) - startedAt;
   if (itemCount === 0) return aliveMs >= LASTING_MS;

@@ -48,7 +48,8 @@ export function batched<TRequest, TResponse>(
   const { maxItems, maxWaitMs, concurrency = 1 } = options;
   expectInteger('concurrency', concurrency, 1);
   // A batch belongs to no single call, so it has an async context of its own.
-  const inOwnScope: typeof handler = (...batch) => new AsyncResource('RpcBatch').runInAsyncScope(handler, undefined, ...batch);
+  const inOwnScope: typeof handler = (...batch) =>
+    new AsyncResource('RpcBatch').runInAsyncScope(handler, undefined, ...batch);
   const batches = new Batches({ maxItems, maxWaitMs, concurrency }, AsyncResource.bind(inOwnScope));
   return (request, context) => batches.add(request, context);
 }
@@ -135,7 +136,8 @@ class Batches<TRequest, TResponse> {
       const requests = batch.map(({ request }) => request);
       const contexts = batch.map(({ context }) => context);
       const responses = await this.#handler(requests, contexts);
-      if (responses.length !== batch.length) throw new Error(`Expected ${batch.length} responses to a batch, got ${responses.length}`);
+      if (responses.length !== batch.length)
+        throw new Error(`Expected ${batch.length} responses to a batch, got ${responses.length}`);
       batch.forEach(({ response }, index) => {
         const value = responses[index] as TResponse | RpcError;
         if (value instanceof Error) response.reject(value);
@@ -173,7 +175,8 @@ function logStuck(batch: Batch): void {
 }
 
 const STUCK_MS = 10_000;
-const STUCK = 'a batch is stuck after all its callers have left, so later batches go on without it: give its work a timeout';
+const STUCK =
+  'a batch is stuck after all its callers have left, so later batches go on without it: give its work a timeout';
 
 interface BatchedCall<TRequest, TResponse> {
   readonly request: TRequest;

@@ -18,7 +18,10 @@ export function decodeRequest(method: AnyMethod, reader: ByteReader): unknown {
     const request: unknown = method.request.decode(forApplication(reader));
     return request instanceof Promise ? checkedRequest(method, request) : request;
   } catch (error) {
-    const named = error instanceof UnknownValueError && method.schema && describeUnknownValue(method.schema, bytes.subarray(position, end));
+    const named =
+      error instanceof UnknownValueError &&
+      method.schema &&
+      describeUnknownValue(method.schema, bytes.subarray(position, end));
     throw named ? unreadRequest(malformedText(method.name, named)) : malformedRequest(method, error);
   } finally {
     Error.stackTraceLimit = stackTraceLimit;

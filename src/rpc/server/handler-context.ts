@@ -143,7 +143,8 @@ export class HandlerContext implements CallContext {
     let merged: Record<string, MetadataValue> | undefined;
     for (const [key, mostBytes] of INHERITED_KEYS) {
       const value = metadata[key];
-      if (value === undefined || Buffer.byteLength(value) > mostBytes || (key !== PRIORITY_KEY && !this.isTraceTrusted)) continue;
+      if (value === undefined || Buffer.byteLength(value) > mostBytes || (key !== PRIORITY_KEY && !this.isTraceTrusted))
+        continue;
       merged ??= {};
       merged[key] = value;
     }

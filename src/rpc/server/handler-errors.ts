@@ -2,7 +2,15 @@
 
 import type { ErrorCode } from '../../base/errors/codes.ts';
 import { explain, failedWorkerOf } from '../../base/errors/explain.ts';
-import { INNER_TIMEOUT_KEY, isCallOutcome, isError, isFromNoHandler, peerError, RpcError, textOf } from '../../base/errors/rpc-error.ts';
+import {
+  INNER_TIMEOUT_KEY,
+  isCallOutcome,
+  isError,
+  isFromNoHandler,
+  peerError,
+  RpcError,
+  textOf,
+} from '../../base/errors/rpc-error.ts';
 import type { ServerCall } from '../engine/server-call.ts';
 import type { ThrottledLog } from '../throttled-log.ts';
 import { traceIdOf } from '../wire/metadata.ts';
@@ -19,7 +27,12 @@ export function codeForCaller(reason: unknown): ErrorCode {
 /** A call that a full worker has refused waits until its timeout, and then fails with that refusal. */
 function hasWaitedForSlot(error: RpcError): boolean {
   const { code, retryAfterMs, attempts } = error;
-  return code === 'RESOURCE_EXHAUSTED' && isFromNoHandler(error) && retryAfterMs !== undefined && attempts.at(-1)?.code === code;
+  return (
+    code === 'RESOURCE_EXHAUSTED' &&
+    isFromNoHandler(error) &&
+    retryAfterMs !== undefined &&
+    attempts.at(-1)?.code === code
+  );
 }
 
 /** The codes of a handler's own call that are true of the handler's call too. */
@@ -41,13 +54,18 @@ export function behindAbort(thrown: unknown): unknown {
 /** The error for the caller of a handler that has failed. The text and metadata of a call that the handler made are not meant for its caller, who may be anonymous. */
 export function hiddenError({ name }: AnyMethod, cause: unknown): RpcError {
   const code = codeForCaller(cause);
-  if (code !== 'DEADLINE_EXCEEDED') return peerError(code, `The handler of ${name} failed; the server's log says why`, { cause });
+  if (code !== 'DEADLINE_EXCEEDED')
+    return peerError(code, `The handler of ${name} failed; the server's log says why`, { cause });
   const message = `A call that the handler of ${name} made has timed out; the server's log says which`;
   return peerError(code, message, { cause, metadata: { [INNER_TIMEOUT_KEY]: '1' } });
 }
 
 /** Logs why a handler failed. */
-export function logFailure(log: ThrottledLog, { method: { name: method }, metadata }: ServerCall, thrown: unknown): void {
+export function logFailure(
+  log: ThrottledLog,
+  { method: { name: method }, metadata }: ServerCall,
+  thrown: unknown,
+): void {
   const { code, message } = RpcError.from(thrown);
   const worker = failedWorkerOf(thrown);
   log.note('error', 'a handler failed', {

@@ -32,7 +32,11 @@ export class KeyedCall implements Linked<KeyedCall> {
   refuse(reason: string): never {
     const options = { notTaken: true, retryable: false, metadata: { [KEY_HASH_KEY]: String(this.hash) } };
     return this.refuseWith(
-      peerError('RESOURCE_EXHAUSTED', `This worker does not own the key of ${this.call.method.name}: ${reason}`, options),
+      peerError(
+        'RESOURCE_EXHAUSTED',
+        `This worker does not own the key of ${this.call.method.name}: ${reason}`,
+        options,
+      ),
     );
   }
 
@@ -67,7 +71,9 @@ export function expectKeySupport({ method, kind, host }: MethodRegistration): vo
   const refuse = (reason: string): never => {
     throw new RpcError('INVALID_ARGUMENT', `${method.name} cannot have ownerOf, because ${reason}`);
   };
-  if (host !== undefined) refuse('it runs in threads, where onOwnersChange cannot reach its state: register it without threaded()');
-  if (kind === 'clientStreaming' || kind === 'bidirectional') refuse('it takes an upload: call it with affinity: { ownerOf } instead');
+  if (host !== undefined)
+    refuse('it runs in threads, where onOwnersChange cannot reach its state: register it without threaded()');
+  if (kind === 'clientStreaming' || kind === 'bidirectional')
+    refuse('it takes an upload: call it with affinity: { ownerOf } instead');
   if (method.fingerprint === '') refuse('it takes raw bytes: define it in a service');
 }

@@ -83,7 +83,9 @@ export class LoopWatch {
   }
 
   #report(last: WatchedMethod | undefined, blockedMs: number): void {
-    const others = [...this.#active].filter((method) => method !== last && (method.running > 0 || method.checksLeft <= 0));
+    const others = [...this.#active].filter(
+      (method) => method !== last && (method.running > 0 || method.checksLeft <= 0),
+    );
     const names = others.map(({ name }) => name).join(', ') || undefined;
     const method = last?.name ?? names ?? '';
     (last ?? others[0])?.log.note('warn', BLOCKED, {
@@ -101,7 +103,8 @@ interface WatchedMethod {
   running: number;
 }
 
-const BLOCKED = 'the event loop was blocked while a handler ran: run a service that computes in a thread, with threaded()';
+const BLOCKED =
+  'the event loop was blocked while a handler ran: run a service that computes in a thread, with threaded()';
 const BLOCKED_MS = 1_000;
 const TICK_MS = 250;
 const CHECKS_PER_TICK = 64;

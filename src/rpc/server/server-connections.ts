@@ -65,7 +65,10 @@ export class ServerConnections {
       {
         onOpen: () => undefined,
         onHeldUp: (limit) =>
-          this.#parts.log.note('warn', HELD_UP[limit], { key: '', fields: () => ({ address, cancelled: admission.abandoned }) }),
+          this.#parts.log.note('warn', HELD_UP[limit], {
+            key: '',
+            fields: () => ({ address, cancelled: admission.abandoned }),
+          }),
         onClosed: (_error, info) => {
           this.#connections.get(calls)?.resolve();
           this.#connections.delete(calls);
@@ -73,7 +76,8 @@ export class ServerConnections {
           noteEnd();
           logger.debug('a client has disconnected', { address, reason: info.reason });
           if (info.code === CloseCode.PROTOCOL_ERROR) this.#logEnd('the protocol was broken', connection, info.reason);
-          if (info.code === CloseCode.NOT_READING) this.#logEnd('its client did not read or send', connection, info.reason);
+          if (info.code === CloseCode.NOT_READING)
+            this.#logEnd('its client did not read or send', connection, info.reason);
         },
       },
       {
@@ -110,9 +114,11 @@ export class ServerConnections {
     const connections = this.all();
     const ended = Promise.all([...this.#connections.values()].map(({ promise }) => promise));
     for (const connection of connections) connection.drain(reason);
-    for (const [connection, { promise }] of this.#connections) if (!connection.hasServed) void this.#closeWhenIdle(connection, promise);
+    for (const [connection, { promise }] of this.#connections)
+      if (!connection.hasServed) void this.#closeWhenIdle(connection, promise);
     if (graceMs > 0 && (await waitFor(ended, { clock, ms: graceMs })) === 'done') return;
-    for (const connection of connections) connection.abort(new RpcError('UNAVAILABLE', `The call was not done in time: ${reason}`));
+    for (const connection of connections)
+      connection.abort(new RpcError('UNAVAILABLE', `The call was not done in time: ${reason}`));
     await waitFor(ended, { clock, ms: FAREWELL_MS });
   }
 
@@ -129,8 +135,10 @@ export class ServerConnections {
 }
 
 const HELD_UP = {
-  maxBufferedBytes: 'calls are waiting for memory: raise maxBufferedBytes, and check that handlers stop when their signal aborts',
-  maxCalls: 'calls are waiting for the handlers of cancelled calls (maxCalls): handlers should stop when their signal aborts',
+  maxBufferedBytes:
+    'calls are waiting for memory: raise maxBufferedBytes, and check that handlers stop when their signal aborts',
+  maxCalls:
+    'calls are waiting for the handlers of cancelled calls (maxCalls): handlers should stop when their signal aborts',
 };
 
 /**

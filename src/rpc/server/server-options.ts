@@ -3,7 +3,13 @@ import type { Logger } from '../../base/interfaces/environment.ts';
 import type { ClientAuth, Pem } from '../../base/interfaces/transport.ts';
 import type { Deprecated } from '../../base/util/adapters.ts';
 import { findSelfSigned } from '../../transports/certs/self-signed.ts';
-import { CONNECTION_TUNING, type ConnectionTuning, type Integers, resolveIntegers, resolveTuning } from '../client/client-options.ts';
+import {
+  CONNECTION_TUNING,
+  type ConnectionTuning,
+  type Integers,
+  resolveIntegers,
+  resolveTuning,
+} from '../client/client-options.ts';
 import { type CallSettings, DEFAULT_CALL_SETTINGS } from '../engine/call-settings.ts';
 import type { Interceptor } from '../interceptors.ts';
 import type { Runtime, TransportChoice } from '../runtime.ts';

@@ -41,7 +41,11 @@ export async function holdDuringCall<T>(source: unknown, run: (requests: never) 
 
 /** Like {@link holdDuringCall}, for a call with a stream of responses, of either kind. `run` must use the signal that it gets. */
 export function holdDuringStream<T>(
-  { method, request, signal }: { readonly method: AnyMethod; readonly request: unknown; readonly signal: AnySignal | undefined },
+  {
+    method,
+    request,
+    signal,
+  }: { readonly method: AnyMethod; readonly request: unknown; readonly signal: AnySignal | undefined },
   run: (request: never, signal: AnySignal | undefined) => AsyncIterableIterator<T>,
 ): AsyncIterableIterator<T> {
   if (!streamsRequests(method)) return run(request as never, signal);

@@ -13,7 +13,10 @@ import { DONE, isNodeStream, iteratorOf, keepErrors, responsesOf, settleQuietly 
  * await files.store(await openAsBlob('film.mp4'));
  * await files.store(() => createReadStream('film.mp4'));
  */
-export type StreamSource<T> = Items<T> | (() => Items<T> | PromiseLike<Items<T>>) | (Uint8Array<ArrayBuffer> extends T ? Blob : never);
+export type StreamSource<T> =
+  | Items<T>
+  | (() => Items<T> | PromiseLike<Items<T>>)
+  | (Uint8Array<ArrayBuffer> extends T ? Blob : never);
 
 type Items<T> = AsyncIterable<T> | Iterable<T>;
 
@@ -40,7 +43,9 @@ export function toRequests<T>(source: StreamSource<T>): Items<T> {
 
 /** Whether what {@link toRequests} returned can be sent again from its start. */
 export function isReplayable(requests: unknown): boolean {
-  return Array.isArray(requests) || requests instanceof Set || (requests instanceof SourcedRequests && requests.isReplayable);
+  return (
+    Array.isArray(requests) || requests instanceof Set || (requests instanceof SourcedRequests && requests.isReplayable)
+  );
 }
 
 /** Notes that a call has taken these requests. */
@@ -55,7 +60,8 @@ export function isUsedUp(requests: unknown): boolean {
 
 /** Compares two streams of requests without reading them. */
 export function compareUploads(a: unknown, b: unknown): 'same' | 'different' | 'unknown' {
-  const parametersOf = (requests: unknown): unknown => (requests instanceof SourcedRequests ? requests.parameters : undefined);
+  const parametersOf = (requests: unknown): unknown =>
+    requests instanceof SourcedRequests ? requests.parameters : undefined;
   if (!isDeepStrictEqual(parametersOf(a), parametersOf(b))) return 'different';
   const [first, second] = [sourceOf(a), sourceOf(b)];
   if (first === second) return 'same';
@@ -70,10 +76,17 @@ function sourceOf(requests: unknown): unknown {
 /** Begins to read requests. @throws RpcError `INVALID_ARGUMENT` for what is no stream, or was closed unread by an earlier call */
 export function openRequests<T>(requests: Items<T>): AsyncIterator<T> | Iterator<T> {
   if (!isIterable(requests))
-    throw invalidArgument('the stream of requests', 'an iterable, a Blob, or a function that returns an iterable', requests);
+    throw invalidArgument(
+      'the stream of requests',
+      'an iterable, a Blob, or a function that returns an iterable',
+      requests,
+    );
   if (CLOSED_UNREAD.has(requests)) {
     const advice = 'pass a new stream, or a function that opens one';
-    throw new RpcError('INVALID_ARGUMENT', `The stream of requests was closed when an earlier call with it ended: ${advice}`);
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `The stream of requests was closed when an earlier call with it ended: ${advice}`,
+    );
   }
   OPENED.add(requests);
   // The iterator of a web stream would cancel it only after a pending read.
@@ -84,7 +97,8 @@ export function openRequests<T>(requests: Items<T>): AsyncIterator<T> | Iterator
 export function releaseRequests(requests: unknown): void {
   settleQuietly(() => {
     if (requests instanceof SourcedRequests) return requests.release();
-    if (isNodeStream(requests)) return carriesResponse(requests) || requests.readableEnded ? undefined : requests.destroy();
+    if (isNodeStream(requests))
+      return carriesResponse(requests) || requests.readableEnded ? undefined : requests.destroy();
     if (!isIterable(requests)) return undefined;
     const isWeb = requests instanceof ReadableStream;
     // An iterator that was opened is closed by its reader.
@@ -169,7 +183,9 @@ class ReopenedRequests<T> extends SourcedRequests<T> {
     const pass: SourcePass<T> = new SourcePass(
       () => {
         const opened = this.#open();
-        return isIterable(opened) ? this.#expectNew(opened) : Promise.resolve(opened).then((items) => this.#expectNew(items));
+        return isIterable(opened)
+          ? this.#expectNew(opened)
+          : Promise.resolve(opened).then((items) => this.#expectNew(items));
       },
       () => this.#passes.delete(pass),
     );
@@ -189,7 +205,10 @@ class ReopenedRequests<T> extends SourcedRequests<T> {
 
 function useOnce<T extends object>(stream: T): T {
   if (isUsedUp(stream))
-    throw new RpcError('INVALID_ARGUMENT', 'The function that opens the requests returned the same stream twice: open a new one each time');
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      'The function that opens the requests returned the same stream twice: open a new one each time',
+    );
   USED.add(Object(sourceOf(stream)));
   return stream;
 }

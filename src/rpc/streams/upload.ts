@@ -4,7 +4,14 @@ import { peerError, RpcError } from '../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import type { CallOptions, StreamOptions } from '../channel.ts';
 import { DONE } from './iteration.ts';
-import { isReplayable, releaseRequests, SourcedRequests, SourcePass, type StreamSource, toRequests } from './request-source.ts';
+import {
+  isReplayable,
+  releaseRequests,
+  SourcedRequests,
+  SourcePass,
+  type StreamSource,
+  toRequests,
+} from './request-source.ts';
 
 /** A request message of a method that takes a stream beside other parameters. */
 export interface UploadMessage<TParameters, TItem> {
@@ -49,7 +56,8 @@ class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TParamete
         }
         const { done, value } = await items.next();
         if (done) return DONE;
-        if (value === undefined) throw new RpcError('INVALID_ARGUMENT', 'An item of a stream beside other parameters cannot be undefined');
+        if (value === undefined)
+          throw new RpcError('INVALID_ARGUMENT', 'An item of a stream beside other parameters cannot be undefined');
         return { value: { $item: value }, done: false };
       },
       return: () => items.return().then(() => DONE),
@@ -80,7 +88,8 @@ export function splitParameters<TParameters, TItem, TResult>(
 }
 
 function parametersIn<TParameters>({ done, value }: IteratorResult<UploadMessage<TParameters, unknown>>): TParameters {
-  if (!done && Object.hasOwn(value, '$parameters') && value.$item === undefined) return value.$parameters as TParameters;
+  if (!done && Object.hasOwn(value, '$parameters') && value.$item === undefined)
+    return value.$parameters as TParameters;
   throw peerError('INVALID_ARGUMENT', 'Expected the first request to have $parameters and no $item');
 }
 

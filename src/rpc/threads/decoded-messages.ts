@@ -24,7 +24,8 @@ export function withDecodedMessages(method: AnyMethod, interceptors: readonly In
   };
   const innermost: Interceptor = (next) => async (call: DecodedCall) => {
     const messages = call[MESSAGES];
-    if (messages === undefined) throw new Error(`An interceptor of ${method.name} passed on a new call. Copy it: next({ ...call })`);
+    if (messages === undefined)
+      throw new Error(`An interceptor of ${method.name} passed on a new call. Copy it: next({ ...call })`);
     return messages.decodeOutcome(next(await messages.encodeCall(call)));
   };
   return [outermost, ...interceptors, innermost];
@@ -106,7 +107,11 @@ class CallMessages {
 
   async #mapOutcome(outcome: Promise<unknown>, mapResponse: Mapping, mapDetails: Mapping): Promise<unknown> {
     const fail = async (error: unknown): Promise<never> => {
-      const isTyped = error instanceof RpcError && error.details !== undefined && !isCallOutcome(error) && this.#details !== undefined;
+      const isTyped =
+        error instanceof RpcError &&
+        error.details !== undefined &&
+        !isCallOutcome(error) &&
+        this.#details !== undefined;
       throw isTyped ? changedError(error, { details: await mapDetails(error.details) }) : error;
     };
     const response = await outcome.catch(fail);
@@ -142,7 +147,11 @@ class Transcoder {
 }
 
 /** Maps each item, and an error with `fail`. Unlike with a generator, `return()` reaches the source while a `next()` is pending. */
-export function mapItems(items: Items, map: Mapping, fail?: (error: unknown) => Promise<never>): AsyncIterableIterator<unknown> {
+export function mapItems(
+  items: Items,
+  map: Mapping,
+  fail?: (error: unknown) => Promise<never>,
+): AsyncIterableIterator<unknown> {
   const source = responsesOf(items);
   return {
     async next() {

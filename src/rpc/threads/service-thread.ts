@@ -99,7 +99,9 @@ export class ServiceThread {
   #cancelledCount = 0;
   readonly #callerIds = new WeakMap<CallOwner, number>();
   /** Calls keep their connection in memory, so the thread is told when neither is left. */
-  readonly #goneCallers = new FinalizationRegistry<number>((callerId) => this.#connection.post({ kind: 'callerRemoved', callerId }));
+  readonly #goneCallers = new FinalizationRegistry<number>((callerId) =>
+    this.#connection.post({ kind: 'callerRemoved', callerId }),
+  );
   #lastCallerId = 0;
   #crash: unknown;
   #isEnding = false;
@@ -129,14 +131,18 @@ export class ServiceThread {
       events.onReady();
     };
     const callEvents = { onOpen, onDraining: () => undefined, onClosed: () => undefined };
-    this.#calls = new ClientCalls(this.#connection, callEvents, { settings: linkSettings(maxMetadataBytes), environment });
+    this.#calls = new ClientCalls(this.#connection, callEvents, {
+      settings: linkSettings(maxMetadataBytes),
+      environment,
+    });
     port.on('message', (message) => this.#receive(message)).unref();
     this.#worker.on('error', (error) => {
       this.#crash ??= error;
     });
     this.#worker.on('exit', (code) => {
       // What the thread sent before its end still counts.
-      for (let left = threads.receiveMessageOnPort(port); left; left = threads.receiveMessageOnPort(port)) this.#receive(left.message);
+      for (let left = threads.receiveMessageOnPort(port); left; left = threads.receiveMessageOnPort(port))
+        this.#receive(left.message);
       this.#isEnding = true;
       port.close();
       this.#connection.end('the thread has ended');
@@ -177,11 +183,20 @@ export class ServiceThread {
   call({ method, request, context }: ThreadRequest, elsewhere: () => unknown): unknown {
     const { ended, metadata, call: served } = context;
     if (ended !== undefined) throw ended;
-    const handle: CallHandle = { call: undefined, cancelled: undefined, onEnded: (error) => this.#onCallEnded(relay, error) };
-    const options: CallOptions = method.kind === 'unary' ? { metadata, handle } : { metadata, handle, isRelaying: () => !served.isEnded };
-    const requestsWanted = method.kind === 'clientStreaming' || method.kind === 'bidirectional' ? new Deferred<void>() : undefined;
+    const handle: CallHandle = {
+      call: undefined,
+      cancelled: undefined,
+      onEnded: (error) => this.#onCallEnded(relay, error),
+    };
+    const options: CallOptions =
+      method.kind === 'unary' ? { metadata, handle } : { metadata, handle, isRelaying: () => !served.isEnded };
+    const requestsWanted =
+      method.kind === 'clientStreaming' || method.kind === 'bidirectional' ? new Deferred<void>() : undefined;
     const itemsWanted = served.method.upload && new Deferred<void>();
-    const sent = requestsWanted === undefined ? request : untouchedUntil(requestsWanted.promise, request as Items, itemsWanted?.promise);
+    const sent =
+      requestsWanted === undefined
+        ? request
+        : untouchedUntil(requestsWanted.promise, request as Items, itemsWanted?.promise);
     const call = new (streamsResponses(method) ? RelayedStreamingCall : RelayedUnaryCall)(method, sent, options);
     const callId = this.#calls.lastId + 1;
     const cell = this.#marks.offer(callId, (page) => this.#connection.postWithNext({ kind: 'marks', page }));
@@ -201,7 +216,13 @@ export class ServiceThread {
     call.context = context;
     context.whenAborted((error) => call.cancel(error));
     const callerId = this.#callerIdOf(served.owner, context.peer);
-    this.#connection.postWithNext({ kind: 'call', callId, cell, callerId, deadlineAt: processNow() + context.remainingMs() });
+    this.#connection.postWithNext({
+      kind: 'call',
+      callId,
+      cell,
+      callerId,
+      deadlineAt: processNow() + context.remainingMs(),
+    });
     this.#relays.set(callId, relay);
     this.#worker.ref();
     const recover = (thrown: unknown): unknown => {
@@ -281,7 +302,12 @@ export class ServiceThread {
       this.#events.onChange();
     };
     return new StuckWatch(
-      { isAbandoned, onRecovered, ping: () => this.#connection.post({ kind: 'ping' }), onStuck: (state) => this.#onStuck(state) },
+      {
+        isAbandoned,
+        onRecovered,
+        ping: () => this.#connection.post({ kind: 'ping' }),
+        onStuck: (state) => this.#onStuck(state),
+      },
       { clock: systemClock, stuckMs: Math.min(STUCK_MS, this.#options.replaceStuckAfterMs) },
     );
   }
@@ -359,9 +385,13 @@ export class ServiceThread {
   #toHandlerError(error: RpcError): RpcError {
     // Each call has its own copy of the connection's error.
     if (error.message === this.#calls.connection.closed?.message)
-      return peerError('UNAVAILABLE', `The thread of ${this.#options.source.name} has ended; the server's log says why`, {
-        metadata: { [CRASHED_KEY]: 'thread' },
-      });
+      return peerError(
+        'UNAVAILABLE',
+        `The thread of ${this.#options.source.name} has ended; the server's log says why`,
+        {
+          metadata: { [CRASHED_KEY]: 'thread' },
+        },
+      );
     const { code, message, details, metadata, retryable, retryAfterMs } = error;
     return peerError(code, message, { details, metadata, retryable, retryAfterMs });
   }
@@ -408,10 +438,14 @@ function untouchedUntil(wanted: Promise<void>, requests: Items, restWanted?: Pro
 }
 
 /** The same items. After an error, they come from the stream that `recover` returns or promises, unless that throws. */
-function recovering(items: AsyncIterator<unknown>, recover: (error: unknown) => unknown): AsyncIterableIterator<unknown> {
+function recovering(
+  items: AsyncIterator<unknown>,
+  recover: (error: unknown) => unknown,
+): AsyncIterableIterator<unknown> {
   let next: Promise<AsyncIterator<unknown>> | undefined;
   let isLeft = false;
-  const open = async (error: unknown): Promise<AsyncIterator<unknown>> => (await recover(error)) as AsyncIterator<unknown>;
+  const open = async (error: unknown): Promise<AsyncIterator<unknown>> =>
+    (await recover(error)) as AsyncIterator<unknown>;
   const goOn = async (error: unknown): Promise<IteratorResult<unknown>> => {
     if (isLeft) return DONE;
     next ??= open(error);
@@ -439,7 +473,8 @@ function toEntry(main: URL): URL {
 
 /** A call is never made again, which its holder says by being closed. */
 function createHolder(runtime: CallEnvironment): CallHolder {
-  const place = (): Promise<never> => Promise.reject(new RpcError('INTERNAL', 'A call to a thread cannot be made again'));
+  const place = (): Promise<never> =>
+    Promise.reject(new RpcError('INTERNAL', 'A call to a thread cannot be made again'));
   return { state: 'closed', repeatsLostCalls: false, runtime, place };
 }
 

@@ -53,8 +53,18 @@ export class ThreadCalls {
         throw new Error(`The connection to the server's thread was closed: ${reason}`);
       }),
     );
-    const admission = new Admission({ maxServerCalls: NO_LIMIT, maxBufferedBytes: Number.POSITIVE_INFINITY, retryAfterMs: () => 0, clock });
-    const options = { table, admission, settings: linkSettings(maxMetadataBytes), environment: createLinkEnvironment() };
+    const admission = new Admission({
+      maxServerCalls: NO_LIMIT,
+      maxBufferedBytes: Number.POSITIVE_INFINITY,
+      retryAfterMs: () => 0,
+      clock,
+    });
+    const options = {
+      table,
+      admission,
+      settings: linkSettings(maxMetadataBytes),
+      environment: createLinkEnvironment(),
+    };
     this.#calls = new ServerCalls(this.#connection, { onOpen: () => undefined, onClosed: () => undefined }, options);
   }
 
@@ -197,7 +207,8 @@ function withPacedStreams(registration: MethodRegistration): MethodRegistration 
   if (kind === 'unary') return registration;
   const run = (input: unknown, context: CallContext): unknown =>
     registration.handle((kind === 'serverStreaming' ? input : paced(input as Items)) as never, context);
-  const stream = async (input: unknown, context: CallContext): Promise<Items> => paced((await run(input, context)) as Items);
+  const stream = async (input: unknown, context: CallContext): Promise<Items> =>
+    paced((await run(input, context)) as Items);
   return { ...registration, handle: streamsResponses(method) ? stream : run } as MethodRegistration;
 }
 
@@ -225,6 +236,7 @@ type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
 /** The failures of handlers go to the server's logger. */
 function createLogger(post: (note: NoteToServer) => void): Logger {
-  const at = (level: 'warn' | 'error') => (message: string, fields?: LogFields) => post({ kind: 'log', level, message, fields });
+  const at = (level: 'warn' | 'error') => (message: string, fields?: LogFields) =>
+    post({ kind: 'log', level, message, fields });
   return { debug: () => undefined, info: () => undefined, warn: at('warn'), error: at('error') };
 }

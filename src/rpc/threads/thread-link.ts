@@ -3,7 +3,15 @@ import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
 import type { ErrorCode } from '../../base/errors/codes.ts';
 import type { LogFields } from '../../base/interfaces/environment.ts';
-import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, MemoryLender, Peer } from '../../base/interfaces/transport.ts';
+import type {
+  CloseInfo,
+  Connection,
+  ConnectionHandler,
+  Lane,
+  LaneHandler,
+  MemoryLender,
+  Peer,
+} from '../../base/interfaces/transport.ts';
 import { systemClock } from '../../base/system/system-clock.ts';
 import { DeadlineTimer } from '../../base/util/deadlines.ts';
 import { Scheduler } from '../../base/util/scheduler.ts';
@@ -33,7 +41,13 @@ export type NoteToThread =
   | { readonly kind: 'callerAdded'; readonly callerId: number; readonly peer: Peer }
   | { readonly kind: 'callerClosing' | 'callerRemoved'; readonly callerId: number }
   /** Precedes the request. `deadlineAt` is a {@link processNow}, because the request may wait long in the port of a blocked thread. */
-  | { readonly kind: 'call'; readonly callId: number; readonly cell: number; readonly callerId: number; readonly deadlineAt: number }
+  | {
+      readonly kind: 'call';
+      readonly callId: number;
+      readonly cell: number;
+      readonly callerId: number;
+      readonly deadlineAt: number;
+    }
   /** More cells for `StartMarks`. */
   | { readonly kind: 'marks'; readonly page: Int32Array }
   /** The thread responds with `pong`. */
@@ -51,7 +65,12 @@ export type NoteToServer =
   /** The thread has read the parameters of an upload, so its items may follow. */
   | { readonly kind: 'itemsWanted'; readonly callId: number }
   | { readonly kind: 'handlerEnded'; readonly callId: number }
-  | { readonly kind: 'log'; readonly level: 'warn' | 'error'; readonly message: string; readonly fields: LogFields | undefined };
+  | {
+      readonly kind: 'log';
+      readonly level: 'warn' | 'error';
+      readonly message: string;
+      readonly fields: LogFields | undefined;
+    };
 
 /** One message of the port, in the order in which its parts were sent. */
 export type Parcel<TNote> = readonly (Frames | TNote)[];
@@ -112,7 +131,10 @@ export class PortConnection<TNote> implements Connection {
   }
 
   /** Takes what came through the port: bytes go to the engine, and notes to `onNote`. */
-  receive<TReceived extends { readonly kind: string }>(parcel: Parcel<TReceived>, onNote: (note: TReceived) => void): void {
+  receive<TReceived extends { readonly kind: string }>(
+    parcel: Parcel<TReceived>,
+    onNote: (note: TReceived) => void,
+  ): void {
     if (this.#laneHandler === undefined) this.#handler?.onLane(this.#lane);
     for (const part of parcel) {
       if (isNote(part)) onNote(part);
@@ -127,7 +149,9 @@ export class PortConnection<TNote> implements Connection {
 
   #write(bytes: Uint8Array, lender: MemoryLender | undefined): boolean {
     // A view would take all of its memory along. The copy is not transferred, because that slows down every typed array of the thread.
-    this.post(bytes.length <= MAX_TEXT_BYTES && Buffer.isBuffer(bytes) ? bytes.toString('latin1') : new Uint8Array(bytes));
+    this.post(
+      bytes.length <= MAX_TEXT_BYTES && Buffer.isBuffer(bytes) ? bytes.toString('latin1') : new Uint8Array(bytes),
+    );
     lender?.onWritten();
     return true;
   }
@@ -148,7 +172,12 @@ export function linkSettings(maxMetadataBytes: number): CallSettings {
 /** No timeout of the engine ever runs: a thread may load or compute for any time, its end is an event, and the server keeps the deadlines. */
 export function createLinkEnvironment(): CallEnvironment {
   const deadlines = new DeadlineTimer({ ...systemClock, schedule: () => ({ cancel: () => undefined }) });
-  return { clock: systemClock, deadlines, nextTick: resolveRuntime({}).nextTick, scheduler: new Scheduler(systemClock) };
+  return {
+    clock: systemClock,
+    deadlines,
+    nextTick: resolveRuntime({}).nextTick,
+    scheduler: new Scheduler(systemClock),
+  };
 }
 
 /** Milliseconds on a monotonic clock that all threads share. */

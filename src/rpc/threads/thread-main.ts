@@ -32,7 +32,9 @@ async function loadMethods({ name, url, data, methods }: ServiceSource): Promise
   const { default: outer } = await import(url);
   // A module that was compiled to CommonJS has its default export one level down.
   const exported: unknown = outer?.default ?? outer;
-  const service = (await (typeof exported === 'function' ? exported(data) : exported)) as Partial<ServiceRegistration> | undefined;
+  const service = (await (typeof exported === 'function' ? exported(data) : exported)) as
+    | Partial<ServiceRegistration>
+    | undefined;
   if (!Array.isArray(service?.methods)) {
     const expected = `${name} with its handler, as xService(handler) or implement(handler) returns it, or a function that returns that`;
     throw new Error(`Expected the default export of ${url} to be ${expected}, got ${describe(service)}`);
@@ -42,19 +44,27 @@ async function loadMethods({ name, url, data, methods }: ServiceSource): Promise
     const found = served.find(({ method }) => method.name === name);
     if (found?.method.kind === kind && found.method.fingerprint === fingerprint) return found;
     const fault = found === undefined ? `has no method ${name}` : `has another definition of ${name}`;
-    throw new Error(`The service ${service.name} of ${url} ${fault}: give threaded() the definition that the module implements`);
+    throw new Error(
+      `The service ${service.name} of ${url} ${fault}: give threaded() the definition that the module implements`,
+    );
   });
 }
 
 /** Threads inherit the loaders of the process, but before Node.js 22.14 tsx registers itself only in the main thread. */
 async function registerTsx(): Promise<void> {
   const flags = [...process.execArgv, ...(process.env.NODE_OPTIONS ?? '').split(' ')];
-  const loader = flags.map((flag) => flag.replace(/^--[\w-]+=/u, '')).find((flag) => /^tsx(?:\/|$)|[\\/]tsx[\\/]dist[\\/]/u.test(flag));
+  const loader = flags
+    .map((flag) => flag.replace(/^--[\w-]+=/u, ''))
+    .find((flag) => /^tsx(?:\/|$)|[\\/]tsx[\\/]dist[\\/]/u.test(flag));
   if (loader === undefined) return;
-  const require = createRequire(isAbsolute(loader) || loader.startsWith('file:') ? loader : join(process.cwd(), 'index.js'));
+  const require = createRequire(
+    isAbsolute(loader) || loader.startsWith('file:') ? loader : join(process.cwd(), 'index.js'),
+  );
   require('tsx/cjs/api').register();
   // `require` would get a CommonJS build of this API, which cannot find its hooks.
   const manifest = require.resolve('tsx/package.json');
-  const api = await import(new URL(require(manifest).exports['./esm/api'].import.default, pathToFileURL(manifest)).href);
+  const api = await import(
+    new URL(require(manifest).exports['./esm/api'].import.default, pathToFileURL(manifest)).href
+  );
   api.register();
 }

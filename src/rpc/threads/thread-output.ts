@@ -22,7 +22,8 @@ export function redirectOutput(backlog: Int32Array, post: (note: OutputNote) => 
     const send = (chunk: string | Uint8Array, encoding: BufferEncoding): void => {
       // A view would take all of its memory along.
       const bytes = new Uint8Array(typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk);
-      for (let size = Atomics.load(backlog, 0); size > MAX_BACKLOG_BYTES; size = Atomics.load(backlog, 0)) Atomics.wait(backlog, 0, size);
+      for (let size = Atomics.load(backlog, 0); size > MAX_BACKLOG_BYTES; size = Atomics.load(backlog, 0))
+        Atomics.wait(backlog, 0, size);
       Atomics.add(backlog, 0, bytes.length + WRITE_OVERHEAD_BYTES);
       post({ kind: 'output', stream, bytes });
     };

@@ -48,10 +48,12 @@ export class ThreadPool {
   /** Why the service is not ready; undefined when it is. */
   get obstacle(): 'loading' | 'stuck' | undefined {
     const threads = [...this.#threads];
-    if (this.#choose() === undefined) return threads.some(({ stuckCalls }) => stuckCalls.length > 0) ? 'stuck' : 'loading';
+    if (this.#choose() === undefined)
+      return threads.some(({ stuckCalls }) => stuckCalls.length > 0) ? 'stuck' : 'loading';
     // Handlers that await for ever leave their threads free, but not their slots.
     const held = new Map<CallLimit, number>();
-    for (const { limit } of threads.flatMap(({ stuckCalls }) => stuckCalls)) if (limit) held.set(limit, (held.get(limit) ?? 0) + 1);
+    for (const { limit } of threads.flatMap(({ stuckCalls }) => stuckCalls))
+      if (limit) held.set(limit, (held.get(limit) ?? 0) + 1);
     return [...held].some(([limit, slots]) => slots >= limit.capacity) ? 'stuck' : undefined;
   }
 
@@ -78,14 +80,17 @@ export class ThreadPool {
     this.#failure = relayRefusal('The server is closing', { retryAfterMs: RESTART_BACKOFF.firstMs });
     for (const restart of this.#restarts) restart.cancel();
     const restMs = Math.max(EXIT_MS, Math.min(exitsAt - clock.now(), MAX_EXIT_MS));
-    const ended = Promise.all([...this.#threads].map((thread) => thread.end(thread.isReady && thread.load === 0 ? restMs : EXIT_MS)));
+    const ended = Promise.all(
+      [...this.#threads].map((thread) => thread.end(thread.isReady && thread.load === 0 ? restMs : EXIT_MS)),
+    );
     this.#changed();
     await ended;
   }
 
   #choose(): ServiceThread | undefined {
     let best: ServiceThread | undefined;
-    for (const thread of this.#threads) if (thread.isReady && (best === undefined || thread.load < best.load)) best = thread;
+    for (const thread of this.#threads)
+      if (thread.isReady && (best === undefined || thread.load < best.load)) best = thread;
     return best;
   }
 
@@ -145,7 +150,9 @@ export class ThreadPool {
     const message = hasLoaded ? 'the thread of a service crashed' : 'the module of a threaded service failed to load';
     this.#server.runtime.logger.error(message, { service: name, module: url, restartMs, error: explain(reason) });
     if (!hasLoaded && this.#choose() === undefined)
-      this.#failure = relayRefusal(`The module of ${name} failed to load; the server's log says why`, { retryAfterMs: restartMs });
+      this.#failure = relayRefusal(`The module of ${name} failed to load; the server's log says why`, {
+        retryAfterMs: restartMs,
+      });
     this.#startAfter(restartMs, { failures, hasLoaded });
   }
 

@@ -77,7 +77,11 @@ export function threaded(
       methods: methods.map(({ method: { name, kind, fingerprint } }) => ({ name, kind, fingerprint })),
     },
   });
-  return { name, methods: methods.map((method) => relayMethod(method, service)), ...(capacity === undefined ? {} : { capacity }) };
+  return {
+    name,
+    methods: methods.map((method) => relayMethod(method, service)),
+    ...(capacity === undefined ? {} : { capacity }),
+  };
 }
 
 /** Keeps a pool of threads while a server has a method of the service, and tells the health of those servers whether it is ready. */
@@ -92,7 +96,10 @@ class ThreadedService {
 
   get pool(): ThreadPool {
     if (this.#pool !== undefined) return this.#pool;
-    throw new RpcError('UNAVAILABLE', `${this.#options.source.name} has no threads: they run while it is registered on an open server`);
+    throw new RpcError(
+      'UNAVAILABLE',
+      `${this.#options.source.name} has no threads: they run while it is registered on an open server`,
+    );
   }
 
   attach(server: MethodOwner): (graceMs: number, exitMs?: number) => Promise<void> {
@@ -139,7 +146,10 @@ function relayMethod(registration: MethodRegistration, service: ThreadedService)
     ...registration,
     method: { ...described, request: bytesCodec, response: bytesCodec },
     handle: (request: unknown, context: HandlerContext) => service.pool.call({ method: inThread, request, context }),
-    host: { attach: (server) => service.attach(server), adapt: (interceptors) => withDecodedMessages(method, interceptors) },
+    host: {
+      attach: (server) => service.attach(server),
+      adapt: (interceptors) => withDecodedMessages(method, interceptors),
+    },
   } as MethodRegistration;
 }
 
@@ -148,11 +158,16 @@ function describeService(definition: ServiceDefinition): ServiceRegistration {
   // This stand-in handler has every method, and none is called.
   const handler = new Proxy({}, { get: () => () => undefined }) as never;
   const isDefined = typeof definition === 'object' && definition !== null && 'implement' in definition;
-  const service = typeof definition === 'function' ? definition(handler) : isDefined ? definition.implement(handler) : definition;
+  const service =
+    typeof definition === 'function' ? definition(handler) : isDefined ? definition.implement(handler) : definition;
   if (typeof service?.name === 'string' && Array.isArray(service.methods)) return service;
   const expected =
     "a generated function such as chatService or the result of defineService, as in threaded(chatService, new URL('./model.js', import.meta.url))";
-  throw invalidArgument('the first argument of threaded', expected, definition instanceof URL ? definition.href : definition);
+  throw invalidArgument(
+    'the first argument of threaded',
+    expected,
+    definition instanceof URL ? definition.href : definition,
+  );
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` */
@@ -160,7 +175,11 @@ function toUrl(module: URL | string): URL {
   if (module instanceof URL) return module;
   if (typeof module === 'string' && isAbsolute(module)) return pathToFileURL(module);
   if (typeof module === 'string' && URL.canParse(module)) return new URL(module);
-  throw invalidArgument('the module', "a URL or an absolute path, such as new URL('./model.js', import.meta.url)", module);
+  throw invalidArgument(
+    'the module',
+    "a URL or an absolute path, such as new URL('./model.js', import.meta.url)",
+    module,
+  );
 }
 
 /** A thread that is restarted gets what the first one got. @throws RpcError `INVALID_ARGUMENT` */
@@ -168,6 +187,10 @@ function copyData(data: unknown): unknown {
   try {
     return structuredClone(data);
   } catch (cause) {
-    throw new RpcError('INVALID_ARGUMENT', `The option data cannot be copied to a thread: ${textOf(cause)} Pass plain values`, { cause });
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `The option data cannot be copied to a thread: ${textOf(cause)} Pass plain values`,
+      { cause },
+    );
   }
 }

@@ -1,7 +1,14 @@
 import { wordAt } from '../../base/util/byte-reader.ts';
 import { Queue } from '../../base/util/lists.ts';
 import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../../base/util/spare-buffer.ts';
-import { FRAME_HEADER_BYTES, type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD_BYTES, MESSAGE_CHARGE_BYTES } from './frame.ts';
+import {
+  FRAME_HEADER_BYTES,
+  type Frame,
+  FrameFlag,
+  FrameType,
+  MAX_FRAME_PAYLOAD_BYTES,
+  MESSAGE_CHARGE_BYTES,
+} from './frame.ts';
 
 /**
  * Cuts the bytes of one lane into frames, however they were split on the way. A frame within a chunk is a view of it. A frame that crosses
@@ -10,7 +17,16 @@ import { FRAME_HEADER_BYTES, type Frame, FrameFlag, FrameType, MAX_FRAME_PAYLOAD
  */
 export class FrameDecoder {
   readonly #sink: (frame: Frame) => void;
-  readonly #frame: Frame = { type: 0, flags: 0, callId: 0, isBorrowed: false, charge: 0, bytes: EMPTY, start: 0, end: 0 };
+  readonly #frame: Frame = {
+    type: 0,
+    flags: 0,
+    callId: 0,
+    isBorrowed: false,
+    charge: 0,
+    bytes: EMPTY,
+    start: 0,
+    end: 0,
+  };
   /** A frame that crosses chunks is joined here: its header first, then all of it. */
   #partial: Buffer = EMPTY;
   #partialLength = 0;
@@ -180,7 +196,9 @@ export class FrameDecoder {
   /** Whether the frame at this position is known to be part of a message of several frames. */
   #isFragment(chunk: Buffer, position: number): boolean {
     if (chunk[position + 2] !== FrameType.MESSAGE) return false;
-    return ((chunk[position + 3] as number) & FrameFlag.MORE) !== 0 || callIdAt(chunk, position) === this.#continuedCallId;
+    return (
+      ((chunk[position + 3] as number) & FrameFlag.MORE) !== 0 || callIdAt(chunk, position) === this.#continuedCallId
+    );
   }
 
   /**

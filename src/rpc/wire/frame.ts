@@ -149,7 +149,10 @@ export class FrameBuffer {
       this.#moveToSlab();
       return bytes;
     }
-    const copy = bytes.length < MIN_SPARE_BYTES ? Buffer.allocUnsafeSlow(bytes.length) : takeSpare(bytes.length).subarray(0, bytes.length);
+    const copy =
+      bytes.length < MIN_SPARE_BYTES
+        ? Buffer.allocUnsafeSlow(bytes.length)
+        : takeSpare(bytes.length).subarray(0, bytes.length);
     copy.set(bytes);
     return copy;
   }

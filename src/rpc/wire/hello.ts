@@ -110,7 +110,8 @@ export function commonVersion(peer: Hello): number | undefined {
 
 function readCredit(reader: ByteReader, of: string): number {
   const bytes = reader.readVarint();
-  if (bytes < MIN_CREDIT_BYTES) throw new MalformedBytesError(`the ${of} credit of ${bytes} bytes is below ${MIN_CREDIT_BYTES}`);
+  if (bytes < MIN_CREDIT_BYTES)
+    throw new MalformedBytesError(`the ${of} credit of ${bytes} bytes is below ${MIN_CREDIT_BYTES}`);
   return bytes;
 }
 

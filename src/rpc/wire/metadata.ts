@@ -26,7 +26,11 @@ export function metadataText(metadata: Metadata, key: string): string | undefine
  * Appends a metadata block: a count, then key, kind and value of each pair.
  * @throws RpcError `INVALID_ARGUMENT` for an invalid key or value, `RESOURCE_EXHAUSTED` above `maxBytes`. Nothing was written then.
  */
-export function writeMetadata(metadata: Metadata, writer: ByteWriter, maxBytes: number = DEFAULT_MAX_METADATA_BYTES): void {
+export function writeMetadata(
+  metadata: Metadata,
+  writer: ByteWriter,
+  maxBytes: number = DEFAULT_MAX_METADATA_BYTES,
+): void {
   checkMetadata(metadata, maxBytes);
   const keys = Object.keys(metadata);
   writer.writeVarint(keys.length);
@@ -52,11 +56,13 @@ export function writeMetadata(metadata: Metadata, writer: ByteWriter, maxBytes: 
 export function readMetadata(reader: ByteReader, maxBytes: number = DEFAULT_MAX_METADATA_BYTES): Metadata {
   const start = reader.position;
   const count = reader.readCount(MIN_PAIR_BYTES);
-  if (count > MAX_METADATA_PAIRS) throw new MalformedBytesError(`metadata has ${count} pairs, the limit is ${MAX_METADATA_PAIRS}`);
+  if (count > MAX_METADATA_PAIRS)
+    throw new MalformedBytesError(`metadata has ${count} pairs, the limit is ${MAX_METADATA_PAIRS}`);
   const metadata: Record<string, MetadataValue> = Object.create(null) as Record<string, MetadataValue>;
   for (let i = 0; i < count; i++) {
     const key = reader.readString();
-    if (!KEY.test(key)) throw new MalformedBytesError(`${JSON.stringify(key.slice(0, 128))} is not a valid metadata key`);
+    if (!KEY.test(key))
+      throw new MalformedBytesError(`${JSON.stringify(key.slice(0, 128))} is not a valid metadata key`);
     if (metadata[key] !== undefined) throw new MalformedBytesError(`the metadata key ${key} occurs twice`);
     setEntry(metadata, key, readValue(reader));
   }
@@ -71,7 +77,8 @@ export function readMetadata(reader: ByteReader, maxBytes: number = DEFAULT_MAX_
  */
 export function checkMetadata(metadata: Metadata, maxBytes: number): void {
   const keys = Object.keys(metadata);
-  if (keys.length > MAX_METADATA_PAIRS) throw invalidArgument('metadata', `at most ${MAX_METADATA_PAIRS} keys`, keys.length);
+  if (keys.length > MAX_METADATA_PAIRS)
+    throw invalidArgument('metadata', `at most ${MAX_METADATA_PAIRS} keys`, keys.length);
   let bytes = varintBytes(keys.length);
   for (const key of keys) {
     if (!KEY.test(key)) {
@@ -102,7 +109,10 @@ function sizeOf(key: string, value: unknown): number {
   if (isBytes(value)) return value.length;
   if (typeof value === 'string' && value.isWellFormed()) return Buffer.byteLength(value);
   const got = typeof value === 'string' ? 'text with a lone surrogate' : value === null ? 'null' : typeof value;
-  throw new RpcError('INVALID_ARGUMENT', `Expected the metadata value of ${key} to be well-formed text or a Uint8Array, got ${got}`);
+  throw new RpcError(
+    'INVALID_ARGUMENT',
+    `Expected the metadata value of ${key} to be well-formed text or a Uint8Array, got ${got}`,
+  );
 }
 
 function tooLarge(bytes: number, maxBytes: number): RpcError {
@@ -116,7 +126,8 @@ function tooLarge(bytes: number, maxBytes: number): RpcError {
 /** What metadata of so many bytes takes in memory at most, about. */
 export function metadataMemory(metadata: Metadata, bytes: number): number {
   let memory = bytes * 2;
-  for (const key of Object.keys(metadata)) memory += typeof metadata[key] === 'string' ? PAIR_MEMORY : BINARY_PAIR_MEMORY;
+  for (const key of Object.keys(metadata))
+    memory += typeof metadata[key] === 'string' ? PAIR_MEMORY : BINARY_PAIR_MEMORY;
   return memory;
 }
 

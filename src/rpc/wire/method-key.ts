@@ -12,7 +12,10 @@ export function keyOf({ name, ownerOf = '' }: AnyMethod, request: unknown): stri
   else if (typeof request === 'object') key = Object(request)[ownerOf];
   if (typeof key === 'string') return key;
   if (typeof key === 'bigint' || Number.isSafeInteger(key)) return String(key);
-  throw peerError('INVALID_ARGUMENT', invalidArgument(`${ownerOf}, the key of ${name},`, 'a string or an integer', key).message);
+  throw peerError(
+    'INVALID_ARGUMENT',
+    invalidArgument(`${ownerOf}, the key of ${name},`, 'a string or an integer', key).message,
+  );
 }
 
 /**
@@ -21,8 +24,13 @@ export function keyOf({ name, ownerOf = '' }: AnyMethod, request: unknown): stri
  */
 export function expectKeyIn(method: string, ownerOf: unknown, input: StandardSchema | undefined): void {
   if (typeof ownerOf !== 'string' || !/^[^.]+(?:\.[^.]+)?$/u.test(ownerOf))
-    throw invalidArgument(`${method}.ownerOf`, "the name of a field of the input, such as 'room' or 'message.room'", ownerOf);
-  const root = input && ((toJsonSchema(input, 'input') as JsonSchema | undefined) ?? fromValibot(input as ValibotSchema));
+    throw invalidArgument(
+      `${method}.ownerOf`,
+      "the name of a field of the input, such as 'room' or 'message.room'",
+      ownerOf,
+    );
+  const root =
+    input && ((toJsonSchema(input, 'input') as JsonSchema | undefined) ?? fromValibot(input as ValibotSchema));
   const path = ownerOf.split('.');
   if (root && (mayHaveKey(root, path, root) || (path.length === 1 && mayHaveKey(root, [], root)))) return;
   throw new RpcError(
@@ -51,7 +59,8 @@ function mayHaveKey(given: JsonSchema, path: readonly string[], root: JsonSchema
   const type = schema.type ?? schema[MARK];
   if (values === undefined && (type === undefined || type === 'preprocessed')) return true;
   const [name, ...rest] = path;
-  if (name !== undefined) return schema.required?.includes(name) === true && mayHaveKey(schema.properties?.[name] ?? {}, rest, root);
+  if (name !== undefined)
+    return schema.required?.includes(name) === true && mayHaveKey(schema.properties?.[name] ?? {}, rest, root);
   return (
     values?.every((value) => typeof value === 'string' || Number.isSafeInteger(value)) ??
     [type].flat().every((one) => KEY_TYPES.includes(one))
@@ -67,7 +76,8 @@ interface ValibotSchema extends StandardSchema {
 }
 
 function fromValibot({ type = '', entries }: ValibotSchema): JsonSchema {
-  if (typeof entries !== 'object') return /^(?:(?:exact_)?optional|null\w*|boolean|array|date)$/u.test(type) ? { type } : {};
+  if (typeof entries !== 'object')
+    return /^(?:(?:exact_)?optional|null\w*|boolean|array|date)$/u.test(type) ? { type } : {};
   const properties = Object.fromEntries(Object.entries(entries).map(([name, entry]) => [name, fromValibot(entry)]));
   return { type: 'object', properties, required: Object.keys(entries) };
 }

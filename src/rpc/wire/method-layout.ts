@@ -25,7 +25,8 @@ const layoutCodec: Codec<ServedLayout | undefined> = {
     if (layout !== undefined) writeLayout(layout, writer);
   },
   decode(reader) {
-    if (reader.remaining > MAX_LAYOUT_BYTES + MAX_HEAD_BYTES) throw new MalformedBytesError(`a layout of ${reader.remaining} bytes`);
+    if (reader.remaining > MAX_LAYOUT_BYTES + MAX_HEAD_BYTES)
+      throw new MalformedBytesError(`a layout of ${reader.remaining} bytes`);
     if (reader.remaining === 0) return undefined;
     const method = readMethod(reader);
     return { method, layout: reader.remaining === 0 ? undefined : readLayout(reader) };

@@ -102,7 +102,8 @@ export interface Codec<T> {
 /** Passes bytes on as they are, for raw methods. Decoding returns a view of the received memory, which belongs to the receiver. */
 export const bytesCodec: Codec<Uint8Array> = {
   encode(value, writer) {
-    if (!isBytes(value)) throw new RpcError('INVALID_ARGUMENT', `Expected a Uint8Array, got ${value === null ? 'null' : typeof value}`);
+    if (!isBytes(value))
+      throw new RpcError('INVALID_ARGUMENT', `Expected a Uint8Array, got ${value === null ? 'null' : typeof value}`);
     writer.writeRaw(value);
   },
   decode(reader) {
@@ -127,7 +128,15 @@ export function rawMethod(
   options: AllowUndefined<MethodOptions> = {},
 ): MethodDescriptor<Uint8Array, Uint8Array> {
   const implied = options.safe === true || options.maxAttempts !== undefined ? { idempotent: true } : {};
-  return { name, kind, request: bytesCodec, response: bytesCodec, fingerprint: '', ...withoutUndefined(options), ...implied };
+  return {
+    name,
+    kind,
+    request: bytesCodec,
+    response: bytesCodec,
+    fingerprint: '',
+    ...withoutUndefined(options),
+    ...implied,
+  };
 }
 
 /**

@@ -2,7 +2,12 @@ import { codeFromNumber, ERROR_CODES, type ErrorCode } from '../../base/errors/c
 import { isError, peerError, type RpcError, textOf, UNREADABLE } from '../../base/errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../base/util/byte-writer.ts';
-import { DEFAULT_MAX_METADATA_BYTES, FrameFlag, MAX_ERROR_DETAILS_BYTES, MAX_ERROR_MESSAGE_CHARACTERS } from './frame.ts';
+import {
+  DEFAULT_MAX_METADATA_BYTES,
+  FrameFlag,
+  MAX_ERROR_DETAILS_BYTES,
+  MAX_ERROR_MESSAGE_CHARACTERS,
+} from './frame.ts';
 import { type HelloMethod, readMethod, writeMethod } from './hello.ts';
 import { checkMetadata, type Metadata, NO_METADATA, readMetadata, writeMetadata } from './metadata.ts';
 
@@ -49,7 +54,10 @@ export function readError(reader: ByteReader, maxMetadataBytes?: number): ErrorP
 
 function messageOnWire(error: RpcError, lostDetailsBytes: number): string {
   const text = textOf(error.message).toWellFormed();
-  const cut = text.length > MAX_ERROR_MESSAGE_CHARACTERS ? `${text.slice(0, MAX_ERROR_MESSAGE_CHARACTERS).toWellFormed()}…` : text;
+  const cut =
+    text.length > MAX_ERROR_MESSAGE_CHARACTERS
+      ? `${text.slice(0, MAX_ERROR_MESSAGE_CHARACTERS).toWellFormed()}…`
+      : text;
   if (lostDetailsBytes === 0) return cut;
   return `${cut} (details dropped: ${lostDetailsBytes} bytes exceed the limit of ${MAX_ERROR_DETAILS_BYTES})`;
 }
@@ -68,7 +76,10 @@ function metadataOnWire(error: RpcError): { readonly metadata: Metadata; readonl
   }
 }
 
-function readErrorMetadata(reader: ByteReader, maxBytes: number | undefined): { readonly metadata: Metadata; readonly loss: string } {
+function readErrorMetadata(
+  reader: ByteReader,
+  maxBytes: number | undefined,
+): { readonly metadata: Metadata; readonly loss: string } {
   try {
     return { metadata: readMetadata(reader, maxBytes), loss: '' };
   } catch (thrown) {
@@ -89,7 +100,10 @@ function retryAfterText(retryAfterMs: number | undefined): string | undefined {
 }
 
 /** Removes the hint from the metadata: the application does not see it there. */
-function takeRetryAfter(metadata: Metadata): { readonly metadata: Metadata; readonly retryAfterMs: number | undefined } {
+function takeRetryAfter(metadata: Metadata): {
+  readonly metadata: Metadata;
+  readonly retryAfterMs: number | undefined;
+} {
   if (metadata === NO_METADATA || metadata[RETRY_AFTER_KEY] === undefined) return { metadata, retryAfterMs: undefined };
   const { [RETRY_AFTER_KEY]: text, ...rest } = metadata;
   const isHint = typeof text === 'string' && /^\d{1,9}$/u.test(text);
@@ -168,7 +182,12 @@ export interface RefusalDetails {
 /** The error for a refused call. The reason is sent as metadata, because details belong to the service. */
 export function refusedBecause(reason: 'readOnly', message: string, retryAfterMs: number): RpcError {
   const details: RefusalDetails = { reason };
-  return peerError('UNAVAILABLE', message, { notTaken: true, retryAfterMs, details, metadata: { [REFUSAL_REASON_KEY]: reason } });
+  return peerError('UNAVAILABLE', message, {
+    notTaken: true,
+    retryAfterMs,
+    details,
+    metadata: { [REFUSAL_REASON_KEY]: reason },
+  });
 }
 
 /** The error that a server sends for a request that it cannot read, if no handler has begun. */
@@ -182,7 +201,10 @@ export function malformedText(method: string, problem: string): string {
 }
 
 /** Removes the reason from the metadata of a refusal: the application finds it in the details. */
-export function takeRefusalReason(metadata: Metadata): { readonly metadata: Metadata; readonly details: RefusalDetails | undefined } {
+export function takeRefusalReason(metadata: Metadata): {
+  readonly metadata: Metadata;
+  readonly details: RefusalDetails | undefined;
+} {
   const { [REFUSAL_REASON_KEY]: reason, ...rest } = metadata;
   if (typeof reason !== 'string') return { metadata, details: undefined };
   return { metadata: rest, details: { reason } };

@@ -67,7 +67,8 @@ interface Scope extends Detail {
 function fromReference(pointer: string, scope: Scope): LayoutType {
   const { root, references, within } = scope;
   const target = pointer === '#' ? root : definitionIn(root, pointer);
-  if (within !== undefined) return within.includes(target) ? ANY : toType(target, { ...scope, within: [...within, target] });
+  if (within !== undefined)
+    return within.includes(target) ? ANY : toType(target, { ...scope, within: [...within, target] });
   if (target === undefined || !scope.hasShapes) return ANY;
   if (!references.has(target)) references.set(target, scope.firstShape + references.size);
   return { kind: 'reference', name: String(references.get(target)) };
@@ -105,7 +106,13 @@ interface ZodInternals {
   };
 }
 
-function markZod({ zodSchema, jsonSchema }: { readonly zodSchema: ZodInternals; readonly jsonSchema: Record<string, unknown> }): void {
+function markZod({
+  zodSchema,
+  jsonSchema,
+}: {
+  readonly zodSchema: ZodInternals;
+  readonly jsonSchema: Record<string, unknown>;
+}): void {
   const { def } = zodSchema._zod;
   if (classOf(zodSchema) === Uint8Array) jsonSchema[MARK] = 'bytes';
   else if ((def.type === 'date' || def.type === 'bigint') && !def.coerce) jsonSchema[MARK] = def.type;
@@ -131,8 +138,10 @@ const LIBRARY_OPTIONS: Readonly<Record<string, object>> = {
 
 /** The application's own function reads such a value first, so tools must not convert its text or put it into a list. */
 function withoutConversions(type: LayoutType): LayoutType {
-  if (type.kind === 'struct') return { ...type, fields: type.fields.map((field) => ({ ...field, type: withoutConversions(field.type) })) };
-  if (type.kind === 'composite') return type.name === 'list' ? ANY : { ...type, parts: type.parts.map(withoutConversions) };
+  if (type.kind === 'struct')
+    return { ...type, fields: type.fields.map((field) => ({ ...field, type: withoutConversions(field.type) })) };
+  if (type.kind === 'composite')
+    return type.name === 'list' ? ANY : { ...type, parts: type.parts.map(withoutConversions) };
   return type.kind === 'reference' || (type.kind === 'scalar' && isSentAsText(type.name)) ? ANY : type;
 }
 
@@ -144,7 +153,8 @@ function toType(json: unknown, scope: Scope): LayoutType {
   if (typeof json.$ref === 'string') return fromReference(json.$ref, scope);
   const inner: Scope = { ...scope, within: undefined };
   const { type, anyOf, oneOf } = json;
-  if ('const' in json || Array.isArray(json.enum)) return toLiterals((json.enum as unknown[] | undefined) ?? [json.const], scope);
+  if ('const' in json || Array.isArray(json.enum))
+    return toLiterals((json.enum as unknown[] | undefined) ?? [json.const], scope);
   const members = anyOf ?? oneOf ?? (Array.isArray(type) ? type.map((one) => ({ ...json, type: one })) : undefined);
   if (Array.isArray(members)) return toUnion(members.map((member) => toType(member, scope)));
   switch (type) {
@@ -166,7 +176,10 @@ function toType(json: unknown, scope: Scope): LayoutType {
   }
 }
 
-function toObject({ properties, required, additionalProperties }: Readonly<Record<string, unknown>>, scope: Scope): LayoutType {
+function toObject(
+  { properties, required, additionalProperties }: Readonly<Record<string, unknown>>,
+  scope: Scope,
+): LayoutType {
   if (!isObject(properties)) return { kind: 'composite', name: 'record', parts: [toType(additionalProperties, scope)] };
   const fields = Object.entries(properties).map(([name, json]): LayoutField => {
     const optional = !Array.isArray(required) || !required.includes(name);
@@ -178,7 +191,11 @@ function toObject({ properties, required, additionalProperties }: Readonly<Recor
 function toUnion(types: readonly LayoutType[]): LayoutType {
   const others = types.filter((type) => type.kind !== 'scalar' || type.name !== 'null');
   if (others.length < types.length)
-    return { kind: 'composite', name: 'nullable', parts: [others.length === 1 ? (others[0] as LayoutType) : choice(others)] };
+    return {
+      kind: 'composite',
+      name: 'nullable',
+      parts: [others.length === 1 ? (others[0] as LayoutType) : choice(others)],
+    };
   return choice(types);
 }
 
@@ -190,8 +207,11 @@ function choice(types: readonly LayoutType[]): LayoutType {
 }
 
 function toLiterals(values: readonly unknown[], { maxLiterals }: Detail): LayoutType {
-  if (values.length > maxLiterals && values.every((value) => typeof value === 'string')) return { kind: 'scalar', name: 'string' };
-  return values.every((value): value is LayoutLiteral => LITERALS.has(typeof value)) ? { kind: 'literals', values } : ANY;
+  if (values.length > maxLiterals && values.every((value) => typeof value === 'string'))
+    return { kind: 'scalar', name: 'string' };
+  return values.every((value): value is LayoutLiteral => LITERALS.has(typeof value))
+    ? { kind: 'literals', values }
+    : ANY;
 }
 
 function isObject(value: unknown): value is Readonly<Record<string, unknown>> {

@@ -55,7 +55,11 @@ export async function isAccepted(schema: AsyncSchema, value: unknown): Promise<b
  * Carries responses and error details. The server applies the schema, so only what it lets through leaves the server. The client checks
  * what it got, and adds only the defaults that it lacks.
  */
-export function responseCodec(method: string, schema: StandardSchema, root: 'response' | 'error' = 'response'): Codec<unknown> {
+export function responseCodec(
+  method: string,
+  schema: StandardSchema,
+  root: 'response' | 'error' = 'response',
+): Codec<unknown> {
   const part: Part = { method, root, values: new AnyCodec() };
   const accept = (result: Result<unknown>): Prepared => new Prepared(toValue(result));
   const refuse = (error: unknown): never => {
@@ -87,7 +91,10 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
         return deletable.write(writer, prepared.value);
       }
       prepared.catch(() => undefined);
-      throw new RpcError('INVALID_ARGUMENT', `${method}: ${root}: its schema is asynchronous, so only a server can encode it`);
+      throw new RpcError(
+        'INVALID_ARGUMENT',
+        `${method}: ${root}: its schema is asynchronous, so only a server can encode it`,
+      );
     },
     decode(reader) {
       const value = read(reader, part);
@@ -98,7 +105,9 @@ export function responseCodec(method: string, schema: StandardSchema, root: 'res
       const source = defaults && { check, keepsUndefined: defaults.keepsUndefined, staysAbsent };
       if (!source) return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
       const whole =
-        checked instanceof Promise ? checked.then((result) => withDefaults(value, result, source)) : withDefaults(value, checked, source);
+        checked instanceof Promise
+          ? checked.then((result) => withDefaults(value, result, source))
+          : withDefaults(value, checked, source);
       return whole instanceof Promise ? whole.then(received) : received(whole);
     },
   };
@@ -112,7 +121,8 @@ function mayHaveDefaults(schema: StandardSchema): boolean {
   if (jsonSchema === undefined) return true;
   const options = { target: 'draft-2020-12' };
   // Only the output says that unknown properties are gone.
-  const replacer = (key: string, value: unknown): unknown => (key === 'additionalProperties' && value === false ? undefined : value);
+  const replacer = (key: string, value: unknown): unknown =>
+    key === 'additionalProperties' && value === false ? undefined : value;
   try {
     const input = JSON.stringify(jsonSchema.input(options), replacer);
     return input.includes('"default"') || input !== JSON.stringify(jsonSchema.output(options), replacer);
@@ -126,7 +136,8 @@ function mayHaveDefaults(schema: StandardSchema): boolean {
 function hasFinalDefaults(schema: StandardSchema): boolean {
   const { jsonSchema } = schema['~standard'] as SelfDescribing;
   const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable: 'any' } };
-  const count = (side: 'input' | 'output'): number => JSON.stringify(jsonSchema?.[side](options) ?? {}).split('"default":').length - 1;
+  const count = (side: 'input' | 'output'): number =>
+    JSON.stringify(jsonSchema?.[side](options) ?? {}).split('"default":').length - 1;
   try {
     return count('output') > 0 && count('output') === count('input');
   } catch {
@@ -245,7 +256,10 @@ function toMismatch(issues: readonly Issue[]): ValueMismatch {
   const [first] = issues;
   const others = issues.length - 1;
   const more = others <= 0 ? '' : ` (and ${others} more ${others === 1 ? 'problem' : 'problems'})`;
-  return new ValueMismatch(`${String(first?.message).slice(0, MAX_MESSAGE_LENGTH)}${more}`, (first?.path ?? []).map(keyOf));
+  return new ValueMismatch(
+    `${String(first?.message).slice(0, MAX_MESSAGE_LENGTH)}${more}`,
+    (first?.path ?? []).map(keyOf),
+  );
 }
 
 /** Some libraries quote the whole value. */

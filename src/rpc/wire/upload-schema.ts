@@ -5,18 +5,29 @@ import { type AsyncSchema, isAccepted, type StandardSchema } from './standard-sc
 /** Checks each message with the schema of the field that it has. */
 export function uploadSchema(parameters: StandardSchema, item: StandardSchema): AsyncSchema {
   const validate = (message: unknown): Outcome | Promise<Outcome> => {
-    if (typeof message !== 'object' || message === null) return { issues: [{ message: 'expected an object with $parameters or $item' }] };
+    if (typeof message !== 'object' || message === null)
+      return { issues: [{ message: 'expected an object with $parameters or $item' }] };
     const key = '$item' in message ? '$item' : '$parameters';
-    if (key === '$item' && '$parameters' in message) return { issues: [{ message: 'expected $parameters or $item, got both' }] };
+    if (key === '$item' && '$parameters' in message)
+      return { issues: [{ message: 'expected $parameters or $item, got both' }] };
     const wrap = (result: Outcome): Outcome =>
       result.issues === undefined
         ? { value: { [key]: result.value } }
-        : { issues: Array.from(result.issues, (issue) => ({ message: issue.message, path: [key, ...(issue.path ?? [])] })) };
-    const result = (key === '$item' ? item : parameters)['~standard'].validate((message as Record<string, unknown>)[key]);
+        : {
+            issues: Array.from(result.issues, (issue) => ({
+              message: issue.message,
+              path: [key, ...(issue.path ?? [])],
+            })),
+          };
+    const result = (key === '$item' ? item : parameters)['~standard'].validate(
+      (message as Record<string, unknown>)[key],
+    );
     return 'then' in result ? Promise.resolve(result).then(wrap) : wrap(result);
   };
   // A caller checks only the first message of its own upload.
-  const safeParseAsync = async (message: { readonly $parameters?: unknown }): Promise<{ readonly success: boolean }> => ({
+  const safeParseAsync = async (message: {
+    readonly $parameters?: unknown;
+  }): Promise<{ readonly success: boolean }> => ({
     success: await isAccepted(parameters, message.$parameters),
   });
   return { '~standard': { version: 1, validate }, safeParseAsync };

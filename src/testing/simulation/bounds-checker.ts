@@ -44,7 +44,11 @@ export class BoundsChecker {
   check(observer: string, held: HeldAmounts, bounds: ClusterBounds & { readonly nowMs: number }): void {
     const { stats, timers, joins } = held;
     expectAtMost(observer, { what: 'members', found: stats.remembered, most: bounds.names });
-    expectAtMost(observer, { what: 'pieces of news', found: stats.newsWaiting, most: NEWS_OF_EACH * (stats.remembered + 1) });
+    expectAtMost(observer, {
+      what: 'pieces of news',
+      found: stats.newsWaiting,
+      most: NEWS_OF_EACH * (stats.remembered + 1),
+    });
     expectAtMost(observer, { what: 'timers', found: timers, most: FIXED_TIMERS + TIMERS_OF_EACH * stats.remembered });
     expectAtMost(observer, { what: 'joins', found: joins, most: MAX_JOINS });
     this.#checkTombstones(observer, stats, bounds);
@@ -59,9 +63,13 @@ export class BoundsChecker {
   }
 }
 
-function expectAtMost(observer: string, amount: { readonly what: string; readonly found: number; readonly most: number }): void {
+function expectAtMost(
+  observer: string,
+  amount: { readonly what: string; readonly found: number; readonly most: number },
+): void {
   const { what, found, most } = amount;
-  if (found > most) throw new InvariantError('bounded', `${observer} holds ${found} ${what}, which should be at most ${most}`);
+  if (found > most)
+    throw new InvariantError('bounded', `${observer} holds ${found} ${what}, which should be at most ${most}`);
 }
 
 const SLACK_MS = 60_000;

@@ -65,7 +65,12 @@ export class InvariantChecker {
     const { held } = this.#lifeOf(observer);
     for (const node of nodes) {
       const last = held.get(node.nodeId);
-      if (last === undefined || last.epoch !== node.epoch || last.incarnation !== node.incarnation || last.state !== node.state) {
+      if (
+        last === undefined ||
+        last.epoch !== node.epoch ||
+        last.incarnation !== node.incarnation ||
+        last.state !== node.state
+      ) {
         throw new InvariantError(
           'nothingUnreported',
           `${observer} shows ${describe(node)}, last reported ${last ? describe(last) : 'nothing'}`,
@@ -108,9 +113,13 @@ export class InvariantChecker {
 
   #checkAnnounced(observer: string, change: ObservedChange): void {
     const announced = this.#announced.get(change.nodeId);
-    const isKnown = announced?.versions.has(versionText(change)) && (change.state !== 'left' || announced.goodbyes.has(change.epoch));
+    const isKnown =
+      announced?.versions.has(versionText(change)) && (change.state !== 'left' || announced.goodbyes.has(change.epoch));
     if (!isKnown)
-      throw new InvariantError('onlyTheOwnerRaises', `${observer} holds ${describe(change)}, which ${change.nodeId} never said`);
+      throw new InvariantError(
+        'onlyTheOwnerRaises',
+        `${observer} holds ${describe(change)}, which ${change.nodeId} never said`,
+      );
   }
 
   #checkMeaning(observer: string, node: NodeInfo): void {
@@ -118,7 +127,8 @@ export class InvariantChecker {
     const meaning = JSON.stringify([node.address, node.gossipAddress, Object.entries(node.tags).sort()]);
     const known = this.#meanings.get(version);
     if (known === undefined) this.#meanings.set(version, meaning);
-    else if (known !== meaning) throw new InvariantError('oneMeaning', `${observer} shows ${version} as ${meaning}, others as ${known}`);
+    else if (known !== meaning)
+      throw new InvariantError('oneMeaning', `${observer} shows ${version} as ${meaning}, others as ${known}`);
   }
 
   #lifeOf(observer: string): Life {
@@ -154,7 +164,8 @@ function checkStep(observer: string, before: ObservedChange, after: ObservedChan
   const wasDown = before.state === 'failed' || before.state === 'left';
   const isDown = after.state === 'failed' || after.state === 'left';
   if (wasDown && !isDown && order <= 0) throw new InvariantError('noResurrection', text);
-  if (order < 0 || (order === 0 && STATE_RANK[after.state] < STATE_RANK[before.state])) throw new InvariantError('monotoneVersion', text);
+  if (order < 0 || (order === 0 && STATE_RANK[after.state] < STATE_RANK[before.state]))
+    throw new InvariantError('monotoneVersion', text);
   if (ILLEGAL_PAIRS.has(`${before.state} ${after.state}`)) throw new InvariantError('illegalPair', text);
 }
 
@@ -226,7 +237,8 @@ export class SimulationWatch {
   /** A node's step is over. @throws InvariantError when it holds what it should not. */
   stepped(node: SimulatedNode, nowMs: number): void {
     const observer = this.#observers.get(node);
-    if (this.#names.size > SMALL_CLUSTER || !node.isRunning || observer === undefined || observer.stepsLeft-- > 0) return;
+    if (this.#names.size > SMALL_CLUSTER || !node.isRunning || observer === undefined || observer.stepsLeft-- > 0)
+      return;
     observer.stepsLeft = UNCHANGED_STEPS;
     this.#inspect(node, nowMs);
   }
@@ -346,7 +358,10 @@ export class EventOrder {
     const { nodeId } = event.node;
     const before = this.#told.get(nodeId);
     if (!MAY_FOLLOW[event.kind].includes(before)) {
-      throw new InvariantError('eventOrder', `${observer} told ${event.kind} of ${nodeId} after ${before ?? 'nothing'}`);
+      throw new InvariantError(
+        'eventOrder',
+        `${observer} told ${event.kind} of ${nodeId} after ${before ?? 'nothing'}`,
+      );
     }
     if (event.kind !== 'nodeTagsUpdated') this.#told.set(nodeId, event.kind);
   }

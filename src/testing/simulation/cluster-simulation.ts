@@ -224,11 +224,16 @@ export class ClusterSimulation {
    * Lets time pass until `isReached`, asked every `everyMs`, and returns how long that took.
    * @throws Error naming the seed when it is not reached within `withinMs`.
    */
-  runUntil(isReached: () => boolean, options: { readonly withinMs: number; readonly everyMs?: number; readonly what?: string }): number {
+  runUntil(
+    isReached: () => boolean,
+    options: { readonly withinMs: number; readonly everyMs?: number; readonly what?: string },
+  ): number {
     const startMs = this.#queue.nowMs;
     while (!isReached()) {
       if (this.#queue.nowMs - startMs >= options.withinMs) {
-        throw new Error(`Seed ${this.seed}: ${options.what ?? 'the condition'} was not reached within ${options.withinMs} ms`);
+        throw new Error(
+          `Seed ${this.seed}: ${options.what ?? 'the condition'} was not reached within ${options.withinMs} ms`,
+        );
       }
       this.run(options.everyMs ?? 10);
     }
@@ -246,17 +251,25 @@ export class ClusterSimulation {
   }
 
   /** Events of one kind that a node's present life told, in order. */
-  eventsOf<K extends MembershipEvent['kind']>(observer: string, kind: K): Extract<MembershipEvent, { readonly kind: K }>[] {
+  eventsOf<K extends MembershipEvent['kind']>(
+    observer: string,
+    kind: K,
+  ): Extract<MembershipEvent, { readonly kind: K }>[] {
     return this.node(observer)
       .events.map((item) => item.event)
       .filter((event): event is Extract<MembershipEvent, { readonly kind: K }> => event.kind === kind);
   }
 
-  #startLife(nodeId: string, life: { readonly host: number; readonly clockBackMs: number; readonly networkName?: string }): SimulatedNode {
+  #startLife(
+    nodeId: string,
+    life: { readonly host: number; readonly clockBackMs: number; readonly networkName?: string },
+  ): SimulatedNode {
     this.#lives += 1;
     const { seeds, tags = {}, clusterName = 'simulation' } = this.#addOptions.get(nodeId) ?? {};
     const first = this.#nodes.keys().next().value;
-    const seedIds = (seeds ?? (first === undefined ? [] : [first])).filter((seed) => seed !== nodeId && this.#nodes.has(seed));
+    const seedIds = (seeds ?? (first === undefined ? [] : [first])).filter(
+      (seed) => seed !== nodeId && this.#nodes.has(seed),
+    );
     const node = new SimulatedNode(
       {
         nodeId,

@@ -71,7 +71,8 @@ export class EventQueue {
     for (;;) {
       let child = 2 * index + 1;
       if (child >= heap.length) break;
-      if (child + 1 < heap.length && isBefore(heap[child + 1] as ScheduledAction, heap[child] as ScheduledAction)) child += 1;
+      if (child + 1 < heap.length && isBefore(heap[child + 1] as ScheduledAction, heap[child] as ScheduledAction))
+        child += 1;
       if (!isBefore(heap[child] as ScheduledAction, entry)) break;
       heap[index] = heap[child] as ScheduledAction;
       index = child;

@@ -43,7 +43,8 @@ export class SimulatedCalls {
   /** Asks the node at an address who it is. */
   ping({ token, address, timeoutMs }: Extract<SwimEffect, { readonly kind: 'sendReliablePing' }>): void {
     this.pingsSent += 1;
-    const report = (result: ReliablePingResult): void => this.#apply(this.#node.swim.handleReliablePingResult(token, result, this.#now));
+    const report = (result: ReliablePingResult): void =>
+      this.#apply(this.#node.swim.handleReliablePingResult(token, result, this.#now));
     this.#surroundings.call(this.#node, {
       address,
       timeoutMs,
@@ -58,8 +59,12 @@ export class SimulatedCalls {
   /** Joins through some of the seeds. A periodic join leaves out those that the node sees alive. */
   joinSeeds(reason: 'start' | 'alone' | 'periodic'): void {
     const { swim, seeds, address: own } = this.#node;
-    const alive = new Set(reason === 'periodic' ? swim.nodes().flatMap((node) => (node.state === 'alive' ? [node.address] : [])) : []);
-    const addresses = seeds.map((nodeId) => this.#surroundings.resolve(nodeId)).filter((address) => address !== undefined);
+    const alive = new Set(
+      reason === 'periodic' ? swim.nodes().flatMap((node) => (node.state === 'alive' ? [node.address] : [])) : [],
+    );
+    const addresses = seeds
+      .map((nodeId) => this.#surroundings.resolve(nodeId))
+      .filter((address) => address !== undefined);
     const targets = addresses.filter((address) => address !== own && !alive.has(address));
     for (const address of targets.slice(0, SEEDS_AT_ONCE)) {
       const request = swim.createJoinRequest();
@@ -68,7 +73,8 @@ export class SimulatedCalls {
         address,
         timeoutMs: CALL_TIMEOUT_MS,
         handle: (server, answer) => server.calls.#answerJoin(sent, answer),
-        onAnswer: (bytes) => this.#apply(swim.handleJoinReply(joinReplyCodec.decode(new ByteReader(bytes)), request, this.#now)),
+        onAnswer: (bytes) =>
+          this.#apply(swim.handleJoinReply(joinReplyCodec.decode(new ByteReader(bytes)), request, this.#now)),
         onFailure: () => {},
       });
     }
@@ -88,7 +94,10 @@ export class SimulatedCalls {
       timeoutMs: CALL_TIMEOUT_MS,
       handle: (server, answer) => server.calls.#answerSync(sent, answer),
       onAnswer: (bytes) => {
-        const { followUp, effects } = this.#node.swim.handleSyncReply(syncReplyCodec.decode(new ByteReader(bytes)), this.#now);
+        const { followUp, effects } = this.#node.swim.handleSyncReply(
+          syncReplyCodec.decode(new ByteReader(bytes)),
+          this.#now,
+        );
         this.#apply(effects);
         if (followUp !== undefined) this.sync(address, followUp);
       },
@@ -98,7 +107,8 @@ export class SimulatedCalls {
 
   /** Asks another node for large tags. */
   fetchTags({ token, address, request, timeoutMs }: Extract<SwimEffect, { readonly kind: 'fetchTags' }>): void {
-    const report = (result: TagsFetchResult): void => this.#apply(this.#node.swim.handleTagsResult(token, result, this.#now));
+    const report = (result: TagsFetchResult): void =>
+      this.#apply(this.#node.swim.handleTagsResult(token, result, this.#now));
     const sent = this.#encode(tagsRequestCodec, request);
     this.#surroundings.call(this.#node, {
       address,
@@ -116,7 +126,10 @@ export class SimulatedCalls {
   }
 
   #answerSync(request: Uint8Array, answer: (bytes: Uint8Array) => void): void {
-    const { reply, effects } = this.#node.swim.handleSyncRequest(syncRequestCodec.decode(new ByteReader(request)), this.#now);
+    const { reply, effects } = this.#node.swim.handleSyncRequest(
+      syncRequestCodec.decode(new ByteReader(request)),
+      this.#now,
+    );
     this.#apply(effects);
     if (reply !== undefined) answer(this.#encode(syncReplyCodec, reply));
   }

@@ -68,7 +68,11 @@ export class SimulatedNetwork {
   }
 
   /** Cuts all links between two groups, in both directions or only from the first to the second. */
-  partition(groupA: readonly string[], groupB: readonly string[], options: { readonly isOneWay?: boolean } = {}): ActiveRule {
+  partition(
+    groupA: readonly string[],
+    groupB: readonly string[],
+    options: { readonly isOneWay?: boolean } = {},
+  ): ActiveRule {
     this.counters.partitions += 1;
     if (options.isOneWay) this.counters.oneWayCuts += 1;
     const rules = [this.addRule({ from: groupA, to: groupB, loss: 1 })];
@@ -213,7 +217,8 @@ function compileRule(rule: LinkRule): CompiledRule {
   const from = rule.from && new Set(rule.from);
   const to = rule.to && new Set(rule.to);
   const { loss = 0, duplicates = 0, reordered = 0, delayMs, scope = 'all' } = rule;
-  const concerns = (sender: string, receiver: string): boolean => from?.has(sender) !== false && to?.has(receiver) !== false;
+  const concerns = (sender: string, receiver: string): boolean =>
+    from?.has(sender) !== false && to?.has(receiver) !== false;
   return { scope, loss, duplicates, reordered, delayMs, concerns };
 }
 

@@ -37,7 +37,8 @@ export class SimulatedTransport {
   /** Carries a call and its answer. A node that is down refuses at once, a cut link says nothing until the caller gives up. */
   call(from: SimulatedNode, call: SimulatedCall): void {
     const target = this.#byAddress.get(call.address);
-    const thereMs = target === undefined ? CALL_REFUSED_MS : this.#network.carryCall(from.networkName, target.networkName);
+    const thereMs =
+      target === undefined ? CALL_REFUSED_MS : this.#network.carryCall(from.networkName, target.networkName);
     let isOver = false;
     const timeout = this.#queue.after(call.timeoutMs, () => end(call.onFailure));
     let served: SimulatedNode | undefined;
@@ -56,7 +57,9 @@ export class SimulatedTransport {
       served = server;
       server.countCall(1);
       server.handle(() =>
-        call.handle(server, (bytes) => this.#carryAnswer({ server, from, bytes }, () => end(() => call.onAnswer(bytes)))),
+        call.handle(server, (bytes) =>
+          this.#carryAnswer({ server, from, bytes }, () => end(() => call.onAnswer(bytes))),
+        ),
       );
     });
   }

@@ -43,7 +43,11 @@ export class AutoDialer {
       results.set(transport, undefined);
       const remainingMs = Math.max(1, Math.ceil(deadlineAt - performance.now()));
       try {
-        const connection = await transport.connect(address, { ...options, connectTimeoutMs: remainingMs }, attemptSignal);
+        const connection = await transport.connect(
+          address,
+          { ...options, connectTimeoutMs: remainingMs },
+          attemptSignal,
+        );
         results.set(transport, connection);
         return connection;
       } catch (error) {
@@ -57,7 +61,8 @@ export class AutoDialer {
       signal,
       discard: (late) => late.close(0, 'another transport answered first'),
       // QUIC accepts no certificate that TLS refuses, and both check the arguments alike.
-      isFinal: (error) => error.code === 'INVALID_ARGUMENT' || (error.code === 'UNAUTHENTICATED' && error === results.get(tls)),
+      isFinal: (error) =>
+        error.code === 'INVALID_ARGUMENT' || (error.code === 'UNAUTHENTICATED' && error === results.get(tls)),
       combine: () => combinedError(address, results),
     });
     this.#learn(address, results, winner);

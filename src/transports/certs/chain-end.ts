@@ -19,12 +19,23 @@ export interface ChainEnd {
  * Finds the earliest end among the leaf of `cert` and its issuers, which may be in `cert` or in `ca`. Other authorities do not count, and
  * of an authority that was renewed with the same name and key, the later one counts. Undefined if `cert` has no certificate.
  */
-export function findChainEnd({ cert, ca }: { readonly cert?: Pem | undefined; readonly ca?: Pem | undefined }): ChainEnd | undefined {
+export function findChainEnd({
+  cert,
+  ca,
+}: {
+  readonly cert?: Pem | undefined;
+  readonly ca?: Pem | undefined;
+}): ChainEnd | undefined {
   const [leaf, ...sent] = certificatesIn(cert);
   if (leaf === undefined) return undefined;
   const first = firstToExpire(leaf, { trusted: certificatesIn(ca), sent });
   const expiresMs = expiryOf(first);
-  return { expiresMs, lifeMs: expiresMs - Date.parse(first.validFrom), subject: subjectOf(first), isAuthority: first !== leaf };
+  return {
+    expiresMs,
+    lifeMs: expiresMs - Date.parse(first.validFrom),
+    subject: subjectOf(first),
+    isAuthority: first !== leaf,
+  };
 }
 
 /** How long before its end a certificate is reported. Short-lived ones are usually renewed when a third of their time is left. */
@@ -32,9 +43,13 @@ export function expiryNoticeMs(lifeMs: number = Number.POSITIVE_INFINITY): numbe
   return Math.min(MAX_NOTICE_MS, lifeMs / 4);
 }
 
-function firstToExpire(certificate: X509Certificate, known: Record<'trusted' | 'sent', readonly X509Certificate[]>): X509Certificate {
+function firstToExpire(
+  certificate: X509Certificate,
+  known: Record<'trusted' | 'sent', readonly X509Certificate[]>,
+): X509Certificate {
   if (isSelfSigned(certificate)) return certificate;
-  const isIssuer = (issuer: X509Certificate): boolean => certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
+  const isIssuer = (issuer: X509Certificate): boolean =>
+    certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
   // As in OpenSSL, an issuer in `ca` is preferred to one that comes with the certificate.
   const issuers = (known.trusted.some(isIssuer) ? known.trusted : known.sent).filter(isIssuer);
   // Authorities can have signed each other.

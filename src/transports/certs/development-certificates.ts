@@ -126,7 +126,8 @@ function checkOptions(options: DevelopmentCertificateOptions): void {
   if (options.isClient && options.nodeId !== undefined)
     throw invalidArgument('nodeId', 'none, because a node is not only a client', options.nodeId);
   options.hosts?.forEach((host, index) => {
-    if (isIP(host) === 0 && !DNS_NAME.test(host)) throw invalidArgument(`hosts[${index}]`, 'a DNS name or an IP address', host);
+    if (isIP(host) === 0 && !DNS_NAME.test(host))
+      throw invalidArgument(`hosts[${index}]`, 'a DNS name or an IP address', host);
   });
 }
 

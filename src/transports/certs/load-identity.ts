@@ -36,7 +36,10 @@ export interface Identity {
  * @throws RpcError `NOT_FOUND` for a missing file, `PERMISSION_DENIED` for an unreadable one, `INVALID_ARGUMENT` when a path is a key's text, a file is not PEM or
  *   the key does not belong to the certificate, `FAILED_PRECONDITION` for a certificate that has expired or is not valid yet.
  */
-export async function loadIdentity(paths: AllowUndefined<IdentityPaths> | string, nowMs: number = Date.now()): Promise<Identity> {
+export async function loadIdentity(
+  paths: AllowUndefined<IdentityPaths> | string,
+  nowMs: number = Date.now(),
+): Promise<Identity> {
   if (typeof paths === 'string') return loadFolder(paths, nowMs);
   expectNames('', paths, { certPath: true, keyPath: true, caPath: true });
   const { certPath, keyPath, caPath } = paths;
@@ -58,7 +61,8 @@ export async function loadIdentity(paths: AllowUndefined<IdentityPaths> | string
 
 async function loadFolder(folder: string, nowMs: number): Promise<Identity> {
   expectFolder(folder);
-  if (folder === '' || (existsSync(folder) && !statSync(folder).isDirectory())) throw invalidArgument(...WRONG_PATHS, folder);
+  if (folder === '' || (existsSync(folder) && !statSync(folder).isDirectory()))
+    throw invalidArgument(...WRONG_PATHS, folder);
   const nodeId = await findNodeId(folder, 'choose one with { certPath, keyPath, caPath }');
   const hasNode = existsSync(nodePaths(folder, nodeId).keyPath);
   return loadNodeIdentity(folder, hasNode ? nodeId : ((await findClient(folder)) ?? nodeId), nowMs);
@@ -84,7 +88,10 @@ export async function loadNodeIdentity(folder: string, nodeId: string | undefine
  * {@link loadNodeIdentity} finds without a name. Certificates of clients and operators do not count, nor do those without a key beside one with a key.
  * @throws RpcError `INVALID_ARGUMENT` if there are several, and as {@link loadIdentity}
  */
-export async function findNodeId(folder: string, advice = 'set nodeId to the name of this one'): Promise<string | undefined> {
+export async function findNodeId(
+  folder: string,
+  advice = 'set nodeId to the name of this one',
+): Promise<string | undefined> {
   if (existsSync(nodePaths(folder, undefined).certPath)) return undefined;
   const files = await listFolder(folder);
   const nodeIds: string[] = [];
@@ -96,7 +103,10 @@ export async function findNodeId(folder: string, advice = 'set nodeId to the nam
   const withKeys = nodeIds.filter((nodeId) => files.includes(`${certificateFileName(nodeId)}_key.pem`));
   const found = withKeys.length > 0 ? withKeys : nodeIds;
   if (found.length <= 1) return found[0];
-  throw new RpcError('INVALID_ARGUMENT', `${folder} has the certificates of several nodes (${found.join(', ')}): ${advice}`);
+  throw new RpcError(
+    'INVALID_ARGUMENT',
+    `${folder} has the certificates of several nodes (${found.join(', ')}): ${advice}`,
+  );
 }
 
 /**
@@ -120,7 +130,8 @@ async function findClient(folder: string): Promise<string | undefined> {
   for (const name of files.flatMap((file) => /^(.+)_key\.pem$/u.exec(file)?.[1] ?? [])) {
     if (name === AUTHORITY || !files.includes(`${name}_cert.pem`)) continue;
     const path = join(folder, `${name}_cert.pem`);
-    if (!namesAnyNode(toPeerCertificate(parseCertificates(await readPemFile(path, 'identity'), path)[0]))) clients.push(name);
+    if (!namesAnyNode(toPeerCertificate(parseCertificates(await readPemFile(path, 'identity'), path)[0])))
+      clients.push(name);
   }
   if (clients.length > 1)
     throw new RpcError(
@@ -190,7 +201,11 @@ async function readPemFile(path: string, option: string): Promise<string> {
 function readError(path: string, cause: unknown): RpcError {
   const code = systemCodeOf(cause);
   if (code === 'ENOENT')
-    return new RpcError('NOT_FOUND', `File not found: ${path}; create certificates with: npx rpcnet certs --out certs`, { cause });
+    return new RpcError(
+      'NOT_FOUND',
+      `File not found: ${path}; create certificates with: npx rpcnet certs --out certs`,
+      { cause },
+    );
   if (code === 'EACCES' || code === 'EPERM')
     return new RpcError('PERMISSION_DENIED', `Permission denied to read ${path} (${code})`, { cause });
   return new RpcError('INVALID_ARGUMENT', `Cannot read ${path}: ${isError(cause) ? cause.message : String(cause)}`, {
@@ -213,6 +228,9 @@ function checkValidity(path: string, certificate: DatedCertificate, nowMs: numbe
     );
   }
   if (nowMs < Date.parse(certificate.validFrom)) {
-    throw new RpcError('FAILED_PRECONDITION', `${what} is not valid before ${certificate.validFrom}; check the clock of this machine`);
+    throw new RpcError(
+      'FAILED_PRECONDITION',
+      `${what} is not valid before ${certificate.validFrom}; check the clock of this machine`,
+    );
   }
 }

@@ -32,12 +32,18 @@ export function describeOtherFormat(pem: Pem, wanted: 'certificate' | 'private k
     const command = isKey ? `pkey -inform der -in ${file} -out key.pem` : `x509 -inform der -in ${file} -out cert.pem`;
     return `it is binary DER; convert it with: openssl ${command}`;
   }
-  if (text.trimStart().startsWith(BEGIN_IN_BASE64)) return `it is PEM that was encoded in base64 again; decode it with: base64 -d ${file}`;
+  if (text.trimStart().startsWith(BEGIN_IN_BASE64))
+    return `it is PEM that was encoded in base64 again; decode it with: base64 -d ${file}`;
   const label = /-----BEGIN ([^-]+)-----/.exec(pemText(pem))?.[1];
-  if (label === 'PKCS7') return `it is a PKCS#7 bundle; convert it with: openssl pkcs7 -print_certs -in ${file} -out cert.pem`;
-  if (label !== undefined) return `it has a block "${label}"; check that it is the right file, and that cert and key are not swapped`;
-  if (text.includes('-----BEGIN ')) return 'its block has no matching END line; copy all of it, and put it in quotes in a .env file';
-  return /^.{1,255}\.(?:pem|crt|cer|key)$/i.test(text) ? 'it is a path; pass the content of the file, or use loadIdentity' : undefined;
+  if (label === 'PKCS7')
+    return `it is a PKCS#7 bundle; convert it with: openssl pkcs7 -print_certs -in ${file} -out cert.pem`;
+  if (label !== undefined)
+    return `it has a block "${label}"; check that it is the right file, and that cert and key are not swapped`;
+  if (text.includes('-----BEGIN '))
+    return 'its block has no matching END line; copy all of it, and put it in quotes in a .env file';
+  return /^.{1,255}\.(?:pem|crt|cer|key)$/i.test(text)
+    ? 'it is a path; pass the content of the file, or use loadIdentity'
+    : undefined;
 }
 
 /** What a command in an error message calls the file: its path, or a placeholder if `name` is that of an option. */

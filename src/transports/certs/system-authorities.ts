@@ -4,7 +4,12 @@ import { pemText } from './pem-text.ts';
 
 /** The authorities that `node:tls` trusts without a `ca`, as PEM. */
 export function systemAuthorities(): readonly string[] {
-  return (tls as { getCACertificates?(): string[] }).getCACertificates?.() ?? [...tls.rootCertificates, ...extraAuthorities()];
+  return (
+    (tls as { getCACertificates?(): string[] }).getCACertificates?.() ?? [
+      ...tls.rootCertificates,
+      ...extraAuthorities(),
+    ]
+  );
 }
 
 /** Node.js lists them only since 22.15. */

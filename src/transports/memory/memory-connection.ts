@@ -1,7 +1,14 @@
 import { expectNumber, invalidArgument } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock, Random, ScheduledTask } from '../../base/interfaces/environment.ts';
-import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, Peer } from '../../base/interfaces/transport.ts';
+import type {
+  CloseInfo,
+  Connection,
+  ConnectionHandler,
+  Lane,
+  LaneHandler,
+  Peer,
+} from '../../base/interfaces/transport.ts';
 import { formatAddress, type HostPort } from '../../base/util/address.ts';
 import { Queue } from '../../base/util/lists.ts';
 import { cutCloseReason } from '../checked-options.ts';
@@ -54,14 +61,19 @@ export class MemoryConnection implements Connection, MemorySocket {
 
   setHandler(handler: ConnectionHandler): void {
     this.#handler = handler;
-    if (this.#waiting.length > 0) this.#world.clock.afterInput(() => this.#world.whenAwake(this.address, () => this.#deliverWaiting()));
+    if (this.#waiting.length > 0)
+      this.#world.clock.afterInput(() => this.#world.whenAwake(this.address, () => this.#deliverWaiting()));
   }
 
   openLane(): Lane {
     if (this.isClosed) {
-      throw new RpcError('UNAVAILABLE', `The connection to ${this.peer.address} is closed: ${this.#end?.reason ?? 'its endpoint crashed'}`);
+      throw new RpcError(
+        'UNAVAILABLE',
+        `The connection to ${this.peer.address} is closed: ${this.#end?.reason ?? 'its endpoint crashed'}`,
+      );
     }
-    if (this.#openedLanes >= MAX_LANES) throw new RpcError('RESOURCE_EXHAUSTED', 'The peer allows no more lanes on this connection');
+    if (this.#openedLanes >= MAX_LANES)
+      throw new RpcError('RESOURCE_EXHAUSTED', 'The peer allows no more lanes on this connection');
     this.#openedLanes += 1;
     return new MemoryLane(this);
   }
@@ -147,7 +159,8 @@ export class MemoryConnection implements Connection, MemorySocket {
     this.#release();
     const report = (): void => this.#handler?.onClose(end);
     this.#waiting = end.by === 'local' ? [report] : [...this.#waiting, report];
-    if (this.#handler !== undefined) this.#world.clock.afterInput(() => this.#world.whenAwake(this.address, () => this.#deliverWaiting()));
+    if (this.#handler !== undefined)
+      this.#world.clock.afterInput(() => this.#world.whenAwake(this.address, () => this.#deliverWaiting()));
   }
 
   #release(): void {
@@ -360,7 +373,9 @@ export class MemoryWorld {
   }
 
   isCut(from: string, to: string): boolean {
-    return this.#cuts.some(({ left, right }) => (isNamed(left, from) && isNamed(right, to)) || (isNamed(left, to) && isNamed(right, from)));
+    return this.#cuts.some(
+      ({ left, right }) => (isNamed(left, from) && isNamed(right, to)) || (isNamed(left, to) && isNamed(right, from)),
+    );
   }
 
   partition(left: readonly string[], right: readonly string[]): void {
@@ -412,7 +427,8 @@ export class MemoryWorld {
 
   /** Runs `task` now, or when the host of `address` has thawed. */
   whenAwake(address: string, task: () => void, kind: TaskKind = 'input'): void {
-    if (this.isFrozen(address)) this.#frozen.get(hostOf(address))?.[kind].push(() => this.whenAwake(address, task, kind));
+    if (this.isFrozen(address))
+      this.#frozen.get(hostOf(address))?.[kind].push(() => this.whenAwake(address, task, kind));
     else task();
   }
 }

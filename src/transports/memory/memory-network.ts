@@ -1,5 +1,12 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import type { Clock, DatagramNetwork, DatagramSocket, NameResolver, Random, ServiceRecord } from '../../base/interfaces/environment.ts';
+import type {
+  Clock,
+  DatagramNetwork,
+  DatagramSocket,
+  NameResolver,
+  Random,
+  ServiceRecord,
+} from '../../base/interfaces/environment.ts';
 import type { PeerCertificate, Transport } from '../../base/interfaces/transport.ts';
 import { parseAddress } from '../../base/util/address.ts';
 import { withoutUndefined } from '../../base/util/allow-undefined.ts';
@@ -72,11 +79,15 @@ export function createMemoryNetwork(options: MemoryNetworkOptions): MemoryNetwor
   return {
     names,
     hosts: world,
-    transport: ({ host = DEFAULT_HOST, certificate } = {}) => memoryTransport(world, host, certificate && completeCertificate(certificate)),
+    transport: ({ host = DEFAULT_HOST, certificate } = {}) =>
+      memoryTransport(world, host, certificate && completeCertificate(certificate)),
     datagrams: ({ host = DEFAULT_HOST } = {}) => ({
       names,
       bind: async (address, onMessage) => {
-        const socket = new MemoryDatagramSocket(world, world.chooseAddress(expectAddress(address, 0)), { host, onMessage });
+        const socket = new MemoryDatagramSocket(world, world.chooseAddress(expectAddress(address, 0)), {
+          host,
+          onMessage,
+        });
         world.bind(socket);
         return socket;
       },
@@ -88,7 +99,9 @@ export function createMemoryNetwork(options: MemoryNetworkOptions): MemoryNetwor
   };
 }
 
-function completeCertificate(certificate: Pick<PeerCertificate, 'commonName'> & Partial<PeerCertificate>): PeerCertificate {
+function completeCertificate(
+  certificate: Pick<PeerCertificate, 'commonName'> & Partial<PeerCertificate>,
+): PeerCertificate {
   return {
     subjectNames: [`DNS:${certificate.commonName}`, `URI:${nodeName(ANY_NODE)}`],
     fingerprint256: `memory:${certificate.commonName}`,
@@ -129,7 +142,8 @@ class MemoryDatagramSocket implements DatagramSocket, MemorySocket {
       const copy = Uint8Array.prototype.slice.call(bytes);
       this.#world.later(this.#world.drawDelayMs(), () => {
         const receiver = this.#world.find(to);
-        if (!(receiver instanceof MemoryDatagramSocket) || !receiver.#isOpen || this.#world.isCut(this.#from, to)) return;
+        if (!(receiver instanceof MemoryDatagramSocket) || !receiver.#isOpen || this.#world.isCut(this.#from, to))
+          return;
         this.#world.whenAwake(to, () => receiver.#isOpen && receiver.#options.onMessage(copy, this.#from));
       });
     }
@@ -180,7 +194,8 @@ export class MemoryNames implements NameResolver {
   async #answer<T>(name: string, found: readonly T[] | RpcError): Promise<readonly T[]> {
     this.questions++;
     if (found instanceof RpcError) throw found;
-    if (found.length === 0) throw new RpcError('UNAVAILABLE', `${name} has no record: set one in the network's names`, { notTaken: true });
+    if (found.length === 0)
+      throw new RpcError('UNAVAILABLE', `${name} has no record: set one in the network's names`, { notTaken: true });
     return found;
   }
 }

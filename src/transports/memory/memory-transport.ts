@@ -11,7 +11,12 @@ import type {
 } from '../../base/interfaces/transport.ts';
 import { formatAddress } from '../../base/util/address.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
-import { DEFAULT_CONNECT_TIMEOUT_MS, DEFAULT_IDLE_TIMEOUT_MS, DEFAULT_MAX_CONNECTIONS, expectAddress } from '../checked-options.ts';
+import {
+  DEFAULT_CONNECT_TIMEOUT_MS,
+  DEFAULT_IDLE_TIMEOUT_MS,
+  DEFAULT_MAX_CONNECTIONS,
+  expectAddress,
+} from '../checked-options.ts';
 import { canonicalAddress, MemoryConnection, type MemorySocket, type MemoryWorld } from './memory-connection.ts';
 
 /** The transport of one endpoint of a memory network. */
@@ -135,12 +140,18 @@ class MemoryListener implements Listener, MemorySocket {
       return new RpcError('FAILED_PRECONDITION', `${to} does not speak ${wanted.alpn} (${hint}`);
     }
     if (clientAuth === 'require' && shown === undefined)
-      return new RpcError('UNAUTHENTICATED', `${to} wants a client certificate; give one to transport({ certificate })`);
+      return new RpcError(
+        'UNAUTHENTICATED',
+        `${to} wants a client certificate; give one to transport({ certificate })`,
+      );
     if (this.#connections.size >= maxConnections) {
       const reason = `The server ${to} has reached its limit of ${maxConnections} connections`;
       return new RpcError('UNAVAILABLE', reason, { notTaken: true });
     }
-    const idleTimeoutMs = Math.min(options.idleTimeoutMs ?? DEFAULT_IDLE_TIMEOUT_MS, wanted.idleTimeoutMs ?? DEFAULT_IDLE_TIMEOUT_MS);
+    const idleTimeoutMs = Math.min(
+      options.idleTimeoutMs ?? DEFAULT_IDLE_TIMEOUT_MS,
+      wanted.idleTimeoutMs ?? DEFAULT_IDLE_TIMEOUT_MS,
+    );
     const client = new MemoryConnection(this.#world, { address: from, peer: peerOf(to, certificate), idleTimeoutMs });
     const server = new MemoryConnection(this.#world, {
       address: to,

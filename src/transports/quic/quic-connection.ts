@@ -1,5 +1,13 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import type { CloseInfo, Connection, ConnectionHandler, Lane, LaneHandler, MemoryLender, Peer } from '../../base/interfaces/transport.ts';
+import type {
+  CloseInfo,
+  Connection,
+  ConnectionHandler,
+  Lane,
+  LaneHandler,
+  MemoryLender,
+  Peer,
+} from '../../base/interfaces/transport.ts';
 import { cutCloseReason } from '../checked-options.ts';
 import { nextTick } from '../next-tick.ts';
 import type { EngineConnection, EngineEnd, EngineLane, QuicSocket } from './quic-engine.ts';
@@ -48,7 +56,8 @@ export class QuicConnection implements Connection, EngineConnection {
   }
 
   openLane(): Lane {
-    if (this.#end !== undefined) throw new RpcError('UNAVAILABLE', `The connection to ${this.peer.address} is closed: ${this.#end.reason}`);
+    if (this.#end !== undefined)
+      throw new RpcError('UNAVAILABLE', `The connection to ${this.peer.address} is closed: ${this.#end.reason}`);
     const id = this.#socket.newId();
     if (!this.#socket.engine.openLane(this.id, id)) throw tooManyLanes();
     return this.#addLane(id);

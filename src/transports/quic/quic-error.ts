@@ -42,12 +42,16 @@ export function handshakeError(end: EngineEnd, target: DialTarget): RpcError {
       `${address} does not speak ${alpn} (no common ALPN protocol); check the port and the version there`,
     );
   // An observer of the first packet can forge an alert of the server. Its verdict on our certificate comes after the handshake.
-  if (end.by === 2 && isTlsCode(code)) return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explainAlert(code, target)}`);
+  if (end.by === 2 && isTlsCode(code))
+    return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explainAlert(code, target)}`);
   return new RpcError('UNAVAILABLE', `Cannot connect to ${address} with QUIC: ${describe(end)}`, { notTaken: true });
 }
 
 /** The engine takes fewer kinds of certificates than Node.js, which has checked the certificate and its key before. */
-export function identityError(cause: unknown, code: 'INVALID_ARGUMENT' | 'FAILED_PRECONDITION' = 'INVALID_ARGUMENT'): RpcError {
+export function identityError(
+  cause: unknown,
+  code: 'INVALID_ARGUMENT' | 'FAILED_PRECONDITION' = 'INVALID_ARGUMENT',
+): RpcError {
   const message = `QUIC cannot use the certificate: ${RpcError.from(cause).message}. It must have extensions (version 3). Use a P-256, P-384, Ed25519 or RSA key, or set transport: 'tls'`;
   return new RpcError(code, message, { cause, notTaken: true, details: { reason: CERTIFICATE_UNUSABLE } });
 }
@@ -103,7 +107,8 @@ const CERTIFICATE_UNUSABLE = 'certificateUnusable';
 
 function describe({ by, code, reason }: EngineEnd): string {
   if (by === 3) return reason;
-  if (by === 1 && code === CONNECTION_REFUSED) return 'the server is full; try again later, or raise its maxConnections';
+  if (by === 1 && code === CONNECTION_REFUSED)
+    return 'the server is full; try again later, or raise its maxConnections';
   if (code === HIDDEN_APPLICATION_ERROR) return 'the peer closed the connection during the handshake';
   return `QUIC error ${code}${reason === '' ? '' : `: ${reason}`}`;
 }

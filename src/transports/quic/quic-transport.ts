@@ -1,7 +1,14 @@
 import { createHash } from 'node:crypto';
 import { setImmediate } from 'node:timers';
 import { RpcError } from '../../base/errors/rpc-error.ts';
-import type { Connection, ConnectOptions, Listener, ListenerIdentity, ListenOptions, Transport } from '../../base/interfaces/transport.ts';
+import type {
+  Connection,
+  ConnectOptions,
+  Listener,
+  ListenerIdentity,
+  ListenOptions,
+  Transport,
+} from '../../base/interfaces/transport.ts';
 import { formatAddress } from '../../base/util/address.ts';
 import { Deferred } from '../../base/util/wait.ts';
 import {
@@ -50,7 +57,10 @@ export function quicTransport({ hasFallback = false }: { readonly hasFallback?: 
         signal,
         hint: 'check that the server runs, listens on QUIC (UDP) there, and that no firewall drops UDP',
         connect: (ip, port, attemptSignal) =>
-          connectQuic({ ip, port, address, options: checked, sessions, hasFallback, onEarly: options.onEarly }, attemptSignal),
+          connectQuic(
+            { ip, port, address, options: checked, sessions, hasFallback, onEarly: options.onEarly },
+            attemptSignal,
+          ),
       });
     },
   };
@@ -87,7 +97,12 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
     formatAddress(ip, port),
   );
   const serve = (given: typeof checked): void =>
-    socket.engine.serve({ ...given, pins: given.ca ? pinsOf(given.ca) : [], mtu: mtuOf(ip), maxBufferedBytes: options.maxBufferedBytes });
+    socket.engine.serve({
+      ...given,
+      pins: given.ca ? pinsOf(given.ca) : [],
+      mtu: mtuOf(ip),
+      maxBufferedBytes: options.maxBufferedBytes,
+    });
   try {
     serve(checked);
   } catch (cause) {
@@ -146,12 +161,19 @@ async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Conne
   const { socket } = client;
   const resolved = formatAddress(ip, port);
   const id = socket.newId();
-  const connection = new QuicConnection(socket, { id, peer: { address: resolved }, onEnded: () => client.release(), onEarly });
+  const connection = new QuicConnection(socket, {
+    id,
+    peer: { address: resolved },
+    onEnded: () => client.release(),
+    onEarly,
+  });
   const outcome = new Deferred<EngineEnd | number>();
   connection.onHandshake = outcome.resolve;
   const onAbort = (): void => outcome.reject(new RpcError('CANCELLED', 'The attempt was aborted', { notTaken: true }));
   signal.addEventListener('abort', onAbort);
-  const stopWatching = hasFallback ? watchForClosedPort({ host: ip, port }, () => outcome.resolve(CLOSED_PORT)) : undefined;
+  const stopWatching = hasFallback
+    ? watchForClosedPort({ host: ip, port }, () => outcome.resolve(CLOSED_PORT))
+    : undefined;
   try {
     const session = sessions.with(resolved, options);
     socket.engine.connect(id, session.identity, LOOPBACKS[ip] ?? ip, port, serverName);

@@ -34,11 +34,15 @@ export class CloseRecordCodec {
     if (!this.#beginsWithRecord(bytes)) return undefined;
     const code = bytes.readUInt32LE(MARK_BYTES);
     const reason = cutCloseReason(bytes.toString('utf8', MARK_BYTES + 4));
-    return code === CERTIFICATE_REFUSED ? { code: 0, reason, by: 'remote', isTlsRefusal: true } : { code, reason, by: 'remote' };
+    return code === CERTIFICATE_REFUSED
+      ? { code: 0, reason, by: 'remote', isTlsRefusal: true }
+      : { code, reason, by: 'remote' };
   }
 
   #beginsWithRecord(bytes: Buffer): boolean {
-    return bytes[0] === this.#mark[0] && bytes.length >= MARK_BYTES + 4 && this.#mark.equals(bytes.subarray(0, MARK_BYTES));
+    return (
+      bytes[0] === this.#mark[0] && bytes.length >= MARK_BYTES + 4 && this.#mark.equals(bytes.subarray(0, MARK_BYTES))
+    );
   }
 }
 

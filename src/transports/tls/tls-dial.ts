@@ -1,7 +1,14 @@
 import { X509Certificate } from 'node:crypto';
 import { isIP, type OnReadOpts } from 'node:net';
 import { performance } from 'node:perf_hooks';
-import { type ConnectionOptions, checkServerIdentity, connect, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
+import {
+  type ConnectionOptions,
+  checkServerIdentity,
+  connect,
+  createSecureContext,
+  type SecureContext,
+  type TLSSocket,
+} from 'node:tls';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Connection, ConnectOptions } from '../../base/interfaces/transport.ts';
 import { formatAddress } from '../../base/util/address.ts';
@@ -38,7 +45,14 @@ export interface TlsDialOptions {
  * @throws RpcError `UNAVAILABLE` when nothing responds, `UNAUTHENTICATED` when either side rejects the other's certificate, `FAILED_PRECONDITION` when the server does
  *   not speak TLS 1.3 or the protocol, `CANCELLED` when the signal aborts, `INVALID_ARGUMENT` for a wrong option or address.
  */
-export async function dialTls({ address, options, tickets, contexts, identities, signal }: TlsDialOptions): Promise<Connection> {
+export async function dialTls({
+  address,
+  options,
+  tickets,
+  contexts,
+  identities,
+  signal,
+}: TlsDialOptions): Promise<Connection> {
   const checked = checkConnectOptions(options, identities);
   return connectToHost({
     address,
@@ -46,7 +60,8 @@ export async function dialTls({ address, options, tickets, contexts, identities,
     timeoutMs: checked.connectTimeoutMs,
     signal,
     hint: 'check that the server runs, listens on TLS (TCP) there, and that no firewall drops its packets',
-    connect: (ip, port, attemptSignal) => new TlsAttempt({ ip, port, address, options: checked, tickets, contexts }).run(attemptSignal),
+    connect: (ip, port, attemptSignal) =>
+      new TlsAttempt({ ip, port, address, options: checked, tickets, contexts }).run(attemptSignal),
   });
 }
 
@@ -73,7 +88,12 @@ class TlsAttempt {
     this.#attempt = attempt;
     const { ip, port, options, tickets } = attempt;
     this.#resolved = formatAddress(ip, port);
-    this.#slot = tickets.slot({ address: this.#resolved, serverName: options.serverName, alpn: options.alpn, identity: options.identity });
+    this.#slot = tickets.slot({
+      address: this.#resolved,
+      serverName: options.serverName,
+      alpn: options.alpn,
+      identity: options.identity,
+    });
     this.#offered = tickets.find(this.#slot);
   }
 
@@ -147,13 +167,22 @@ class TlsAttempt {
   #target(): TlsTarget {
     const { address, options } = this.#attempt;
     const { serverName, alpn, trust } = options;
-    return { address: this.#resolved === address ? address : `${address} (${this.#resolved})`, serverName, alpn, trust };
+    return {
+      address: this.#resolved === address ? address : `${address} (${this.#resolved})`,
+      serverName,
+      alpn,
+      trust,
+    };
   }
 }
 
 function checkedServerOf(socket: TLSSocket): CheckedServer {
   const shown = certificateOf(socket);
-  return { certificate: shown && toPeerCertificate(shown), validToMs: Date.parse(shown?.validTo ?? ''), checkedAt: performance.now() };
+  return {
+    certificate: shown && toPeerCertificate(shown),
+    validToMs: Date.parse(shown?.validTo ?? ''),
+    checkedAt: performance.now(),
+  };
 }
 
 /**

@@ -19,19 +19,26 @@ export function tlsDialError(cause: Error | undefined, target: TlsTarget): RpcEr
   const options = cause === undefined ? {} : { cause };
   if (code === 'ECONNREFUSED') {
     const hint = 'check that the server runs and listens on TLS (TCP) there';
-    return new RpcError('UNAVAILABLE', `${address} refused the connection: nothing listens there; ${hint}`, { ...options, notTaken: true });
+    return new RpcError('UNAVAILABLE', `${address} refused the connection: nothing listens there; ${hint}`, {
+      ...options,
+      notTaken: true,
+    });
   }
   if (isAlpnRefusal(code)) return noCommonProtocol(target, cause);
   if (NOT_TLS.has(code)) {
     return new RpcError('FAILED_PRECONDITION', `${address} does not speak TLS 1.3 (${code}); check the port`, options);
   }
   const explained = explainCertificate(cause, target) ?? explainAlert(code);
-  if (explained !== undefined) return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explained}`, options);
+  if (explained !== undefined)
+    return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explained}`, options);
   if (cause === undefined || code === 'ECONNRESET' || code === 'EPIPE') {
     const reason = 'the server closed the connection during the handshake';
     return new RpcError('UNAVAILABLE', `Connecting to ${address} failed: ${reason}`, { ...options, notTaken: true });
   }
-  return new RpcError('UNAVAILABLE', `Connecting to ${address} failed: ${cause.message}`, { ...options, notTaken: true });
+  return new RpcError('UNAVAILABLE', `Connecting to ${address} failed: ${cause.message}`, {
+    ...options,
+    notTaken: true,
+  });
 }
 
 /** Returns the error for a server that only offers other protocols. */
@@ -47,9 +54,11 @@ export function noCommonProtocol({ address, alpn }: TlsTarget, cause?: Error): R
 export function toLossInfo(cause: Error | undefined): CloseInfo {
   const code = codeOf(cause);
   const alert = explainAlert(code);
-  if (alert !== undefined) return { code: 0, reason: `the peer rejected the TLS handshake: ${alert}`, by: 'remote', isTlsRefusal: true };
+  if (alert !== undefined)
+    return { code: 0, reason: `the peer rejected the TLS handshake: ${alert}`, by: 'remote', isTlsRefusal: true };
   if (cause === undefined) return { code: 0, reason: 'the peer closed the connection without a reason', by: 'network' };
-  if (code === 'ECONNRESET' || code === 'EPIPE') return { code: 0, reason: `the peer reset the connection (${code})`, by: 'network' };
+  if (code === 'ECONNRESET' || code === 'EPIPE')
+    return { code: 0, reason: `the peer reset the connection (${code})`, by: 'network' };
   return { code: 0, reason: `the connection failed: ${cause.message}`, by: 'network' };
 }
 
@@ -68,9 +77,13 @@ export function describeRefusal(problem: string | undefined): string {
 function explainCertificate(cause: Error | undefined, { serverName, trust }: TlsTarget): string | undefined {
   const code = codeOf(cause);
   if (UNKNOWN_AUTHORITY.has(code)) return `the server's certificate is not signed by ${trust} (unknown authority)`;
-  if (EXPIRED.has(code)) return "the server's certificate has expired or is not valid yet; renew it, and check both clocks";
+  if (EXPIRED.has(code))
+    return "the server's certificate has expired or is not valid yet; renew it, and check both clocks";
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
-    return missingName(serverName, (cause as { readonly cert?: { readonly subjectaltname?: string } }).cert?.subjectaltname);
+    return missingName(
+      serverName,
+      (cause as { readonly cert?: { readonly subjectaltname?: string } }).cert?.subjectaltname,
+    );
   if (code === 'INVALID_PURPOSE') return wrongPurpose('server');
   if (VERIFICATION.test(code)) return `the server's certificate was not accepted (${code})`;
   return undefined;
@@ -94,7 +107,8 @@ function codeOf(cause: Error | undefined): string {
 }
 
 const CERTIFICATE_REQUIRED = 'a client certificate is required, but none was sent; set cert and key';
-const CHECK_OWN_CERTIFICATE = 'check that your certificate has not expired and is signed by an authority that the peer trusts';
+const CHECK_OWN_CERTIFICATE =
+  'check that your certificate has not expired and is signed by an authority that the peer trusts';
 
 /** Codes of OpenSSL's verification as Node.js names them. */
 const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([

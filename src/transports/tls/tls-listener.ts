@@ -1,7 +1,14 @@
 import type { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { clearTimeout, setTimeout } from 'node:timers';
-import { createSecureContext, createServer, type SecureContext, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls';
+import {
+  createSecureContext,
+  createServer,
+  type SecureContext,
+  type SecureContextOptions,
+  type Server,
+  type TLSSocket,
+} from 'node:tls';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Connection, Listener, ListenerIdentity, ListenOptions, Peer } from '../../base/interfaces/transport.ts';
 import { formatAddress } from '../../base/util/address.ts';
@@ -108,7 +115,8 @@ class TlsListener implements Listener {
 
   async start({ host, port, reusePort, exclusive }: TcpPort): Promise<void> {
     const bound = new Deferred<void>();
-    const onError = (error: Error): void => bound.reject(bindError(error, { address: formatAddress(host, port), protocol: 'TCP' }));
+    const onError = (error: Error): void =>
+      bound.reject(bindError(error, { address: formatAddress(host, port), protocol: 'TCP' }));
     this.#server.once('error', onError);
     this.#server.listen({ host, port, reusePort, exclusive, backlog: BACKLOG }, () => bound.resolve());
     await bound.promise;
@@ -207,7 +215,9 @@ class TlsListener implements Listener {
 function hasBadCertificate(socket: TLSSocket): boolean {
   if (socket.authorized) return false;
   // Node.js also reports this fault for a client without a certificate.
-  return String(socket.authorizationError) !== 'UNABLE_TO_GET_ISSUER_CERT' || socket.getPeerCertificate()?.raw !== undefined;
+  return (
+    String(socket.authorizationError) !== 'UNABLE_TO_GET_ISSUER_CERT' || socket.getPeerCertificate()?.raw !== undefined
+  );
 }
 
 function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions {

@@ -30,5 +30,8 @@ export function tlsTransport(): Transport {
 /** Close records need it. Deno doesn't have it. */
 function expectKeyExport(): void {
   if (typeof TLSSocket.prototype.exportKeyingMaterial === 'function') return;
-  throw new RpcError('FAILED_PRECONDITION', 'This runtime has no TLSSocket.exportKeyingMaterial(), which RpcNet needs. Use Node.js or Bun');
+  throw new RpcError(
+    'FAILED_PRECONDITION',
+    'This runtime has no TLSSocket.exportKeyingMaterial(), which RpcNet needs. Use Node.js or Bun',
+  );
 }

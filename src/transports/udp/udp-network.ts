@@ -45,7 +45,8 @@ async function bindUdp(
   lookups: HostLookups,
 ): Promise<DatagramSocket> {
   const parsed = parseAddress(address);
-  if (parsed === undefined) throw invalidArgument('address', 'host:port with a port from 0 to 65535 ([host]:port for IPv6)', address);
+  if (parsed === undefined)
+    throw invalidArgument('address', 'host:port with a port from 0 to 65535 ([host]:port for IPv6)', address);
   const bound = new Deferred<void>();
   const socket = createSocket({ type: parsed.host.includes(':') ? 'udp6' : 'udp4', lookup: lookUpNamesOnly });
   socket.once('error', (error) => {
@@ -58,7 +59,11 @@ async function bindUdp(
 }
 
 /** The default takes a tick even for an IP address, so a datagram that is sent while the process exits would never leave. */
-function lookUpNamesOnly(host: string, options: LookupOneOptions, done: (error: Error | null, ip: string, family: number) => void): void {
+function lookUpNamesOnly(
+  host: string,
+  options: LookupOneOptions,
+  done: (error: Error | null, ip: string, family: number) => void,
+): void {
   const family = isIP(host);
   if (family === 0) lookup(host, options, done);
   else done(null, host, family);
@@ -212,7 +217,11 @@ export class HostLookups {
 
   #keep(host: string, entry: Entry): void {
     this.#neverFound.delete(host);
-    keepRecent(entry.addresses.length > 0 ? this.#found : this.#neverFound, { key: host, value: entry, limit: MAX_NAMES });
+    keepRecent(entry.addresses.length > 0 ? this.#found : this.#neverFound, {
+      key: host,
+      value: entry,
+      limit: MAX_NAMES,
+    });
   }
 
   async #renew(host: string, entry: Entry): Promise<readonly string[]> {

@@ -28,7 +28,11 @@ describe('certificates as people have them', WITH_OPENSSL, () => {
       const identity = { cert: save(good.cert), key: save(good.key), ca: save(ca) };
       for (const transport of ['quic', 'tls'] as const)
         assert.equal(await callOnce({ ...identity, transport }, { ...identity, transport }), 'known');
-      const paths = { certPath: join(folder.path, 'cert'), keyPath: join(folder.path, 'key'), caPath: join(folder.path, 'ca') };
+      const paths = {
+        certPath: join(folder.path, 'cert'),
+        keyPath: join(folder.path, 'key'),
+        caPath: join(folder.path, 'ca'),
+      };
       for (const [part, pem] of Object.entries(identity)) writeFileSync(join(folder.path, part), pem);
       assert.deepEqual(await loadIdentity(paths), { ...good, ca });
     });
@@ -36,7 +40,12 @@ describe('certificates as people have them', WITH_OPENSSL, () => {
 
   it('nodes with a byte order mark and a join token form a cluster', async () => {
     const identity = { cert: `\ufeff${good.cert}`, key: good.key, ca };
-    const node = { identity, joinToken: 'a long secret', server: { logger: SILENT, clientAuth: 'none' }, closeOnSignal: false } as const;
+    const node = {
+      identity,
+      joinToken: 'a long secret',
+      server: { logger: SILENT, clientAuth: 'none' },
+      closeOnSignal: false,
+    } as const;
     await using seed = await joinCluster(node);
     await using worker = await joinCluster({ ...node, seeds: [String(seed.server.address)] });
     assert.equal(worker.cluster.nodes().length, 2);
@@ -85,7 +94,10 @@ describe('certificates as people have them', WITH_OPENSSL, () => {
         callOnce({ ...good, ca, transport }, { ...forServers, ca, transport }),
         /client's certificate.*lacks clientAuth.*openssl/,
       );
-      await assert.rejects(callOnce({ ...forClients, transport }, { ca, transport }), /server's certificate.*lacks serverAuth.*openssl/);
+      await assert.rejects(
+        callOnce({ ...forClients, transport }, { ca, transport }),
+        /server's certificate.*lacks serverAuth.*openssl/,
+      );
       await assert.rejects(
         callOnce({ ...nameless, transport }, { ca, transport }),
         /common name does not count.*subjectAltName=DNS:localhost/,

@@ -14,7 +14,10 @@ describe('the self-signed certificate of the tutorial', WITH_OPENSSL, () => {
   folder.run('req -x509 -key test_key.pem -out twin_cert.pem -days 364 -subj /CN=localhost');
   const others = [
     folder.selfSign('sameName'),
-    folder.selfSign('anyNode', '-addext subjectAltName=DNS:localhost,URI:rpcnet:node:* -addext basicConstraints=CA:FALSE'),
+    folder.selfSign(
+      'anyNode',
+      '-addext subjectAltName=DNS:localhost,URI:rpcnet:node:* -addext basicConstraints=CA:FALSE',
+    ),
     { cert: String(folder.read('twin_cert.pem')), key: shared.key },
   ];
   const refused = { code: 'UNAUTHENTICATED' };
@@ -24,10 +27,16 @@ describe('the self-signed certificate of the tutorial', WITH_OPENSSL, () => {
     const node = { server, closeOnSignal: false } as const;
 
     it(`is trusted as its own authority, or with none, over ${transport}`, async () => {
-      assert.equal(await callOnce({ ...shared, transport }, { ca, transport, serverName: 'elsewhere.example' }), 'anonymous');
+      assert.equal(
+        await callOnce({ ...shared, transport }, { ca, transport, serverName: 'elsewhere.example' }),
+        'anonymous',
+      );
       assert.equal(await callOnce({ ...shared, transport }, { ...shared, transport }), 'known');
       assert.equal(await callOnce({ ...shared, transport, clientAuth: 'require' }, { ...shared, transport }), 'known');
-      assert.equal(await callOnce({ ...shared, ca, transport, clientAuth: 'require' }, { ...shared, ca, transport }), 'known');
+      assert.equal(
+        await callOnce({ ...shared, ca, transport, clientAuth: 'require' }, { ...shared, ca, transport }),
+        'known',
+      );
     });
 
     it(`is trusted whatever purposes it lists, over ${transport}`, async () => {
@@ -39,7 +48,10 @@ describe('the self-signed certificate of the tutorial', WITH_OPENSSL, () => {
       for (const other of others) {
         await assert.rejects(callOnce({ ...other, transport }, { ca, transport }), refused);
         await assert.rejects(callOnce({ ...other, transport }, { ...shared, transport }), refused);
-        await assert.rejects(callOnce({ ...shared, transport, clientAuth: 'require' }, { ...other, ca, transport }), refused);
+        await assert.rejects(
+          callOnce({ ...shared, transport, clientAuth: 'require' }, { ...other, ca, transport }),
+          refused,
+        );
         await assert.rejects(callOnce({ ...shared, ca, transport }, { ...other, ca, transport }), refused);
         assert.equal(await callOnce({ ...shared, transport }, { ...other, ca, transport }), 'anonymous');
       }
@@ -48,7 +60,12 @@ describe('the self-signed certificate of the tutorial', WITH_OPENSSL, () => {
     it(`makes its holders nodes, and lets others call but not join, over ${transport}`, async () => {
       const warnings: string[] = [];
       const logger = { ...SILENT, warn: (message: string) => void warnings.push(message) };
-      await using seed = await joinCluster({ ...node, identity: folder.path, nodeId: 'seed', server: { transport, logger } });
+      await using seed = await joinCluster({
+        ...node,
+        identity: folder.path,
+        nodeId: 'seed',
+        server: { transport, logger },
+      });
       seed.server.registerRaw('who', () => Buffer.from('served'));
       const seeds = [String(seed.server.address)];
       await using _worker = await joinCluster({ ...node, identity: shared, nodeId: 'worker', seeds });
@@ -56,10 +73,14 @@ describe('the self-signed certificate of the tutorial', WITH_OPENSSL, () => {
       await plain.listen('127.0.0.1:0');
       await plain.enableCluster({ nodeId: 'plain', seeds });
       assert.equal(await askWho(String(seed.server.address), { ca, transport }), 'served');
-      for (const identity of others) await assert.rejects(joinCluster({ ...node, identity, tls: { ca }, seeds }), refused);
+      for (const identity of others)
+        await assert.rejects(joinCluster({ ...node, identity, tls: { ca }, seeds }), refused);
       const names = seed.cluster.nodes().map(({ nodeId }) => nodeId);
       assert.deepEqual(names.sort(), ['plain', 'seed', 'worker']);
-      assert.equal(warnings.filter((line) => /self-signed: anyone who has its key can be any node/.test(line)).length, 1);
+      assert.equal(
+        warnings.filter((line) => /self-signed: anyone who has its key can be any node/.test(line)).length,
+        1,
+      );
     });
 
     it(`does not let another one join a server that has no ca, over ${transport}`, async () => {
@@ -95,7 +116,11 @@ describe('the self-signed certificate of the tutorial', WITH_OPENSSL, () => {
     const node = { server: { logger: SILENT }, closeOnSignal: false } as const;
     const issued = folder.issue('node', 'subjectAltName=DNS:localhost,URI:rpcnet:node:*\n');
     await using seed = await joinCluster({ ...node, identity: { ...issued, ca: authority + ca } });
-    const joining = joinCluster({ ...node, identity: { ...shared, ca: authority }, seeds: [String(seed.server.address)] });
+    const joining = joinCluster({
+      ...node,
+      identity: { ...shared, ca: authority },
+      seeds: [String(seed.server.address)],
+    });
     await assert.rejects(joining, { code: 'PERMISSION_DENIED' });
   });
 

@@ -50,7 +50,9 @@ describe('rpcnet certs', () => {
       'Next: give fresh/deep/test_cert.pem and fresh/deep/test_key.pem to servers and fresh/deep/ca_cert.pem to clients as ca.',
     ]);
     assert.deepEqual((await readdir(join(folder, 'fresh/deep'))).sort(), FILES);
-    const [certPath, keyPath, caPath] = ['test_cert.pem', 'test_key.pem', 'ca_cert.pem'].map((name) => join(folder, 'fresh/deep', name));
+    const [certPath, keyPath, caPath] = ['test_cert.pem', 'test_key.pem', 'ca_cert.pem'].map((name) =>
+      join(folder, 'fresh/deep', name),
+    );
     const { cert, ca } = await loadIdentity({ certPath: certPath!, keyPath: keyPath!, caPath: caPath! });
     assert.equal(new X509Certificate(cert).checkIssued(new X509Certificate(ca!)), true);
   });
@@ -108,14 +110,25 @@ describe('rpcnet certs', () => {
 
   it('makes certificates for single nodes and clients, with the authority that is there', async () => {
     await run('certs', '--out', 'own');
-    const { code, stdout } = await run('certs', '--out', 'own', '--node', 'worker-1', '10.0.0.7:61000', '--client', 'alice');
+    const { code, stdout } = await run(
+      'certs',
+      '--out',
+      'own',
+      '--node',
+      'worker-1',
+      '10.0.0.7:61000',
+      '--client',
+      'alice',
+    );
     const names = ['worker-1', '10.0.0.7_61000', 'alice'];
     assert.deepEqual(
       [code, stdout.trimEnd().split('\n')],
       [0, names.flatMap((name) => [`wrote own/${name}_cert.pem`, `wrote own/${name}_key.pem`])],
     );
     const authority = new X509Certificate(await read('own', 'ca_cert.pem'));
-    const [worker, other, alice] = await Promise.all(names.map(async (name) => new X509Certificate(await read('own', `${name}_cert.pem`))));
+    const [worker, other, alice] = await Promise.all(
+      names.map(async (name) => new X509Certificate(await read('own', `${name}_cert.pem`))),
+    );
     for (const certificate of [worker, other, alice]) assert.ok(certificate?.verify(authority.publicKey));
     assert.match(worker?.subjectAltName ?? '', /URI:rpcnet:node:worker-1$/);
     assert.match(other?.subjectAltName ?? '', /URI:rpcnet:node:10\.0\.0\.7:61000$/);
@@ -148,7 +161,10 @@ describe('rpcnet certs', () => {
     { args: ['certs', '--days', '0'], says: 'Expected a whole number of days from 1 to 36500' },
     { args: ['certs', '--days', 'soon'], says: 'Expected a whole number of days from 1 to 36500' },
     { args: ['certs', '--out'], says: 'argument missing' },
-    { args: ['certs', '--out', 'never', '--host', 'no name'], says: 'Expected hosts[0] to be a DNS name or an IP address, got "no name"' },
+    {
+      args: ['certs', '--out', 'never', '--host', 'no name'],
+      says: 'Expected hosts[0] to be a DNS name or an IP address, got "no name"',
+    },
   ];
   for (const { args, says } of mistakes) {
     it(`exits with 2 and one line for: rpcnet ${args.join(' ')}`, async () => {
@@ -163,7 +179,8 @@ describe('rpcnet certs', () => {
   it('prints help and version on standard output', async () => {
     const help = await run('certs', '--help');
     assert.deepEqual([help.code, help.stderr], [0, '']);
-    for (const option of ['--out', '--node', '--client', '--host', '--days', '--force']) assert.ok(help.stdout.includes(option), option);
+    for (const option of ['--out', '--node', '--client', '--host', '--days', '--force'])
+      assert.ok(help.stdout.includes(option), option);
     const version = await run('--version');
     assert.match(version.stdout, /^\d+\.\d+\.\d+/);
   });

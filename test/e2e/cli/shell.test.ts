@@ -43,11 +43,18 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
   });
 
   const run = (...args: readonly string[]): ReturnType<typeof pipe> => pipe(undefined, ...args);
-  const pipe = (input: Buffer | undefined, ...args: readonly string[]): Promise<readonly [code: number, stdout: string, stderr: string]> =>
+  const pipe = (
+    input: Buffer | undefined,
+    ...args: readonly string[]
+  ): Promise<readonly [code: number, stdout: string, stderr: string]> =>
     new Promise((resolve) => {
       const env = { ...process.env, RPCNET_ADDR: address };
-      const child = execFile(process.execPath, [COMMAND, ...args], { cwd: folder, env, timeout: 30_000 }, (error, stdout, stderr) =>
-        resolve([error === null ? 0 : typeof error.code === 'number' ? error.code : -1, stdout, stderr]),
+      const child = execFile(
+        process.execPath,
+        [COMMAND, ...args],
+        { cwd: folder, env, timeout: 30_000 },
+        (error, stdout, stderr) =>
+          resolve([error === null ? 0 : typeof error.code === 'number' ? error.code : -1, stdout, stderr]),
       );
       child.stdin?.end(input);
     });
@@ -85,15 +92,20 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
     // Whether a hint about the processor comes first depends on the machine.
     assert.match(stderr, /^rate>1: it was \d+$/mu);
     assert.equal(code, 1);
-    const [, served] = /duration_seconds_count\{.*GreetingService.greet.*"OK"\} (\d+)/u.exec(metricsText(servers[0])) ?? [];
+    const [, served] =
+      /duration_seconds_count\{.*GreetingService.greet.*"OK"\} (\d+)/u.exec(metricsText(servers[0])) ?? [];
     assert.equal(Number(served), calls);
   });
 
   it('shows the cluster in a browser', async () => {
-    const child = spawn(process.execPath, [COMMAND, 'ui', address, '--port', '0'], { cwd: folder, stdio: ['ignore', 'pipe', 'inherit'] });
+    const child = spawn(process.execPath, [COMMAND, 'ui', address, '--port', '0'], {
+      cwd: folder,
+      stdio: ['ignore', 'pipe', 'inherit'],
+    });
     try {
       const [line] = (await once(child.stdout, 'data')) as [Buffer];
-      const [, url = ''] = /^(http:\/\/127\.0\.0\.1:\d+\/) shows the cluster until you press Ctrl\+C\n$/.exec(String(line)) ?? [];
+      const [, url = ''] =
+        /^(http:\/\/127\.0\.0\.1:\d+\/) shows the cluster until you press Ctrl\+C\n$/.exec(String(line)) ?? [];
       const stream = await fetch(`${url}api/stream`);
       const { value } = (await stream.body?.getReader().read()) ?? {};
       assert.match(Buffer.from(value ?? []).toString(), /^data: \{.*"seenBy":"gateway".*"nodeId":"worker"/);
@@ -104,7 +116,8 @@ describe('rpcnet, beside a cluster of two nodes and the certificates in its fold
   });
 
   it('sends raw lines as they are, and ends at an early answer while its input is open', async () => {
-    const handle = async (lines: AsyncIterable<Uint8Array>): Promise<Uint8Array> => (await lines[Symbol.asyncIterator]().next()).value;
+    const handle = async (lines: AsyncIterable<Uint8Array>): Promise<Uint8Array> =>
+      (await lines[Symbol.asyncIterator]().next()).value;
     servers[0]?.registerMethod({ kind: 'clientStreaming', method: rawMethod('Raw.first', 'clientStreaming'), handle });
     const child = spawn(process.execPath, [COMMAND, 'call', address, 'Raw.first'], { cwd: folder, timeout: 30_000 });
     child.stdin.write(Buffer.from('fffe0a', 'hex'));

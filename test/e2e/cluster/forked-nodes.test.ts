@@ -21,8 +21,14 @@ describe('nodes in workers of node:cluster', () => {
     for (const stop of running.splice(0).reverse()) await stop();
   });
 
-  const startPrimary = (start: ForkedNodeInput['start'], options: Omit<ForkedNodeInput['options'], 'identity'> = {}): Primary => {
-    const child = startScenario('forked-node-process.ts', { start, options: { ...options, identity } } satisfies ForkedNodeInput);
+  const startPrimary = (
+    start: ForkedNodeInput['start'],
+    options: Omit<ForkedNodeInput['options'], 'identity'> = {},
+  ): Primary => {
+    const child = startScenario('forked-node-process.ts', {
+      start,
+      options: { ...options, identity },
+    } satisfies ForkedNodeInput);
     // Its workers end with it.
     running.push(() => child.process.kill('SIGKILL'));
     const warnings: string[] = [];
@@ -66,7 +72,10 @@ describe('nodes in workers of node:cluster', () => {
         assert.equal(await pidAt(address), pid);
         if (HAS_QUIC) assert.equal(await pidAt(address, 'quic'), pid);
       }
-      assert.deepEqual(primary.warnings, HAS_QUIC ? [] : nodes.map(() => 'calls use TLS here, because QUIC is not available'));
+      assert.deepEqual(
+        primary.warnings,
+        HAS_QUIC ? [] : nodes.map(() => 'calls use TLS here, because QUIC is not available'),
+      );
     });
 
   for (const start of ['serveModel', 'exposeServer', 'startGateway'] as const)
@@ -94,7 +103,8 @@ describe('nodes in workers of node:cluster', () => {
     process.kill(old.pid, 'SIGKILL');
     const { pid } = await primary.started();
     assert.equal(await pidAt(listen), pid);
-    const isReady = async (): Promise<boolean> => (await fetch(`http://${admin}/readyz`).catch(() => undefined))?.ok === true;
+    const isReady = async (): Promise<boolean> =>
+      (await fetch(`http://${admin}/readyz`).catch(() => undefined))?.ok === true;
     for (let attempt = 0; !(await isReady()); attempt += 1) {
       assert.ok(attempt < 200, 'the admin port stayed closed');
       await pause(50);

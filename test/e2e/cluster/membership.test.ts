@@ -40,7 +40,9 @@ describe('a cluster over QUIC and UDP', () => {
     b.cluster.removeTag('role');
     await eventually(
       'the tags',
-      () => c.cluster.nodesWithAllTags({ zone: 'eu' }).length === 1 && c.cluster.nodesWithTag('role', 'worker').length === 0,
+      () =>
+        c.cluster.nodesWithAllTags({ zone: 'eu' }).length === 1 &&
+        c.cluster.nodesWithTag('role', 'worker').length === 0,
     );
     assert.equal(b.cluster.getTag('zone'), 'eu');
 
@@ -62,9 +64,13 @@ describe('a cluster over QUIC and UDP', () => {
     const seeds = servers.map((server) => server.address as string);
     const { ClusterMembership } = await import('../../../src/cluster/cluster-membership.ts');
     const clusters = await Promise.all(
-      servers.map((server, i) => ClusterMembership.start(server, udpNetwork(), { nodeId: `n${i}`, seeds, profile: 'local' })),
+      servers.map((server, i) =>
+        ClusterMembership.start(server, udpNetwork(), { nodeId: `n${i}`, seeds, profile: 'local' }),
+      ),
     );
-    await eventually('one view', () => clusters.every((cluster) => cluster.nodes().filter((node) => node.state === 'alive').length === 3));
+    await eventually('one view', () =>
+      clusters.every((cluster) => cluster.nodes().filter((node) => node.state === 'alive').length === 3),
+    );
     // Probes only succeed over one key: nobody is suspected while several rounds pass.
     const probes = (): number => Math.min(...clusters.map((cluster) => cluster.stats().counters.probesSent));
     // A node that stood still while it started probes up to nine times as slowly at first.
@@ -87,10 +93,15 @@ describe('a cluster over QUIC and UDP', () => {
   it('lets nobody read tags or addresses on the gossip port', async () => {
     const packets: Buffer[] = [];
     const a = await nodes.node('a', { network: recording(packets) });
-    const b = await nodes.node('b-with-a-long-name', { seeds: [a.address], tags: { secret: 'tag-to-hide' }, network: recording(packets) });
+    const b = await nodes.node('b-with-a-long-name', {
+      seeds: [a.address],
+      tags: { secret: 'tag-to-hide' },
+      network: recording(packets),
+    });
     await eventually('gossip', () => packets.length > 10 && alive(a).length === 2);
     const all = Buffer.concat(packets).toString('latin1');
-    for (const text of ['tag-to-hide', 'secret', 'b-with-a-long-name', b.address]) assert.ok(!all.includes(text), `${text} is readable`);
+    for (const text of ['tag-to-hide', 'secret', 'b-with-a-long-name', b.address])
+      assert.ok(!all.includes(text), `${text} is readable`);
   });
 
   it('takes no harm from junk on the gossip port', async () => {
@@ -111,8 +122,14 @@ describe('who may do what', () => {
     a.server.registerRaw('T.hello', () => Buffer.from('hello'));
     const client = await Client.connect(a.address, { ca: trust.ca });
     assert.equal(String(await client.callRaw('T.hello', Buffer.alloc(0))), 'hello');
-    const request = { message: { clusterName: 'default', minVersion: 1, maxVersion: 1, self: record('spy') }, security: NOTHING_TO_SHARE };
-    await assert.rejects(client.unary(joinMethod, request), { code: 'PERMISSION_DENIED', message: /client certificate/ });
+    const request = {
+      message: { clusterName: 'default', minVersion: 1, maxVersion: 1, self: record('spy') },
+      security: NOTHING_TO_SHARE,
+    };
+    await assert.rejects(client.unary(joinMethod, request), {
+      code: 'PERMISSION_DENIED',
+      message: /client certificate/,
+    });
     await client.close();
     assert.deepEqual(alive(a), ['a']);
   });
@@ -124,9 +141,12 @@ describe('who may do what', () => {
     const { cert, key } = stranger;
     await assert.rejects(Client.connect(a.address, { ca: trust.ca, cert, key }), { code: 'UNAUTHENTICATED' });
     await assert.rejects(Client.connect(a.address, { ca: stranger.ca }), { code: 'UNAUTHENTICATED' });
-    await assert.rejects(nodes.node('b', { seeds: [a.address], joinTimeoutMs: 5_000, server: { cert, key, ca: stranger.ca } }), {
-      code: 'UNAUTHENTICATED',
-    });
+    await assert.rejects(
+      nodes.node('b', { seeds: [a.address], joinTimeoutMs: 5_000, server: { cert, key, ca: stranger.ca } }),
+      {
+        code: 'UNAUTHENTICATED',
+      },
+    );
     assert.deepEqual(alive(a), ['a']);
   });
 
@@ -198,7 +218,15 @@ function alive(node: TestNode): string[] {
 }
 
 function record(nodeId: string): Parameters<typeof joinMethod.request.encode>[0]['message']['self'] {
-  return { nodeId, epoch: 1, incarnation: 0, state: 'alive', address: '127.0.0.1:1', gossipAddress: '127.0.0.1:2', tags: {} };
+  return {
+    nodeId,
+    epoch: 1,
+    incarnation: 0,
+    state: 'alive',
+    address: '127.0.0.1:1',
+    gossipAddress: '127.0.0.1:2',
+    tags: {},
+  };
 }
 
 function recording(packets: Buffer[]): DatagramNetwork {

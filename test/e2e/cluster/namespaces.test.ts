@@ -40,10 +40,13 @@ describe('nodes in network namespaces', { skip, concurrency: true }, () => {
     it('find each other and see the tags of all', async () => {
       await cluster.oneView('all see all');
       for (const { nodes } of await cluster.reports())
-        for (const { nodeId, tags } of nodes) assert.equal(tags.host, cluster.network.ip(Number(nodeId.slice('node-'.length))));
+        for (const { nodeId, tags } of nodes)
+          assert.equal(tags.host, cluster.network.ip(Number(nodeId.slice('node-'.length))));
       await cluster.report(4, { kind: 'setTag', key: 'zone', value: 'eu' });
       await cluster.eventually('the new tag is seen by all', async () => {
-        const seen = (await cluster.reports()).map(({ nodes }) => nodes.find(({ nodeId }) => nodeId === 'node-4')?.tags.zone);
+        const seen = (await cluster.reports()).map(
+          ({ nodes }) => nodes.find(({ nodeId }) => nodeId === 'node-4')?.tags.zone,
+        );
         return seen.every((zone) => zone === 'eu') ? undefined : seen.join();
       });
     });
@@ -52,7 +55,11 @@ describe('nodes in network namespaces', { skip, concurrency: true }, () => {
       await sleep(2 * OPTIONS.tuning.partitionGraceMs);
       const marks = await cluster.marks();
       cluster.network.setLink(4, false);
-      await cluster.told('the others find it failed', { nodes: cluster.others(4), marks, event: { kind: 'nodeFailed', nodeId: 'node-4' } });
+      await cluster.told('the others find it failed', {
+        nodes: cluster.others(4),
+        marks,
+        event: { kind: 'nodeFailed', nodeId: 'node-4' },
+      });
       const lost = { nodes: [4], marks, event: { kind: 'partitionDetected', isMinority: true } } as const;
       await cluster.told('it finds itself cut off', lost);
       assert.deepEqual(await failedSince(cluster, marks, cluster.others(4)), ['node-4'], 'nobody else was accused');
@@ -69,7 +76,11 @@ describe('nodes in network namespaces', { skip, concurrency: true }, () => {
     it('find a node failed that hears everything and is heard by nobody, and nobody else', async () => {
       const marks = await cluster.marks();
       for (const other of cluster.others(3)) cluster.network.cutOneWay(3, other);
-      await cluster.told('the others find it failed', { nodes: cluster.others(3), marks, event: { kind: 'nodeFailed', nodeId: 'node-3' } });
+      await cluster.told('the others find it failed', {
+        nodes: cluster.others(3),
+        marks,
+        event: { kind: 'nodeFailed', nodeId: 'node-3' },
+      });
       assert.deepEqual(await failedSince(cluster, marks, cluster.others(3)), ['node-3']);
       for (const other of cluster.others(3)) cluster.network.mendOneWay(3, other);
       await cluster.oneView('all see all again');
@@ -119,7 +130,11 @@ describe('nodes in network namespaces', { skip, concurrency: true }, () => {
       await cluster.told('the smaller part is healed', { nodes: [3, 4], marks, event: { kind: 'partitionHealed' } });
       for (const node of large)
         for (const nodeId of ['node-3', 'node-4'])
-          await cluster.told('the larger part has them back', { nodes: [node], marks, event: { kind: 'nodeRecovered', nodeId } });
+          await cluster.told('the larger part has them back', {
+            nodes: [node],
+            marks,
+            event: { kind: 'nodeRecovered', nodeId },
+          });
     });
   });
 });

@@ -90,12 +90,18 @@ describe('a process that has joined and gets a signal', { skip: process.platform
 });
 
 describe('callers that call process.exit()', () => {
-  it('have left, right after the join and from a listener, and cost no quorum', { timeout: 3 * PATIENCE_MS }, async (t) => {
+  it('have left, right after the join and from a listener, and cost no quorum', {
+    timeout: 3 * PATIENCE_MS,
+  }, async (t) => {
     const { cluster, start } = await startWorker(t);
     const listening = start('exitInListener');
     await listening.nextMessage(PATIENCE_MS);
     const children = [listening, start('exit', { nodeId: 'b' }), start('exit', { nodeId: 'c', closeOnSignal: false })];
-    await using _news = await joinCluster({ identity, seeds: [cluster.nodes()[0]?.address ?? ''], closeOnSignal: false });
+    await using _news = await joinCluster({
+      identity,
+      seeds: [cluster.nodes()[0]?.address ?? ''],
+      closeOnSignal: false,
+    });
     for (const child of children) assert.equal((await child.exit(PATIENCE_MS)).code, 3);
     const states = () => ['a', 'b', 'c'].map((nodeId) => cluster.node(nodeId)?.state);
     while (states().some((state) => state === 'alive' || state === 'suspect')) await sleep(20);
@@ -110,7 +116,12 @@ async function startWorker(t: TestContext) {
   worker.server.registerRaw('Work.hang', () => new Promise(() => undefined));
   const start = (program: string, options: JoinOptions = {}) => {
     // A program that waited for its grace period would outlast the test.
-    const common = { identity, nodeId: 'a', seeds: [worker.server.address], closeOnSignal: { graceMs: 10 * PATIENCE_MS } };
+    const common = {
+      identity,
+      nodeId: 'a',
+      seeds: [worker.server.address],
+      closeOnSignal: { graceMs: 10 * PATIENCE_MS },
+    };
     const child = startScenario('guest-process.ts', { program, ...common, ...options });
     t.after(() => void child.process.kill('SIGKILL'));
     return child;

@@ -11,12 +11,18 @@ const definitions = fileURLToPath(new URL('../../golden/codegen/definitions', im
 
 /** How a project resolves modules, and how its definitions must then end their imports. */
 const SETTINGS = {
-  nodenext: { ending: '.js', options: { module: 'nodenext', moduleResolution: 'nodenext', rewriteRelativeImportExtensions: false } },
+  nodenext: {
+    ending: '.js',
+    options: { module: 'nodenext', moduleResolution: 'nodenext', rewriteRelativeImportExtensions: false },
+  },
   'nodenext with .ts': {
     ending: '.ts',
     options: { module: 'nodenext', moduleResolution: 'nodenext', rewriteRelativeImportExtensions: true },
   },
-  bundler: { ending: '', options: { module: 'esnext', moduleResolution: 'bundler', rewriteRelativeImportExtensions: false } },
+  bundler: {
+    ending: '',
+    options: { module: 'esnext', moduleResolution: 'bundler', rewriteRelativeImportExtensions: false },
+  },
 } as const;
 
 /** A project with the golden definitions, generated as told. */

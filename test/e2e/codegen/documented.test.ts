@@ -10,7 +10,10 @@ import { codeBlocks, REPOSITORY, readDocument, sectionOf } from '../../unit/docs
 const document = readDocument('docs/generator.md');
 const types = readDocument('docs/types.md');
 // The definitions with the types of packages are tried in test/ecosystem.
-const blocks = [...codeBlocks(document, 'ts'), ...codeBlocks(types, 'ts').filter((block) => !/'openai\/|\$inferSelect/u.test(block))];
+const blocks = [
+  ...codeBlocks(document, 'ts'),
+  ...codeBlocks(types, 'ts').filter((block) => !/'openai\/|\$inferSelect/u.test(block)),
+];
 const isDefinition = (block: string): boolean => /\bextends Service\b/u.test(block);
 const [compute = '', ...otherDefinitions] = blocks.filter(isDefinition);
 
@@ -30,7 +33,10 @@ test('a program without the generator compiles, also when it has moved to the ge
   const definition = own.at(-1) ?? '';
   const moved = (program: string): string =>
     program
-      .replace("{ greeting } from './greeting.js'", "{ GreetingClient, greetingService } from './generated/greeting/index.js'")
+      .replace(
+        "{ greeting } from './greeting.js'",
+        "{ GreetingClient, greetingService } from './generated/greeting/index.js'",
+      )
       .replace('greeting.implement(', 'greetingService(')
       .replace('greeting.client(', 'new GreetingClient(');
   const files = {
@@ -64,7 +70,10 @@ test('generating prints what the documentation shows', async () => {
 
 test('an error prints what the documentation shows', async () => {
   const { args, output } = shownCommand('Errors in a definition');
-  const { stderr } = await rpcnetGen(generatorProject({ 'compute.rpc.ts': definitionOf('ComputeService', 'taskId: URL') }), ...args);
+  const { stderr } = await rpcnetGen(
+    generatorProject({ 'compute.rpc.ts': definitionOf('ComputeService', 'taskId: URL') }),
+    ...args,
+  );
   assert.equal(stderr, output);
 });
 
@@ -80,7 +89,10 @@ test('a warning prints what the documentation shows', async () => {
 
 test('a check prints what the documentation shows', async () => {
   const { args, output } = shownCommand('CI');
-  const cwd = generatorProject({ 'compute.rpc.ts': definitionOf('ComputeService'), 'echo.rpc.ts': definitionOf('EchoService') });
+  const cwd = generatorProject({
+    'compute.rpc.ts': definitionOf('ComputeService'),
+    'echo.rpc.ts': definitionOf('EchoService'),
+  });
   await generate({ input: '*.rpc.ts', cwd });
   appendFileSync(join(cwd, 'src/generated/compute/codec.ts'), '// edited\n');
   rmSync(join(cwd, 'echo.rpc.ts'));

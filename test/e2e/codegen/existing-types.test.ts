@@ -84,9 +84,16 @@ declare module 'billing' {
 
 const text = fc.string({ maxLength: 3 });
 const number = fc.integer({ min: -9, max: 9 });
-const record = <T extends object>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }, optional: readonly string[] = []): fc.Arbitrary<unknown> =>
-  fc.record(model, { requiredKeys: Object.keys(model).filter((key) => !optional.includes(key)) as never[], noNullPrototype: true });
-const dictionary = <T>(values: fc.Arbitrary<T>) => fc.dictionary(fc.constantFrom('x', 'y', '__proto__'), values, { noNullPrototype: true });
+const record = <T extends object>(
+  model: { [K in keyof T]: fc.Arbitrary<T[K]> },
+  optional: readonly string[] = [],
+): fc.Arbitrary<unknown> =>
+  fc.record(model, {
+    requiredKeys: Object.keys(model).filter((key) => !optional.includes(key)) as never[],
+    noNullPrototype: true,
+  });
+const dictionary = <T>(values: fc.Arbitrary<T>) =>
+  fc.dictionary(fc.constantFrom('x', 'y', '__proto__'), values, { noNullPrototype: true });
 const few = <T>(items: fc.Arbitrary<T>) => fc.array(items, { maxLength: 2 });
 const json = fc.oneof(text, number, fc.constant(null), few(number), dictionary(text));
 const { tree, figure, node } = fc.letrec((tie) => ({
@@ -100,7 +107,9 @@ const { tree, figure, node } = fc.letrec((tie) => ({
 }));
 const chat = record({
   version: fc.constant('2.0'),
-  choices: few(record({ usage: record({ tokens: number }), index: number, error: record({ code: number }) }, ['error'])),
+  choices: few(
+    record({ usage: record({ tokens: number }), index: number, error: record({ code: number }) }, ['error']),
+  ),
   hidden: record({ level: fc.constantFrom(0, 5, 6), id: text }),
 });
 const open = fc
@@ -127,13 +136,23 @@ const TYPES: readonly (readonly [type: string, values: fc.Arbitrary<unknown>, wr
   ['Role | Flags', fc.constantFrom('admin', 'user', 1, 2, 3), 4, ''],
   ['Partial<Record<Role, number>>', record({ admin: number, user: number }, ['admin', 'user']), { user: '' }, '.user'],
   ['(typeof Color)[keyof typeof Color]', fc.constantFrom('red', 'green'), 'Red', ''],
-  ["Exclude<(typeof TONES)[number] | keyof typeof commands, 'stop'>", fc.constantFrom('warm', 'cold', 'start'), 'stop', ''],
+  [
+    "Exclude<(typeof TONES)[number] | keyof typeof commands, 'stop'>",
+    fc.constantFrom('warm', 'cold', 'start'),
+    'stop',
+    '',
+  ],
   [['`user_$', '{number}`'].join(''), number.map((id) => `user_${id}`), 'user_x', ''],
   ['Tree', tree, { a: [1, { b: true }] }, '.a[1].b'],
   ['Open', open, { id: 1, more: 1 }, '.id'],
   ['Counts', record({ total: number, other: number }, ['other']), { total: 1, other: 'a' }, '.other'],
   ['Content[]', few(content), [{ text: 'a' }, { text: 1 }], '[1].text'],
-  ['string | string[] | number[] | number[][]', fc.oneof(text, few(text), few(number), few(few(number))), [[1, 'a']], '[0][1]'],
+  [
+    'string | string[] | number[] | number[][]',
+    fc.oneof(text, few(text), few(number), few(few(number))),
+    [[1, 'a']],
+    '[0][1]',
+  ],
   ['Limited', record({ input: fc.oneof(few(text), few(number)) }), { input: ['a', 'long'] }, '.input[1]'],
   ['Change', record({ role: fc.constant('admin'), by: text }), { role: 'user', note: 1 }, '.note'],
   [
@@ -144,8 +163,18 @@ const TYPES: readonly (readonly [type: string, values: fc.Arbitrary<unknown>, wr
   ],
   ['{ a: any; b: object }', record({ a: json, b: dictionary(json) }), [], ''],
   ['Float32Array | string', fc.oneof(floats, text), 1, ''],
-  ['{ ids: BigInt64Array; samples: Int16Array }', record({ ids: fc.bigInt64Array(), samples: fc.int16Array() }), { ids: ['a'] }, '.ids'],
-  ['{ vector: Float32Array } | { tokens: Uint16Array }', fc.oneof(record({ vector: floats }), record({ tokens: fc.uint16Array() })), 1, ''],
+  [
+    '{ ids: BigInt64Array; samples: Int16Array }',
+    record({ ids: fc.bigInt64Array(), samples: fc.int16Array() }),
+    { ids: ['a'] },
+    '.ids',
+  ],
+  [
+    '{ vector: Float32Array } | { tokens: Uint16Array }',
+    fc.oneof(record({ vector: floats }), record({ tokens: fc.uint16Array() })),
+    1,
+    '',
+  ],
   ['Access', fc.constantFrom(3, 8, 16, 'admin'), 1, ''],
   ['(typeof MORE_TONES)[number]', fc.constantFrom('warm', 'cold', 'dry'), 'wet', ''],
   ['(typeof Frozen)[keyof typeof Frozen]', fc.constantFrom('on', 'off'), 'On', ''],
@@ -194,7 +223,11 @@ export const reason: Reason.Busy = echoError.busy({ by: ids[0] as UserId }).deta
 const cwd = compiledProject(
   {
     'package.json': JSON.stringify({ type: 'module', imports: { '#declared': './declared.js' } }),
-    'node_modules/sdk/package.json': JSON.stringify({ name: 'sdk', type: 'module', exports: { '.': { types: './dist/index.d.ts' } } }),
+    'node_modules/sdk/package.json': JSON.stringify({
+      name: 'sdk',
+      type: 'module',
+      exports: { '.': { types: './dist/index.d.ts' } },
+    }),
     'node_modules/sdk/dist/index.d.ts': PACKAGE,
     'node_modules/sdk/dist/shared.d.ts': "export type Id = string & { __brand: 'id' };",
     ...Object.fromEntries(Object.entries(BILLING).map(([name, content]) => [`node_modules/billing/${name}`, content])),
@@ -208,7 +241,13 @@ const cwd = compiledProject(
 const tsconfig = JSON.parse(readFileSync(join(cwd, 'tsconfig.json'), 'utf8'));
 tsconfig.compilerOptions.paths['@/*'] = ['./shared/*'];
 writeIn(cwd, 'tsconfig.json', JSON.stringify(tsconfig));
-const result = await generate({ cwd, input: 'echo.rpc.ts', output: 'generated', importExtension: 'js', openapi: 'openapi.json' });
+const result = await generate({
+  cwd,
+  input: 'echo.rpc.ts',
+  output: 'generated',
+  importExtension: 'js',
+  openapi: 'openapi.json',
+});
 assert.deepEqual([result.diagnostics, result.warnings], [[], []]);
 
 const output = generatorProject({ 'package.json': '{ "type": "module" }' });
@@ -240,11 +279,21 @@ describe('types that people already have', () => {
       assert.deepEqual(compile(cwd, compiler), []));
 
   it('give the same code again with their lock file', async () => {
-    const again = await generate({ cwd, input: 'echo.rpc.ts', output: 'generated', importExtension: 'js', openapi: 'openapi.json' });
+    const again = await generate({
+      cwd,
+      input: 'echo.rpc.ts',
+      output: 'generated',
+      importExtension: 'js',
+      openapi: 'openapi.json',
+    });
     assert.deepEqual(again.written, []);
   });
 
-  const problemsOf = async (imported: string, type: string, files: Readonly<Record<string, string>>): Promise<string[]> => {
+  const problemsOf = async (
+    imported: string,
+    type: string,
+    files: Readonly<Record<string, string>>,
+  ): Promise<string[]> => {
     const definition = `import type { Service } from 'rpcnet';
 import type ${imported};
 export interface OneService extends Service { m(): Promise<${type}> }`;
@@ -260,10 +309,13 @@ export interface OneService extends Service { m(): Promise<${type}> }`;
   });
 
   it('are refused if their properties are spread over several files', async () => {
-    assert.deepEqual(await problemsOf("Billing from 'billing'", 'Billing.Split', BILLING), ["'Split' is declared in several files"]);
+    assert.deepEqual(await problemsOf("Billing from 'billing'", 'Billing.Split', BILLING), [
+      "'Split' is declared in several files",
+    ]);
   });
 
-  it('are watched, unless they are installed', () => assert.deepEqual(result.sources, ['declared.d.ts', 'echo.rpc.ts', 'shared/own.ts']));
+  it('are watched, unless they are installed', () =>
+    assert.deepEqual(result.sources, ['declared.d.ts', 'echo.rpc.ts', 'shared/own.ts']));
 });
 
 for (const [index, [type, values, wrong, path]] of TYPES.entries()) {
@@ -293,12 +345,20 @@ for (const [index, [type, values, wrong, path]] of TYPES.entries()) {
 
     it('is refused with its path if it is wrong', async () => {
       const expected = `request.value${path}: expected`;
-      await assert.rejects(call(wrong), (error: Error) => error.message.includes(expected) || assert.fail(error.message));
+      await assert.rejects(
+        call(wrong),
+        (error: Error) => error.message.includes(expected) || assert.fail(error.message),
+      );
       const response = await post(wrong);
       const { message } = (await response.json()) as { message: string };
       assert.equal(response.status, 400);
       // The gateway leaves limits to the codec of the server, which names only the innermost place.
-      assert.ok(message.includes(/^Limited|user_/u.test(type) ? `${path.replace('.input', '') || 'value'}: expected` : expected), message);
+      assert.ok(
+        message.includes(
+          /^Limited|user_/u.test(type) ? `${path.replace('.input', '') || 'value'}: expected` : expected,
+        ),
+        message,
+      );
     });
   });
 }

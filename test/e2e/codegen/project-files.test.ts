@@ -5,7 +5,10 @@ import { generate, watchDefinitions } from '../../../src/codegen.ts';
 import { writeIn } from '../../support/generator-project.ts';
 import { deliver, modelProject } from '../../support/model-project.ts';
 
-const packageOf = (name, types) => ({ [`node_modules/${name}/package.json`]: '{}', [`node_modules/${name}/index.d.ts`]: types });
+const packageOf = (name, types) => ({
+  [`node_modules/${name}/package.json`]: '{}',
+  [`node_modules/${name}/index.d.ts`]: types,
+});
 
 /** `columns` compares each column with a global type that it does not import, as drizzle-zod does with `Buffer`. */
 const PACKAGES = {
@@ -53,16 +56,24 @@ for (const typescript of ['typescript', 'typescript-6'])
     it('may be missing in the revision that is compared', async () => {
       const project = projectWith({});
       project.write(MODEL);
-      for (const args of ['init', 'add src', '-c user.name=a -c user.email=a@example.org -c commit.gpgsign=false commit -m a'])
+      for (const args of [
+        'init',
+        'add src',
+        '-c user.name=a -c user.email=a@example.org -c commit.gpgsign=false commit -m a',
+      ])
         execFileSync('git', args.split(' '), { cwd: project.cwd, stdio: 'ignore' });
       writeIn(project.cwd, 'src/server.ts', "import 'payments';");
-      assert.deepEqual(await project.changes(MODEL, { against: 'HEAD' }), ['breaking: Monitor.url changed from json to string']);
+      assert.deepEqual(await project.changes(MODEL, { against: 'HEAD' }), [
+        'breaking: Monitor.url changed from json to string',
+      ]);
     });
   });
 
 describe('a lock file in which 0.4.0 has recorded weaker types', () => {
   it('differs from the corrected layout by breaking changes', async () => {
-    const project = modelProject({ files: { ...PACKAGES, ...SERVER, 'src/shop.rpc.lock.json': JSON.stringify(LOCK_OF_040) } });
+    const project = modelProject({
+      files: { ...PACKAGES, ...SERVER, 'src/shop.rpc.lock.json': JSON.stringify(LOCK_OF_040) },
+    });
     assert.deepEqual(await project.changes(MODEL), [
       'breaking: Monitor.url changed from json to string',
       'breaking: Login.role is a new required field: make it optional',
@@ -72,7 +83,9 @@ describe('a lock file in which 0.4.0 has recorded weaker types', () => {
 
 describe('the files to watch', () => {
   it("are the project's files, without the code that the run generates", async () => {
-    const options = modelProject({ files: { ...PACKAGES, ...SERVER, 'src/generated/prisma.ts': 'export {};' } }).write(MODEL);
+    const options = modelProject({ files: { ...PACKAGES, ...SERVER, 'src/generated/prisma.ts': 'export {};' } }).write(
+      MODEL,
+    );
     await generate(options);
     const { sources } = await generate(options);
     assert.deepEqual(
@@ -83,7 +96,9 @@ describe('the files to watch', () => {
 
   it('include a file that no definition imports, outside of the input folder', { timeout: 60_000 }, async () => {
     const tsconfig = '{ "compilerOptions": { "module": "preserve", "lib": ["es2022"], "types": [] } }';
-    const project = modelProject({ files: { ...PACKAGES, 'tsconfig.json': tsconfig, 'app/main.ts': "import 'payments';" } });
+    const project = modelProject({
+      files: { ...PACKAGES, 'tsconfig.json': tsconfig, 'app/main.ts': "import 'payments';" },
+    });
     const stop = new AbortController();
     const onResult = () => {
       if (project.read('src/shop.rpc.lock.json').includes('role')) stop.abort();

@@ -32,7 +32,11 @@ function npmRun(cwd: string, script: string): { readonly status: number | null; 
   const { status, stdout, stderr, error } = spawnSync('npm', ['run', '--silent', script], {
     cwd,
     encoding: 'utf8',
-    env: { ...process.env, PATH: `${join(process.execPath, '..')}${delimiter}${process.env.PATH}`, npm_config_update_notifier: 'false' },
+    env: {
+      ...process.env,
+      PATH: `${join(process.execPath, '..')}${delimiter}${process.env.PATH}`,
+      npm_config_update_notifier: 'false',
+    },
   });
   assert.ifError(error);
   return { status, output: `${stdout}${stderr}` };
@@ -66,7 +70,11 @@ test('the .mjs configuration of the documentation is one', () => {
   });
   linkCommand(cwd);
   const run = (env: NodeJS.ProcessEnv): readonly string[] =>
-    spawnSync(join(cwd, 'node_modules/.bin/rpcnet-gen'), { cwd, encoding: 'utf8', env: { ...process.env, ...env } }).stdout.split('\n');
+    spawnSync(join(cwd, 'node_modules/.bin/rpcnet-gen'), {
+      cwd,
+      encoding: 'utf8',
+      env: { ...process.env, ...env },
+    }).stdout.split('\n');
   assert.ok(run({ CLIENT: '0' }).includes('src/generated/compute/server.ts'));
   rmSync(join(cwd, 'src'), { recursive: true });
   assert.ok(!run({ CLIENT: '1' }).includes('src/generated/compute/server.ts'));

@@ -9,7 +9,8 @@ import { type AnyJson, chatEvents, readEvents, TOKENS } from '../../support/mock
 const SSE = { 'content-type': 'text/event-stream' };
 const JSON_TYPE = { 'content-type': 'application/json' };
 const json = async (response: Promise<Response>) => (await (await response).json()) as AnyJson;
-const times = <T>(count: number, make: (index: number) => Promise<T>) => Promise.all(Array.from({ length: count }, (_, i) => make(i)));
+const times = <T>(count: number, make: (index: number) => Promise<T>) =>
+  Promise.all(Array.from({ length: count }, (_, i) => make(i)));
 const named = (type: string, more = {}) => `event: ${type}\ndata: ${JSON.stringify({ type, ...more })}\n\n`;
 const moves = (pool: ModelPool) => pool.log.filter((line) => line.includes('moves because'));
 const hang = () => undefined;
@@ -34,7 +35,10 @@ for (const kind of SERVER_KINDS)
       );
       const other = await pool.server('other', { paths });
       assert.deepEqual([(await whole).id, readEvents(await (await stream).text()).text], ['other', TOKENS.join('')]);
-      assert.deepEqual([await Promise.race([job, sleep(1_200, 'still waits')]), other.requests.length], ['still waits', 2]);
+      assert.deepEqual(
+        [await Promise.race([job, sleep(1_200, 'still waits')]), other.requests.length],
+        ['still waits', 2],
+      );
     });
 
     it('does not prefer a fallback because one answer takes long', async (t) => {
@@ -49,7 +53,8 @@ for (const kind of SERVER_KINDS)
       main.override = undefined;
       await until(() => pool.gateways[0]?.node.workers.stats().ejectedWorkers.length === 0);
       const ids = [];
-      for (let index = 0; index < 5; index++) ids.push((await json(pool.chat({ messages: [{ role: 'user', content: `${index}` }] }))).id);
+      for (let index = 0; index < 5; index++)
+        ids.push((await json(pool.chat({ messages: [{ role: 'user', content: `${index}` }] }))).id);
       assert.ok(ids.includes('main'), `${ids}`);
     });
 
@@ -57,7 +62,8 @@ for (const kind of SERVER_KINDS)
       const pool = new ModelPool(t, kind);
       await pool.gateway();
       const servers = await times(2, (index) => pool.server(`server-${index}`));
-      for (let index = 0; index < 40; index++) await json(pool.chat({ messages: [{ role: 'user', content: `${index}` }] }));
+      for (let index = 0; index < 40; index++)
+        await json(pool.chat({ messages: [{ role: 'user', content: `${index}` }] }));
       for (const server of servers) server.tokenMs = 1_200;
       const messages = [{ role: 'user', content: 'word '.repeat(8_000) }];
       const went = new Set();
@@ -108,7 +114,9 @@ for (const kind of SERVER_KINDS)
         }
         const server = await pool.server('a', { paths: ['default', '/jobs'] }, { slots: 1, override });
         for (let round = 0; round < 2; round++) {
-          const responses = await times(12, (i) => (i % 4 === 1 ? pool.post('/jobs', {}) : pool.chat({ stream: i % 4 === 0 })));
+          const responses = await times(12, (i) =>
+            i % 4 === 1 ? pool.post('/jobs', {}) : pool.chat({ stream: i % 4 === 0 }),
+          );
           assert.deepEqual(new Set(responses.map(({ status }) => status)), new Set([200]));
           await sleep(1_200);
         }
@@ -122,7 +130,9 @@ for (const kind of SERVER_KINDS)
       const died = named('error', { error: { type: 'internal_error', message: 'The engine died.' } });
       const ask = async (...bodies: string[]) => {
         for (const server of servers) server.override = (response) => response.writeHead(200, SSE).end(bodies.shift());
-        return (await pool.post('/v1/messages', { model: 'smol', stream: true, messages: [{ role: 'user', content: 'Hi' }] })).text();
+        return (
+          await pool.post('/v1/messages', { model: 'smol', stream: true, messages: [{ role: 'user', content: 'Hi' }] })
+        ).text();
       };
       for (const end of ['', died]) {
         assert.match(await ask(named('content_block_delta') + end), /\w\. Try again later"\}\}\n\n$/);
@@ -157,7 +167,8 @@ for (const kind of SERVER_KINDS)
       ] as const) {
         const models = [model, 'private:1b'].map((name) => ({ name, digest: `digest of ${name}`, size: 5 }));
         const override = (response: ServerResponse, body: AnyJson) =>
-          response.req.url !== '/api/chat' && response.writeHead(200, JSON_TYPE).end(JSON.stringify(body ?? { models, version }));
+          response.req.url !== '/api/chat' &&
+          response.writeHead(200, JSON_TYPE).end(JSON.stringify(body ?? { models, version }));
         await pool.server(
           model[0] as string,
           { capacity: 1, models: [`public-${model[0]}=${model}`] },
@@ -169,7 +180,8 @@ for (const kind of SERVER_KINDS)
       for (const model of ['public-a', 'public-b']) pool.post('/api/chat', { model }).catch(hang);
       assert.equal((await fetch(new URL('/', url), { method: 'HEAD' })).status, 200);
       assert.deepEqual(await get('/api/version'), { version: '0.9.1' });
-      const rows = async (path: string) => (await get(path)).models.map(({ name, digest }: AnyJson) => `${name} ${digest}`).join();
+      const rows = async (path: string) =>
+        (await get(path)).models.map(({ name, digest }: AnyJson) => `${name} ${digest}`).join();
       assert.equal(await rows('/api/ps'), 'public-a digest of a:1b,public-b digest of b:latest');
       assert.match(await rows('/api/tags'), /^public-a digest of a:1b,public-b digest of b:latest,smol [\da-f]{64}$/);
     });
@@ -181,7 +193,8 @@ for (const kind of SERVER_KINDS)
         await pool.server('a', {}, { details: { max_model_len: 8_192 } }),
         await pool.server('b', {}, { details: { meta: { n_ctx: 2_048 } } }),
       ];
-      for (const server of servers) server.override = (response) => response.writeHead(server.name === 'b' ? 200 : 404).end(server.name);
+      for (const server of servers)
+        server.override = (response) => response.writeHead(server.name === 'b' ? 200 : 404).end(server.name);
       for (const send of [
         () => pool.post('/infill', { model: '' }),
         () => pool.post('/completion', {}),
@@ -204,9 +217,17 @@ for (const kind of SERVER_KINDS)
     it('opens a quiet event stream at once, and can still move it before its first byte', async (t) => {
       const pool = new ModelPool(t, kind);
       const { url } = await pool.gateway();
-      const quiet = await pool.server('a', { paths: ['/events'] }, { override: (response) => response.writeHead(200, SSE).flushHeaders() });
+      const quiet = await pool.server(
+        'a',
+        { paths: ['/events'] },
+        { override: (response) => response.writeHead(200, SSE).flushHeaders() },
+      );
       const opened = await fetch(new URL('/events', url), { signal: AbortSignal.timeout(20_000) });
-      await pool.server('b', { paths: ['/events'] }, { override: (response) => response.writeHead(200, SSE).end('data: 1\n\n') });
+      await pool.server(
+        'b',
+        { paths: ['/events'] },
+        { override: (response) => response.writeHead(200, SSE).end('data: 1\n\n') },
+      );
       quiet.kill();
       assert.equal(await opened.text(), 'data: 1\n\n');
     });
@@ -218,7 +239,10 @@ for (const kind of SERVER_KINDS)
       const name = Buffer.from('attachment; filename="上海 Müller.pdf"').toString('latin1');
       const headers = { 'content-disposition': name, 'x-request-id': 'Root=1/2' };
       for (const body of ['{}', '']) await fetch(new URL('/upload', url), { method: 'POST', headers, body });
-      const received = server.requests.map((request) => [request.headers['content-disposition'], request.headers['x-request-id']]);
+      const received = server.requests.map((request) => [
+        request.headers['content-disposition'],
+        request.headers['x-request-id'],
+      ]);
       assert.deepEqual(received, [Object.values(headers), Object.values(headers)]);
     });
 
@@ -226,7 +250,8 @@ for (const kind of SERVER_KINDS)
       const pool = new ModelPool(t, kind);
       await pool.gateway();
       const server = await pool.server('a', { paths: ['default', '/upload'] }, { refusesUnread: true });
-      for (let round = 0; round < 5; round++) assert.match(String((await pool.post('/upload', 'x'.repeat(1e7))).status), /^(?:413|502)$/);
+      for (let round = 0; round < 5; round++)
+        assert.match(String((await pool.post('/upload', 'x'.repeat(1e7))).status), /^(?:413|502)$/);
       server.refusesUnread = false;
       assert.equal((await pool.chat()).status, 200);
     });

@@ -38,9 +38,12 @@ describe('large responses of model servers', () => {
       const pool = new ModelPool(t, kind);
       const { node, url } = await pool.gateway({ workers: { ejectWorkers: false } });
       const server = await pool.server('a');
-      const text = JSON.stringify({ choices: Array.from({ length: 200_000 }, (_, index) => ({ index, tokens: [index] })) });
+      const text = JSON.stringify({
+        choices: Array.from({ length: 200_000 }, (_, index) => ({ index, tokens: [index] })),
+      });
       server.override = (response) => response.end(text);
-      for (const send of [fetch, poolFetch(node)]) assert.ok((await (await send(`${url}/completions`, REQUEST)).text()) === text);
+      for (const send of [fetch, poolFetch(node)])
+        assert.ok((await (await send(`${url}/completions`, REQUEST)).text()) === text);
       server.override = (response) => response.end(text.slice(0, -2));
       assert.match(await errorOf(fetch(`${url}/completions`, REQUEST)), /^502 .*no JSON object/);
     });

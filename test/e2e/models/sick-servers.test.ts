@@ -5,7 +5,13 @@ import { describe, it } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { gzipSync } from 'node:zlib';
 import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from '../../integration/models/pool.ts';
-import { type AnyJson, type MockModelServer, PROMPT_TOKENS, readEvents, TOKENS } from '../../support/mock-model-server.ts';
+import {
+  type AnyJson,
+  type MockModelServer,
+  PROMPT_TOKENS,
+  readEvents,
+  TOKENS,
+} from '../../support/mock-model-server.ts';
 
 const ANSWER = TOKENS.join('');
 const STREAM = { stream: true, stream_options: { include_usage: true } };
@@ -16,17 +22,25 @@ const status =
   (response: ServerResponse) =>
     response.writeHead(code, headers).end(JSON.stringify(ownError(code)));
 const runsOf = (servers: readonly MockModelServer[]) => servers.map(({ requests }) => requests.splice(0).length).sort();
-const times = <T>(count: number, make: (index: number) => Promise<T>) => Promise.all(Array.from({ length: count }, (_, i) => make(i)));
+const times = <T>(count: number, make: (index: number) => Promise<T>) =>
+  Promise.all(Array.from({ length: count }, (_, i) => make(i)));
 
 /** The rows of "When a server dies" in docs/models.md: what a server does in a stream, or in place of a response. */
-const FORMS: Record<string, { inStream?: (response: ServerResponse) => unknown; instead?: (response: ServerResponse) => unknown }> = {
+const FORMS: Record<
+  string,
+  { inStream?: (response: ServerResponse) => unknown; instead?: (response: ServerResponse) => unknown }
+> = {
   'breaks the connection': { inStream: (response) => response.destroy(), instead: (response) => response.destroy() },
   'responds with 500 or more': { instead: status(500) },
   'responds with 429': { instead: status(429) },
-  'sends an error event with such a code': { inStream: (response) => response.end(`${data(ownError(503))}data: [DONE]\n\n`) },
+  'sends an error event with such a code': {
+    inStream: (response) => response.end(`${data(ownError(503))}data: [DONE]\n\n`),
+  },
   'ends with `finish_reason: "abort"`': {
-    inStream: (response) => response.end(`${data({ choices: [{ delta: {}, finish_reason: 'abort' }] })}data: [DONE]\n\n`),
-    instead: (response) => response.end(JSON.stringify({ choices: [{ message: { content: 'Once' }, finish_reason: 'abort' }] })),
+    inStream: (response) =>
+      response.end(`${data({ choices: [{ delta: {}, finish_reason: 'abort' }] })}data: [DONE]\n\n`),
+    instead: (response) =>
+      response.end(JSON.stringify({ choices: [{ message: { content: 'Once' }, finish_reason: 'abort' }] })),
   },
   'ends a stream early': { inStream: (response) => response.end() },
   'sends only pings for `--stall` seconds': {
@@ -37,8 +51,12 @@ const FORMS: Record<string, { inStream?: (response: ServerResponse) => unknown; 
 };
 
 /** The first of the servers that gets a request does this from then on. */
-function sicken(servers: readonly MockModelServer[], fault: (server: MockModelServer) => Partial<MockModelServer>): void {
-  for (const server of servers) Object.assign(server, { override: undefined, onEvent: undefined, onRequest: () => begin(server) });
+function sicken(
+  servers: readonly MockModelServer[],
+  fault: (server: MockModelServer) => Partial<MockModelServer>,
+): void {
+  for (const server of servers)
+    Object.assign(server, { override: undefined, onEvent: undefined, onRequest: () => begin(server) });
   function begin(first: MockModelServer): void {
     for (const server of servers) server.onRequest = undefined;
     Object.assign(first, fault(first));
@@ -47,7 +65,8 @@ function sicken(servers: readonly MockModelServer[], fault: (server: MockModelSe
 
 describe('the rules for sick servers', () => {
   it('has a test for each row of the manual', () => {
-    const [, table = ''] = /## When a server dies.*?\n\n(\|.*?)\n\n/s.exec(readFileSync('docs/models.md', 'utf8')) ?? [];
+    const [, table = ''] =
+      /## When a server dies.*?\n\n(\|.*?)\n\n/s.exec(readFileSync('docs/models.md', 'utf8')) ?? [];
     const rows = table.split('\n').map((row) => row.split('|')[1]?.trim());
     assert.deepEqual(rows.slice(2), [...Object.keys(FORMS), 'responds with another 4xx']);
   });
@@ -74,7 +93,9 @@ for (const kind of SERVER_KINDS)
             sicken(servers, () => ({ onEvent: (index, response) => index === at && inStream?.(response) }));
             const { text, isDone, error, chunks } = readEvents(await (await pool.chat(STREAM)).text());
             const isMoved = at === 1 || resume;
-            const expected = isMoved ? [ANSWER, true, false, [1, 1]] : [TOKENS.slice(0, 3).join(''), false, true, [0, 1]];
+            const expected = isMoved
+              ? [ANSWER, true, false, [1, 1]]
+              : [TOKENS.slice(0, 3).join(''), false, true, [0, 1]];
             assert.deepEqual([text, isDone, error !== undefined, runsOf(servers)], expected, `${form} at event ${at}`);
             assert.equal(chunks.filter(({ choices }) => choices?.[0]?.delta.role).length, 1);
           }
@@ -106,7 +127,11 @@ for (const kind of SERVER_KINDS)
           '503 own 503: its own words',
           null,
         ],
-        [(response) => response.destroy(), '502 server_error bad_gateway: The model server broke off (ECONNRESET)', 'false'],
+        [
+          (response) => response.destroy(),
+          '502 server_error bad_gateway: The model server broke off (ECONNRESET)',
+          'false',
+        ],
       ] as [(response: ServerResponse) => unknown, string, string | null][]) {
         for (const server of servers) server.override = override;
         const response = await pool.chat(STREAM);
@@ -122,7 +147,10 @@ for (const kind of SERVER_KINDS)
       const { node } = await pool.gateway({ workers: { waitForWorkerMs: 0 } });
       const [bad, good] = [await pool.server('bad', { capacity: 20 }), await pool.server('good', { capacity: 1 })];
       bad.override = status(500);
-      const statuses = await times(12, async (i) => (await pool.chat({ messages: [{ role: 'user', content: `${i}` }] })).status);
+      const statuses = await times(
+        12,
+        async (i) => (await pool.chat({ messages: [{ role: 'user', content: `${i}` }] })).status,
+      );
       assert.deepEqual([new Set(statuses), good.requests.length], [new Set([200]), 12]);
       assert.equal(new Set(bad.requests.map(({ json }) => json.messages[0].content)).size, bad.requests.length);
       await until(async () => {
@@ -151,8 +179,13 @@ for (const kind of SERVER_KINDS)
       await pool.gateway();
       const [frozen] = [await pool.server('frozen'), await pool.server('well')];
       frozen.isFrozen = true;
-      await until(() => pool.log.some((line) => line.startsWith('a server is not responding') && line.includes(`:${frozen.port}`)));
-      const statuses = await times(8, async (i) => (await pool.chat({ messages: [{ role: 'user', content: `${i}` }] })).status);
+      await until(() =>
+        pool.log.some((line) => line.startsWith('a server is not responding') && line.includes(`:${frozen.port}`)),
+      );
+      const statuses = await times(
+        8,
+        async (i) => (await pool.chat({ messages: [{ role: 'user', content: `${i}` }] })).status,
+      );
       assert.deepEqual([new Set(statuses), frozen.requests.length], [new Set([200]), 0]);
     });
 
@@ -164,7 +197,8 @@ for (const kind of SERVER_KINDS)
         response
           .writeHead(200, { 'content-type': 'text/event-stream' })
           .write(data({ choices: [{ delta: { tool_calls: [{ index: 0 }] } }] }));
-        finish = () => response.end(`${data({ choices: [{ delta: {}, finish_reason: 'tool_calls' }] })}data: [DONE]\n\n`);
+        finish = () =>
+          response.end(`${data({ choices: [{ delta: {}, finish_reason: 'tool_calls' }] })}data: [DONE]\n\n`);
       };
       let text = '';
       for await (const bytes of (await pool.chat({ stream: true })).body as AsyncIterable<Uint8Array>) {
@@ -178,11 +212,16 @@ for (const kind of SERVER_KINDS)
       const pool = new ModelPool(t, kind);
       await pool.gateway({ server: { ...pool.options.server, tuning: { maxBufferedBytes: 67_108_864 } } });
       const server = await pool.server('a', { capacity: 10 });
-      const zipped = await pool.chat({}, { body: gzipSync('{"model":"smol","seed":1}'), headers: { 'content-encoding': 'gzip' } });
+      const zipped = await pool.chat(
+        {},
+        { body: gzipSync('{"model":"smol","seed":1}'), headers: { 'content-encoding': 'gzip' } },
+      );
       assert.deepEqual([zipped.status, server.requests.pop()?.json], [200, { model: 'smol', seed: 1 }]);
       assert.match(await errorOf(pool.chat({}, { headers: { 'content-encoding': 'br' } })), /^415/);
       assert.match(
-        await errorOf(pool.post('/v1/chat/completions', `{"model":"smol","a":${'['.repeat(10_000)}${']'.repeat(10_000)}}`)),
+        await errorOf(
+          pool.post('/v1/chat/completions', `{"model":"smol","a":${'['.repeat(10_000)}${']'.repeat(10_000)}}`),
+        ),
         /^400 .*nested/,
       );
       server.override = (response, json) => json.image ?? response.end('{}');
@@ -194,7 +233,11 @@ for (const kind of SERVER_KINDS)
 
     it('tells the operator of each request, each move and each server', async (t) => {
       const pool = new ModelPool(t, kind);
-      const { node } = await pool.gateway({ ...NO_WAIT, resume: true, apiKeys: ['secret-1', { key: 'secret-2', name: 'Ada' }] });
+      const { node } = await pool.gateway({
+        ...NO_WAIT,
+        resume: true,
+        apiKeys: ['secret-1', { key: 'secret-2', name: 'Ada' }],
+      });
       const servers = [await pool.server('a'), await pool.server('b', {}, { details: { owned_by: 'library' } })];
       const linesOf = (message: string): AnyJson[] =>
         pool.log.filter((line) => line.startsWith(message)).map((line) => JSON.parse(line.slice(line.indexOf(' {'))));

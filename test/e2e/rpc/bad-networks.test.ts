@@ -33,7 +33,11 @@ describe('calls over QUIC stay correct', NEEDS_QUIC, () => {
     for (const registration of SOAK_HANDLERS) server.registerMethod(registration);
     const { port } = parseAddress(await server.listen('127.0.0.1:0'))!;
     const proxy = await startUdpProxy(port, seededRandom(7), conditions);
-    const client = await Client.connect(proxy.address, { ca: trust.ca, transport: quicTransport(), defaultTimeoutMs: 60_000 });
+    const client = await Client.connect(proxy.address, {
+      ca: trust.ca,
+      transport: quicTransport(),
+      defaultTimeoutMs: 60_000,
+    });
     const states: string[] = [];
     client.onStateChange(({ state }) => void states.push(state));
     try {
@@ -76,5 +80,6 @@ describe('calls over QUIC stay correct', NEEDS_QUIC, () => {
     for (let count = 0; count < 3; count++) assert.equal((await tokens.next()).done, false);
   });
 
-  it('where only packets of up to 1,280 bytes pass', () => callThrough({ passes: ({ length }) => length <= SMALL_PATH_BYTES }));
+  it('where only packets of up to 1,280 bytes pass', () =>
+    callThrough({ passes: ({ length }) => length <= SMALL_PATH_BYTES }));
 });

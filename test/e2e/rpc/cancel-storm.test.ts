@@ -34,7 +34,10 @@ for (const [name, calls] of [
         const wave = Array.from({ length: 500 }, () => cancelled(client, dice));
         for (const outcome of await Promise.all(wave)) outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
       }
-      assert.ok((outcomes.get('CANCELLED') ?? 0) > calls / 4 && (outcomes.get('done') ?? 0) > calls / 20, JSON.stringify([...outcomes]));
+      assert.ok(
+        (outcomes.get('CANCELLED') ?? 0) > calls / 4 && (outcomes.get('done') ?? 0) > calls / 20,
+        JSON.stringify([...outcomes]),
+      );
       assert.deepEqual(
         [...outcomes.keys()].filter((outcome) => !['CANCELLED', 'done'].includes(outcome)),
         [],
@@ -65,9 +68,14 @@ async function cancelled(client: Client, dice: Dice): Promise<string> {
   try {
     const kind = dice.below(5);
     if (kind === 0) await client.unary(echo, bytes, options);
-    else if (kind === 1) await client.unary(hold, bytes, moment === 3 ? { ...options, signal: AbortSignal.abort() } : options);
+    else if (kind === 1)
+      await client.unary(hold, bytes, moment === 3 ? { ...options, signal: AbortSignal.abort() } : options);
     else if (kind === 2) await client.unary(total, Array(items).fill(bytes), options);
-    else await leave(kind === 3 ? client.stream(feed, bytes, options) : client.stream(relay, Array(items).fill(bytes), options), items);
+    else
+      await leave(
+        kind === 3 ? client.stream(feed, bytes, options) : client.stream(relay, Array(items).fill(bytes), options),
+        items,
+      );
     return 'done';
   } catch (error) {
     return error instanceof RpcError ? error.code : String(error);

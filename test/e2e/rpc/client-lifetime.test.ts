@@ -48,18 +48,30 @@ describe('a closed client leaves nothing that keeps its process alive', () => {
       otherCa: certificates.otherAuthority.cert,
     };
     const child = startScenario('client-lifetime-process.ts', input);
-    const message = (await child.nextMessage()) as { readonly outcome: unknown; readonly before: unknown; readonly after: unknown };
+    const message = (await child.nextMessage()) as {
+      readonly outcome: unknown;
+      readonly before: unknown;
+      readonly after: unknown;
+    };
     const { code, stderr } = await child.exit(3_000);
     assert.deepEqual([code, HAS_QUIC ? stderr : stderr.replace(/^.*QUIC.*\n/, '')], [0, '']);
     assert.deepEqual(message.after, message.before);
     return message.outcome;
   };
 
-  const ends: readonly { readonly when: string; readonly scenario: ClientLifetimeScenario; readonly outcome: unknown }[] = [
+  const ends: readonly {
+    readonly when: string;
+    readonly scenario: ClientLifetimeScenario;
+    readonly outcome: unknown;
+  }[] = [
     { when: 'after a call', scenario: 'callAndClose', outcome: 'hello' },
     { when: 'with calls in flight', scenario: 'closeWithCallsInFlight', outcome: ['CANCELLED', 'CANCELLED'] },
     { when: 'while it connects', scenario: 'closeWhileConnecting', outcome: 'CANCELLED' },
-    { when: 'while calls wait for a connection', scenario: 'closeWithCallsWaiting', outcome: ['CANCELLED', 'CANCELLED'] },
+    {
+      when: 'while calls wait for a connection',
+      scenario: 'closeWithCallsWaiting',
+      outcome: ['CANCELLED', 'CANCELLED'],
+    },
     { when: 'in the pause between two attempts', scenario: 'closeDuringPause', outcome: 'CANCELLED' },
     { when: 'after TLS refused it', scenario: 'closeAfterRefusal', outcome: 'UNAUTHENTICATED' },
   ];
@@ -75,7 +87,10 @@ describe('a closed client leaves nothing that keeps its process alive', () => {
   });
 
   it('and nine more clients of one address cost no thread and no socket', NEEDS_QUIC, async () => {
-    const { before, during, answers } = (await run('openTenClients')) as Record<'before' | 'during' | 'answers', unknown>;
+    const { before, during, answers } = (await run('openTenClients')) as Record<
+      'before' | 'during' | 'answers',
+      unknown
+    >;
     assert.deepEqual(answers, ['kept']);
     assert.deepEqual(during, before);
   });

@@ -28,7 +28,9 @@ describe('servers that share a QUIC port', { skip: process.platform !== 'linux' 
     running.push({ close: async () => child.process.kill('SIGKILL') });
     return child;
   };
-  const startSharing = async (address: string): Promise<{ readonly child: ChildScenario; readonly address: string }> => {
+  const startSharing = async (
+    address: string,
+  ): Promise<{ readonly child: ChildScenario; readonly address: string }> => {
     const child = start('process', address, { reusePort: true });
     return { child, address: String(await child.nextMessage()) };
   };
@@ -117,7 +119,10 @@ describe('servers that share a QUIC port', { skip: process.platform !== 'linux' 
   it('must be allowed to by the first one', async () => {
     const address = String(await start('process', '127.0.0.1:0').nextMessage());
     const others = [start('process', address), start('process', address, { reusePort: true })];
-    assert.deepEqual(await Promise.all(others.map((other) => other.nextMessage())), ['ALREADY_EXISTS', 'ALREADY_EXISTS']);
+    assert.deepEqual(await Promise.all(others.map((other) => other.nextMessage())), [
+      'ALREADY_EXISTS',
+      'ALREADY_EXISTS',
+    ]);
   });
 
   it('share a TCP port as well where Node.js can, and otherwise say that it cannot', async () => {
@@ -169,7 +174,9 @@ class Reader {
   }
 
   async #read(): Promise<void> {
-    for await (const item of this.client.stream(rawMethod('Test.ticks', 'serverStreaming'), Buffer.alloc(0), { timeoutMs: 0 })) {
+    for await (const item of this.client.stream(rawMethod('Test.ticks', 'serverStreaming'), Buffer.alloc(0), {
+      timeoutMs: 0,
+    })) {
       assert.equal(String(item), this.name);
       this.#items += 1;
     }

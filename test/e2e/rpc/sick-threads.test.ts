@@ -41,8 +41,19 @@ describe('a thread that crashes', () => {
       await until(() => server.inFlight === 8);
       book.open();
       await crashing;
-      assert.deepEqual(await others, ['plain', 'idempotent', large, 'batched', ['stream', 'end'], 'abc', ['d', 'e', 'f']]);
-      assert.deepEqual(book.lines().sort(), [`block ${step}`, 'plain', 'idempotent', large, 'batched', 'stream', ...'abcdef'].sort());
+      assert.deepEqual(await others, [
+        'plain',
+        'idempotent',
+        large,
+        'batched',
+        ['stream', 'end'],
+        'abc',
+        ['d', 'e', 'f'],
+      ]);
+      assert.deepEqual(
+        book.lines().sort(),
+        [`block ${step}`, 'plain', 'idempotent', large, 'batched', 'stream', ...'abcdef'].sort(),
+      );
       assert.match(lines.join(), /error the thread of a service crashed \{"service":"Sick"/);
     });
   }
@@ -79,10 +90,16 @@ describe('a thread that is stuck', { concurrency: true }, () => {
     const waiting = run('waits');
     await until(() => server.obstacles.length > 0);
     assert.deepEqual([server.obstacles, server.health.status('Sick')], [['Sick is stuck'], 'NOT_SERVING']);
-    assert.match(lines.join(), /^error a thread is stuck in a handler whose caller has left.*"method":"Sick.run","silentMs":\d{5}\}$/);
+    assert.match(
+      lines.join(),
+      /^error a thread is stuck in a handler whose caller has left.*"method":"Sick.run","silentMs":\d{5}\}$/,
+    );
     book.open();
     assert.equal(await waiting, 'waits');
-    assert.deepEqual([server.obstacles, server.health.status('Sick'), book.lines()], [[], 'SERVING', ['block', 'waits']]);
+    assert.deepEqual(
+      [server.obstacles, server.health.status('Sick'), book.lines()],
+      [[], 'SERVING', ['block', 'waits']],
+    );
   });
 
   it('passes the calls behind it to another thread, and the service stays ready', async (t) => {
@@ -129,7 +146,10 @@ describe('a thread that is stuck', { concurrency: true }, () => {
   it('lets a stream with itemTimeoutMs resume in the thread that replaces it', async (t) => {
     const { channel, run } = await serve(t, { replaceStuckAfterMs: 100 });
     await run('loaded');
-    const items = channel.stream(STREAM, Buffer.from('block'), { itemTimeoutMs: 3_000, resume: () => Buffer.from('rest') });
+    const items = channel.stream(STREAM, Buffer.from('block'), {
+      itemTimeoutMs: 3_000,
+      resume: () => Buffer.from('rest'),
+    });
     assert.deepEqual(await collect(items), ['block', 'rest', 'end']);
   });
 
@@ -152,7 +172,10 @@ describe('a thread that is stuck', { concurrency: true }, () => {
 
   it('refuses a wrong replaceStuckAfterMs', () => {
     const message = /replaceStuckAfterMs to be an integer of at least 1, got 0/;
-    assert.throws(() => threaded(sickService(''), MODULE, { replaceStuckAfterMs: 0 }), { code: 'INVALID_ARGUMENT', message });
+    assert.throws(() => threaded(sickService(''), MODULE, { replaceStuckAfterMs: 0 }), {
+      code: 'INVALID_ARGUMENT',
+      message,
+    });
   });
 });
 
@@ -197,7 +220,8 @@ interface Scene extends ThreadedOptions {
 
 async function serve(t: TestContext, { isPool, interceptors = [], ...options }: Scene = {}) {
   const lines: string[] = [];
-  const at = (level: string) => (message: string, fields?: LogFields) => void lines.push(`${level} ${message} ${JSON.stringify(fields)}`);
+  const at = (level: string) => (message: string, fields?: LogFields) =>
+    void lines.push(`${level} ${message} ${JSON.stringify(fields)}`);
   const logger = { debug: () => undefined, info: () => undefined, warn: at('warn'), error: at('error') };
   const book = createBook();
   const service = threaded(sickService(book.path), MODULE, { ...options, data: book.path });
@@ -228,7 +252,9 @@ async function serve(t: TestContext, { isPool, interceptors = [], ...options }: 
   /** Makes a call, and cancels it when it has begun. */
   const leave = async (text: string, method = RUN): Promise<void> => {
     const cancel = new AbortController();
-    const call = assert.rejects(channel.unary(method, Buffer.from(text), { signal: cancel.signal }), { code: 'CANCELLED' });
+    const call = assert.rejects(channel.unary(method, Buffer.from(text), { signal: cancel.signal }), {
+      code: 'CANCELLED',
+    });
     await until(() => book.lines().includes(text));
     cancel.abort();
     await call;
@@ -248,7 +274,11 @@ async function startWorkers(t: TestContext, count: number) {
 }
 
 async function joinCaller(t: TestContext) {
-  const caller = await joinCluster({ identity, closeOnSignal: false, workers: { waitForWorkerMs: 60_000, defaultTimeoutMs: 60_000 } });
+  const caller = await joinCluster({
+    identity,
+    closeOnSignal: false,
+    workers: { waitForWorkerMs: 60_000, defaultTimeoutMs: 60_000 },
+  });
   t.after(() => caller.close({ graceMs: 0 }));
   return caller;
 }
@@ -285,5 +315,6 @@ async function collect(items: AsyncIterable<unknown>): Promise<string[]> {
 }
 
 async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
-  for (const endsAt = Date.now() + 60_000; !(await holds()); await sleep(10)) assert.ok(Date.now() < endsAt, `never held: ${holds}`);
+  for (const endsAt = Date.now() + 60_000; !(await holds()); await sleep(10))
+    assert.ok(Date.now() < endsAt, `never held: ${holds}`);
 }

@@ -6,7 +6,12 @@ import { available } from '../../support/transport-by-name.ts';
 
 const MEGABYTE = 1_000_000;
 
-const SCENARIOS: readonly (readonly [scenario: SlowScenario, what: string, mostSentBytes: number, readAfterwards: number])[] = [
+const SCENARIOS: readonly (readonly [
+  scenario: SlowScenario,
+  what: string,
+  mostSentBytes: number,
+  readAfterwards: number,
+])[] = [
   ['fromServer', 'a gigabyte from the server', MEGABYTE, 500],
   ['fromClient', 'a gigabyte from the client', MEGABYTE, 200],
   ['thousandStreams', 'a thousand streams', 8 * MEGABYTE, 20_000],

@@ -24,7 +24,13 @@ describe('threaded workers of two versions', () => {
       const join = async (data: readonly string[]): Promise<string> => {
         const services = [threaded(prices(data), MODULE, { data })];
         const seeds = [caller.server.address as string];
-        const node = await joinCluster({ identity, seeds, services, server: { interceptors }, tags: { role: 'worker' } });
+        const node = await joinCluster({
+          identity,
+          seeds,
+          services,
+          server: { interceptors },
+          tags: { role: 'worker' },
+        });
         nodes.push(node);
         return client.price('eur', { nodeId: node.server.address as string });
       };
@@ -33,7 +39,11 @@ describe('threaded workers of two versions', () => {
       await assert.rejects(client.price('gbp'), { code: 'INVALID_ARGUMENT', notTaken: true });
       await assert.rejects(client.upload('gbp', once('eur')), { code: 'INVALID_ARGUMENT', notTaken: true });
       await assert.rejects(client.upload('eur', once('gbp')), { code: 'INVALID_ARGUMENT', notTaken: false });
-      await assert.rejects(client.relay(), { code: 'DEADLINE_EXCEEDED', notTaken: false, message: /^A call that the handler/ });
+      await assert.rejects(client.relay(), {
+        code: 'DEADLINE_EXCEEDED',
+        notTaken: false,
+        message: /^A call that the handler/,
+      });
 
       await join(['eur', 'gbp']);
       const four = <T>(call: () => Promise<T>): Promise<T[]> => Promise.all(Array.from({ length: 4 }, call));

@@ -41,12 +41,19 @@ describe('a threaded service', () => {
       await assert.rejects(collect(calls.double([1, -1])), { code: 'ABORTED', details: { reason: 'negative' } });
       await assert.rejects(calls.host(7 as never), { code: 'INVALID_ARGUMENT' });
       await assert.rejects(calls.sum([1, 'two' as never]), { code: 'INVALID_ARGUMENT' });
-      await assert.rejects(calls.act('throw'), { code: 'INTERNAL', message: /^The handler of Model.act failed; [^:]*$/ });
+      await assert.rejects(calls.act('throw'), {
+        code: 'INTERNAL',
+        message: /^The handler of Model.act failed; [^:]*$/,
+      });
       assert.match(lines.join(), /a handler failed .*a secret/);
 
       const metadata = Object.fromEntries(Array.from({ length: 20 }, (_, index) => [`key-${index}`, 'value']));
       const received: unknown[] = [];
-      const options = { metadata, timeoutMs: 20_000, onResponseMetadata: (sent: object) => void received.push({ ...sent }) };
+      const options = {
+        metadata,
+        timeoutMs: 20_000,
+        onResponseMetadata: (sent: object) => void received.push({ ...sent }),
+      };
       const { remainingMs, ...context } = (await calls.act('describe', options)) as { remainingMs: number };
       assert.deepEqual(context, { method: 'Model.act', metadata, name: 'ada' });
       assert.ok(remainingMs > 10_000 && remainingMs <= 20_000, `${remainingMs}`);
@@ -161,11 +168,19 @@ describe('a threaded service', () => {
 
   it('gets no calls of a cluster while it loads, and gets them afterwards', async (t) => {
     const nodeIdentity = await authority.issue({ nodeId: '*' });
-    const common = { identity: { cert: nodeIdentity.cert, key: nodeIdentity.key, ca: authority.cert }, closeOnSignal: false } as const;
+    const common = {
+      identity: { cert: nodeIdentity.cert, key: nodeIdentity.key, ca: authority.cert },
+      closeOnSignal: false,
+    } as const;
     const cells = new Int32Array(new SharedArrayBuffer(64));
     const gateway = await joinCluster(common);
     const services = [threaded(model, MODULE, { data: cells })];
-    const worker = await joinCluster({ ...common, seeds: [gateway.server.address ?? ''], tags: { role: 'worker' }, services });
+    const worker = await joinCluster({
+      ...common,
+      seeds: [gateway.server.address ?? ''],
+      tags: { role: 'worker' },
+      services,
+    });
     t.after(() => Promise.all([worker.close({ graceMs: 0 }), gateway.close({ graceMs: 0 })]));
     const waiting = model.client(gateway.workers.channel()).host('https://example.com');
     await until(() => Atomics.load(cells, CELL.loads) === 1);
@@ -196,7 +211,11 @@ describe('a threaded service', () => {
     const { calls, cells, open, lines } = await serve(t, { isLoadHeld: true });
     open('failLoad');
     open('loadGate');
-    await assert.rejects(calls.sum([1]), { code: 'UNAVAILABLE', notTaken: true, message: /module of Model failed to load/ });
+    await assert.rejects(calls.sum([1]), {
+      code: 'UNAVAILABLE',
+      notTaken: true,
+      message: /module of Model failed to load/,
+    });
     assert.match(lines[0] ?? '', /failed to load .*model\.ts.*no weights/);
     Atomics.store(cells, CELL.failLoad, 0);
     await until(() => calls.sum([1]).then(Boolean, () => false));
@@ -229,10 +248,17 @@ describe('a threaded service', () => {
   });
 
   it('refuses wrong arguments at once', () => {
-    assert.throws(() => threaded(MODULE as never, {} as never), { message: /first argument of threaded .* threaded\(chatService, / });
-    assert.throws(() => threaded(model, './model.js'), { code: 'INVALID_ARGUMENT', message: /a URL or an absolute path/ });
+    assert.throws(() => threaded(MODULE as never, {} as never), {
+      message: /first argument of threaded .* threaded\(chatService, /,
+    });
+    assert.throws(() => threaded(model, './model.js'), {
+      code: 'INVALID_ARGUMENT',
+      message: /a URL or an absolute path/,
+    });
     assert.throws(() => threaded(model, new URL('./none.js', MODULE)), { code: 'NOT_FOUND', message: /none\.js/ });
-    assert.throws(() => threaded(model, MODULE, { threads: 0 }), { message: /threads to be an integer of at least 1, got 0/ });
+    assert.throws(() => threaded(model, MODULE, { threads: 0 }), {
+      message: /threads to be an integer of at least 1, got 0/,
+    });
     assert.throws(() => threaded(model, MODULE, { thread: 1 } as never), { message: /Unknown option `thread`/ });
     assert.throws(() => threaded(model, MODULE, { data: () => 1 }), { message: /data cannot be copied/ });
   });
@@ -270,7 +296,9 @@ describe('a handler that blocks the event loop', () => {
     await collect(calls.think(''));
     block();
     await sleep(10);
-    const named = lines.map((line) => /event loop was blocked .* threaded\(\) \{"method":"(.+?)","blockedMs":\d{4,}\}/.exec(line)?.[1]);
+    const named = lines.map(
+      (line) => /event loop was blocked .* threaded\(\) \{"method":"(.+?)","blockedMs":\d{4,}\}/.exec(line)?.[1],
+    );
     assert.deepEqual(named, ['Slow.atOnce', 'Slow.betweenAwaits', 'Model.think']);
   });
 });
@@ -298,13 +326,17 @@ async function serve(t: TestContext, scene: Scene = {}) {
   const service = threaded(model, module, { ...options, data: cells });
   const server = new Server({ ...identity, logger, tuning: { livenessTimeoutMs }, ...serverOptions });
   if (!('module' in scene && scene.module === undefined)) server.register(service);
-  const client = await Client.connect(await server.listen('127.0.0.1:0'), { ...identity, tuning: { livenessTimeoutMs } });
+  const client = await Client.connect(await server.listen('127.0.0.1:0'), {
+    ...identity,
+    tuning: { livenessTimeoutMs },
+  });
   t.after(() => client.close().then(() => server.close({ graceMs: 0 })));
   return { server, service, client, calls: model.client(client), cells, cell, open, lines };
 }
 
 async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
-  for (const endsAt = Date.now() + 30_000; !(await holds()); await sleep(5)) assert.ok(Date.now() < endsAt, `never held: ${holds}`);
+  for (const endsAt = Date.now() + 30_000; !(await holds()); await sleep(5))
+    assert.ok(Date.now() < endsAt, `never held: ${holds}`);
 }
 
 async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {

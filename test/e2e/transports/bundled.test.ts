@@ -41,17 +41,33 @@ describe('a bundle that contains the library', () => {
       folders.push(folder);
       const stdin = { contents: PROGRAM, resolveDir: REPOSITORY };
       const banner = {
-        js: format === 'esm' ? "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);" : '',
+        js:
+          format === 'esm'
+            ? "import { createRequire } from 'node:module'; const require = createRequire(import.meta.url);"
+            : '',
       };
-      buildSync({ stdin, bundle: true, platform: 'node', format, banner, outfile: join(folder, name), logLevel: 'error' });
-      const run = (): string[] => execFileSync(process.execPath, [name], { cwd: folder, encoding: 'utf8' }).trim().split('\n');
+      buildSync({
+        stdin,
+        bundle: true,
+        platform: 'node',
+        format,
+        banner,
+        outfile: join(folder, name),
+        logLevel: 'error',
+      });
+      const run = (): string[] =>
+        execFileSync(process.execPath, [name], { cwd: folder, encoding: 'utf8' }).trim().split('\n');
 
       const [listening, answer] = run();
-      assert.match(listening ?? '', /calls use TLS here, .*copy node_modules\/rpcnet\/native\/prebuilds\/\S+\.node to /);
+      assert.match(
+        listening ?? '',
+        /calls use TLS here, .*copy node_modules\/rpcnet\/native\/prebuilds\/\S+\.node to /,
+      );
       assert.equal(answer, 'answered');
 
       for (const file of readdirSync(BINARIES))
-        if (file.startsWith(`${process.platform}-${process.arch}`)) copyFileSync(join(BINARIES, file), join(folder, file));
+        if (file.startsWith(`${process.platform}-${process.arch}`))
+          copyFileSync(join(BINARIES, file), join(folder, file));
       assert.deepEqual(run(), ['answered']);
     });
   }

@@ -16,7 +16,13 @@ for (const name of ['quic', 'tls', 'auto'] as const) {
     before(async () => {
       certificates = await createTestCertificates();
       const { cert, key } = certificates.node;
-      listener = await createTransport(name).listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
+      listener = await createTransport(name).listen({
+        address: '127.0.0.1:0',
+        alpn: ALPN,
+        cert,
+        key,
+        onConnection: echoFrames,
+      });
     });
     after(() => listener.close());
 
@@ -49,7 +55,11 @@ for (const name of ['quic', 'tls', 'auto'] as const) {
       { title: 'a listener was closed', scenario: 'listenAndClose', outcome: 'done' },
       { title: 'a listener with a connection was closed', scenario: 'listenAndCloseWithClient', outcome: 'done' },
       { title: 'listening failed on a port in use', scenario: 'listenOnPortInUse', outcome: 'ALREADY_EXISTS' },
-      { title: 'listening failed on an address of another machine', scenario: 'listenOnForeignAddress', outcome: 'INVALID_ARGUMENT' },
+      {
+        title: 'listening failed on an address of another machine',
+        scenario: 'listenOnForeignAddress',
+        outcome: 'INVALID_ARGUMENT',
+      },
       {
         title: 'listening failed on an address of another machine and a port',
         scenario: 'listenOnForeignAddressWithPort',
@@ -68,7 +78,11 @@ for (const name of ['quic', 'tls', 'auto'] as const) {
       skip: process.platform !== 'linux' || name !== 'quic',
     }, async () => {
       type Usage = { readonly threads: number; readonly files: number };
-      const { before: start, during, after: end } = (await run('connectFiftyTimes')) as Record<'before' | 'during' | 'after', Usage>;
+      const {
+        before: start,
+        during,
+        after: end,
+      } = (await run('connectFiftyTimes')) as Record<'before' | 'during' | 'after', Usage>;
       assert.deepEqual(during, { threads: start.threads, files: start.files + 2 });
       assert.deepEqual(end, start);
     });

@@ -36,7 +36,11 @@ describe('transport quic', () => {
     const { connection } = await bench.connectAndWatch(listener.address);
     const flood = await floodPort(parseAddress(listener.address)!.port);
     try {
-      await within(20_000, 'the last echo', exchange(connection, { lanes: 4, messages: 400, inFlight: 32, maxBytes: 50_000 }));
+      await within(
+        20_000,
+        'the last echo',
+        exchange(connection, { lanes: 4, messages: 400, inFlight: 32, maxBytes: 50_000 }),
+      );
       const late = await bench.connectAndWatch(listener.address);
       await exchangeOne(late.connection);
     } finally {
@@ -58,7 +62,14 @@ describe('transport quic', () => {
     while (signature.length !== place.length) signature = sign('sha256', der.subarray(4, signedEnd), authority.key);
     place.set(signature);
     const cert = Buffer.from(`-----BEGIN CERTIFICATE-----\n${der.toString('base64')}\n-----END CERTIFICATE-----\n`);
-    return { cert, key: Buffer.from(node.key), ca: Buffer.from(authority.cert), alpn: 'test', idleTimeoutMs: 5_000, mtu: 1_452 };
+    return {
+      cert,
+      key: Buffer.from(node.key),
+      ca: Buffer.from(authority.cert),
+      alpn: 'test',
+      idleTimeoutMs: 5_000,
+      mtu: 1_452,
+    };
   };
 
   it('refuses a client whose certificate Node.js cannot read', async (t) => {
@@ -69,7 +80,13 @@ describe('transport quic', () => {
     const connection = new QuicConnection(socket, { id: socket.newId(), peer: listener, onEnded: () => undefined });
     connection.setHandler({ onLane: () => undefined, onClose: closed.resolve });
     const { QuicIdentity } = loadEngine();
-    socket.engine.connect(connection.id, new QuicIdentity(unreadable()), '127.0.0.1', parseAddress(listener.address)!.port, 'localhost');
+    socket.engine.connect(
+      connection.id,
+      new QuicIdentity(unreadable()),
+      '127.0.0.1',
+      parseAddress(listener.address)!.port,
+      'localhost',
+    );
     socket.flush();
     assert.equal((await within(5_000, 'the refusal', closed.promise)).by, 'remote');
   });
@@ -109,7 +126,9 @@ describe('transport quic', () => {
     const listener = await bench.listen(options);
     const clients: Connection[] = [];
     while (clients.length < 1_000) {
-      const opened = await Promise.all(Array.from({ length: 50 }, () => bench.connectAndWatch(listener.address, options)));
+      const opened = await Promise.all(
+        Array.from({ length: 50 }, () => bench.connectAndWatch(listener.address, options)),
+      );
       clients.push(...opened.map(({ connection }) => connection));
     }
     const echoes = clients.map((client) => exchange(client, { lanes: 1, messages: 2, inFlight: 1, maxBytes: 2_000 }));
@@ -118,7 +137,10 @@ describe('transport quic', () => {
 
   it('ends by the idle timeout where nothing passes any more, on both sides', async () => {
     const accepted = new Deferred<Connection>();
-    const listener = await bench.listen({ idleTimeoutMs: 800, onConnection: (connection) => accepted.resolve(connection) });
+    const listener = await bench.listen({
+      idleTimeoutMs: 800,
+      onConnection: (connection) => accepted.resolve(connection),
+    });
     const proxy = await startUdpProxy(parseAddress(listener.address)!.port, seededRandom(1));
     try {
       const client = await bench.connectAndWatch(proxy.address, { idleTimeoutMs: 800 });
@@ -126,7 +148,11 @@ describe('transport quic', () => {
       proxy.setBlocked(true);
       const ends = await within(5000, 'both ends', Promise.all([client.closed, server.closed]));
       for (const end of ends)
-        assert.deepEqual(end, { code: 0, reason: 'received nothing from the peer within the idle timeout', by: 'network' });
+        assert.deepEqual(end, {
+          code: 0,
+          reason: 'received nothing from the peer within the idle timeout',
+          by: 'network',
+        });
     } finally {
       await proxy.close();
     }
@@ -147,12 +173,21 @@ describe('transport quic', () => {
     nameAddresses(context, ['127.0.0.2', '127.0.0.1']);
     const listener = await bench.listen();
     const { port } = parseAddress(listener.address)!;
-    const attempt = bench.connect(`many.test:${port}`, { ca: bench.certificates.otherAuthority.cert, connectTimeoutMs: 600 });
-    await assert.rejects(attempt, rejection('UNAUTHENTICATED', /many\.test:\d+ \(127\.0\.0\.1:\d+\) failed: .*unknown authority/));
+    const attempt = bench.connect(`many.test:${port}`, {
+      ca: bench.certificates.otherAuthority.cert,
+      connectTimeoutMs: 600,
+    });
+    await assert.rejects(
+      attempt,
+      rejection('UNAUTHENTICATED', /many\.test:\d+ \(127\.0\.0\.1:\d+\) failed: .*unknown authority/),
+    );
   });
 
   it('fails with UNAVAILABLE for a host name without an address', async () => {
-    await assert.rejects(bench.connect('no-such-host.invalid:61000'), rejection('UNAVAILABLE', /no-such-host\.invalid has no address/));
+    await assert.rejects(
+      bench.connect('no-such-host.invalid:61000'),
+      rejection('UNAVAILABLE', /no-such-host\.invalid has no address/),
+    );
   });
 
   it('says that the server rejected the handshake, even when it does so after connecting', async () => {

@@ -5,7 +5,10 @@ import { before, describe, it } from 'node:test';
 import { connect, createServer, type TLSSocket, type TlsOptions } from 'node:tls';
 import type { Connection } from '../../../src/base/interfaces/transport.ts';
 import { Deferred } from '../../../src/base/util/wait.ts';
-import { createDevelopmentCertificates, type DevelopmentCertificates } from '../../../src/transports/certs/development-certificates.ts';
+import {
+  createDevelopmentCertificates,
+  type DevelopmentCertificates,
+} from '../../../src/transports/certs/development-certificates.ts';
 import { quicTransport } from '../../../src/transports/quic/quic-transport.ts';
 import { NEEDS_QUIC } from '../../support/transport-by-name.ts';
 import { watchConnection, within } from '../../support/watched-connection.ts';
@@ -18,7 +21,13 @@ describe('development certificates in use', () => {
     other = await createDevelopmentCertificates();
   });
 
-  const mutual = (): TlsOptions => ({ ...made.node, ca: made.ca.cert, requestCert: true, rejectUnauthorized: true, minVersion: 'TLSv1.3' });
+  const mutual = (): TlsOptions => ({
+    ...made.node,
+    ca: made.ca.cert,
+    requestCert: true,
+    rejectUnauthorized: true,
+    minVersion: 'TLSv1.3',
+  });
 
   for (const servername of ['localhost', 'worker.local']) {
     it(`verify with node:tls in both directions for ${servername}`, async () => {
@@ -27,7 +36,14 @@ describe('development certificates in use', () => {
       await once(server, 'listening');
       const accepted = once(server, 'secureConnection');
       const { port } = server.address() as AddressInfo;
-      const client = connect({ host: '127.0.0.1', port, servername, ...made.node, ca: made.ca.cert, minVersion: 'TLSv1.3' });
+      const client = connect({
+        host: '127.0.0.1',
+        port,
+        servername,
+        ...made.node,
+        ca: made.ca.cert,
+        minVersion: 'TLSv1.3',
+      });
       await once(client, 'secureConnect');
       const [socket] = (await accepted) as [TLSSocket];
       assert.equal(client.authorized, true);

@@ -5,7 +5,12 @@ import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
-import { findNodeId, loadCallerIdentity, loadIdentity, loadNodeIdentity } from '../../../src/transports/certs/load-identity.ts';
+import {
+  findNodeId,
+  loadCallerIdentity,
+  loadIdentity,
+  loadNodeIdentity,
+} from '../../../src/transports/certs/load-identity.ts';
 import { createSelfSigned, createTestCertificates, type TestCertificates } from '../../support/test-certificates.ts';
 
 describe('loading an identity', () => {
@@ -49,14 +54,19 @@ describe('loading an identity', () => {
   });
 
   it('says why a folder cannot be listed, unless it is missing', async () => {
-    for (const read of [loadCallerIdentity, findNodeId]) await assert.rejects(read(at('cert.pem')), /Cannot read .*ENOTDIR/);
+    for (const read of [loadCallerIdentity, findNodeId])
+      await assert.rejects(read(at('cert.pem')), /Cannot read .*ENOTDIR/);
     await assert.rejects(loadCallerIdentity(at('missing')), /has no certificate/);
   });
 
   it('gives the texts of its files', async () => {
     const { node, authority } = certificates;
     assert.deepEqual(await load('cert.pem', 'key.pem'), { cert: node.cert, key: node.key });
-    assert.deepEqual(await load('cert.pem', 'key.pem', 'ca.pem'), { cert: node.cert, key: node.key, ca: authority.cert });
+    assert.deepEqual(await load('cert.pem', 'key.pem', 'ca.pem'), {
+      cert: node.cert,
+      key: node.key,
+      ca: authority.cert,
+    });
   });
 
   it('leaves out an expired authority if another one is valid', async () => {
@@ -87,7 +97,8 @@ describe('loading an identity', () => {
       key: node.key,
       ca: authority.cert,
     });
-    for (const nodeId of ['worker-1', 'ca', undefined]) assert.equal((await loadNodeIdentity(folder, nodeId)).cert, node.cert);
+    for (const nodeId of ['worker-1', 'ca', undefined])
+      assert.equal((await loadNodeIdentity(folder, nodeId)).cert, node.cert);
   });
 
   it('of a node takes the files of a Kubernetes secret, unless the node has a certificate of its own', async () => {
@@ -95,8 +106,16 @@ describe('loading an identity', () => {
     const secret = await mkdtemp(join(folder, 'secret-'));
     const files = { 'tls.crt': node.cert, 'tls.key': node.key, 'ca.crt': authority.cert };
     for (const [name, text] of Object.entries(files)) await writeFile(join(secret, name), text);
-    assert.deepEqual(await loadNodeIdentity(secret, 'worker-1'), { cert: node.cert, key: node.key, ca: authority.cert });
-    const own = { 'worker-1_cert.pem': `${node.cert}${authority.cert}`, 'worker-1_key.pem': node.key, 'ca_cert.pem': authority.cert };
+    assert.deepEqual(await loadNodeIdentity(secret, 'worker-1'), {
+      cert: node.cert,
+      key: node.key,
+      ca: authority.cert,
+    });
+    const own = {
+      'worker-1_cert.pem': `${node.cert}${authority.cert}`,
+      'worker-1_key.pem': node.key,
+      'ca_cert.pem': authority.cert,
+    };
     for (const [name, text] of Object.entries(own)) await writeFile(join(secret, name), text);
     assert.equal((await loadNodeIdentity(secret, 'worker-1')).cert, `${node.cert}${authority.cert}`);
   });
@@ -114,9 +133,21 @@ describe('loading an identity', () => {
       code: 'INVALID_ARGUMENT',
       message: /expired-key\.pem does not belong to the certificate .*cert\.pem/,
     },
-    { files: ['expired.pem', 'expired-key.pem'], code: 'FAILED_PRECONDITION', message: /expired\.pem \(CN=localhost\) expired on/ },
-    { files: ['cert.pem', 'key.pem', 'text.pem'], code: 'INVALID_ARGUMENT', message: /text\.pem contains no PEM certificate/ },
-    { files: ['cert.pem', 'key.pem', 'expired.pem'], code: 'FAILED_PRECONDITION', message: /expired\.pem .*expired on/ },
+    {
+      files: ['expired.pem', 'expired-key.pem'],
+      code: 'FAILED_PRECONDITION',
+      message: /expired\.pem \(CN=localhost\) expired on/,
+    },
+    {
+      files: ['cert.pem', 'key.pem', 'text.pem'],
+      code: 'INVALID_ARGUMENT',
+      message: /text\.pem contains no PEM certificate/,
+    },
+    {
+      files: ['cert.pem', 'key.pem', 'expired.pem'],
+      code: 'FAILED_PRECONDITION',
+      message: /expired\.pem .*expired on/,
+    },
     { files: ['.', 'key.pem'], code: 'INVALID_ARGUMENT', message: /Cannot read / },
   ] as const;
   for (const { files, code, message } of mistakes) {
@@ -140,6 +171,9 @@ describe('loading an identity', () => {
   }, async () => {
     await writeFile(at('secret.pem'), certificates.node.key);
     await chmod(at('secret.pem'), 0o000);
-    await assert.rejects(load('cert.pem', 'secret.pem'), (error) => error instanceof RpcError && error.code === 'PERMISSION_DENIED');
+    await assert.rejects(
+      load('cert.pem', 'secret.pem'),
+      (error) => error instanceof RpcError && error.code === 'PERMISSION_DENIED',
+    );
   });
 });

@@ -31,7 +31,9 @@ describe('a node without a nodeId', () => {
 
   it('asks for the name if there are several, and takes the one that it has the key of', async () => {
     const folder = await folderOf(['gpu-1', 'gpu-2']);
-    await assert.rejects(nameIn(folder), ({ message }: Error) => /\(gpu-1, gpu-2\): set --node-id/.test(withFlagNames(message)));
+    await assert.rejects(nameIn(folder), ({ message }: Error) =>
+      /\(gpu-1, gpu-2\): set --node-id/.test(withFlagNames(message)),
+    );
     assert.equal(await nameIn(folder, { nodeId: 'gpu-1' }), 'gpu-1');
     rmSync(join(folder, 'gpu-1_key.pem'));
     assert.equal(await nameIn(folder), 'gpu-2');
@@ -68,7 +70,11 @@ describe('a node without a nodeId', () => {
 
   it('has the name in a secret of Kubernetes, unless its own rule says who may join', async () => {
     const folder = await folderOf(['gpu-1']);
-    for (const [from, to] of Object.entries({ 'gpu-1_cert.pem': 'tls.crt', 'gpu-1_key.pem': 'tls.key', 'ca_cert.pem': 'ca.crt' }))
+    for (const [from, to] of Object.entries({
+      'gpu-1_cert.pem': 'tls.crt',
+      'gpu-1_key.pem': 'tls.key',
+      'ca_cert.pem': 'ca.crt',
+    }))
       renameSync(join(folder, from), join(folder, to));
     assert.equal(await nameIn(folder), 'gpu-1');
     assert.match(await nameIn(folder, { authorize: () => true }), ADDRESS);

@@ -11,7 +11,12 @@ describe('the files of rpcnet certs of commit 4b71be8', () => {
   it('form a cluster as they are', async () => {
     const identity = join(import.meta.dirname, '../../released/4b71be8/certs');
     await using seed = await joinCluster({ ...node, identity, nodeId: 'seed' });
-    await using worker = await joinCluster({ ...node, identity, nodeId: 'worker', seeds: [String(seed.server.address)] });
+    await using worker = await joinCluster({
+      ...node,
+      identity,
+      nodeId: 'worker',
+      seeds: [String(seed.server.address)],
+    });
     assert.equal(worker.cluster.nodes().length, 2);
   });
 

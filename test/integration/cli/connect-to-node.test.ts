@@ -13,7 +13,10 @@ describe('the address of a node that another node tells', () => {
     const address = await server.listen('127.0.0.1:0');
     const node = { nodeId: 'worker', state: 'alive', address, gossipAddress: address, tags: {}, load: 0 } as const;
     const operator = { ...(await authority.issue({ nodeId: '*' })), ca: authority.cert };
-    await assert.rejects(connectAsOperator(node, operator, {}), { code: 'UNAUTHENTICATED', message: /is not that of node "worker"/ });
+    await assert.rejects(connectAsOperator(node, operator, {}), {
+      code: 'UNAUTHENTICATED',
+      message: /is not that of node "worker"/,
+    });
     const client = await connectAsOperator({ ...node, nodeId: 'thief' }, operator, {});
     await client.close();
   });
@@ -25,7 +28,14 @@ describe('the address of a node that another node tells', () => {
     const views = [{ seenBy: 'first', nodes }];
     const close = t.mock.fn();
     const client = { unary: async () => views.pop() ?? assert.fail('gone'), close } as unknown as Client;
-    const source = new NodesInTurn({ client, identity: { ca: authority.cert }, options: {}, changing: {}, flags: {}, args: [] });
+    const source = new NodesInTurn({
+      client,
+      identity: { ca: authority.cert },
+      options: {},
+      changing: {},
+      flags: {},
+      args: [],
+    });
     await source.status();
     await assert.rejects(source.status(), /gone/);
     assert.equal(close.mock.callCount(), 0, 'it has not changed to the thief');

@@ -15,7 +15,8 @@ describe('a file of API keys', () => {
 
   for (const encoding of ['utf8', 'utf16le'] as const)
     it(`names a key by the comment after it (${encoding})`, async () => {
-      const text = '\uFEFF# The keys of the team\r\nplain\r\n\r\n  a#b,"c"  \r\nsk-1 # Zoë Smith\r\nsk-2\t#ci\r\nsk-3 #\r\n';
+      const text =
+        '\uFEFF# The keys of the team\r\nplain\r\n\r\n  a#b,"c"  \r\nsk-1 # Zoë Smith\r\nsk-2\t#ci\r\nsk-3 #\r\n';
       const expected = ['plain', 'a#b,"c"', { key: 'sk-1', name: 'Zoë Smith' }, { key: 'sk-2', name: 'ci' }, 'sk-3'];
       assert.deepEqual(await read(Buffer.from(text, encoding)), expected);
     });
@@ -48,7 +49,11 @@ describe('a variable with API keys', () => {
   };
 
   it('has keys between commas or on lines, with names', async () => {
-    for (const text of ['a#1,b # Bo Li,c # ci,', 'a#1, b #Bo Li, c #ci', '# revoked: x, y\r\na#1,b # Bo Li\r\nc # ci\r\n'])
+    for (const text of [
+      'a#1,b # Bo Li,c # ci,',
+      'a#1, b #Bo Li, c #ci',
+      '# revoked: x, y\r\na#1,b # Bo Li\r\nc # ci\r\n',
+    ])
       assert.deepEqual(await read(text), ['a#1', { key: 'b', name: 'Bo Li' }, { key: 'c', name: 'ci' }]);
   });
 
@@ -56,11 +61,23 @@ describe('a variable with API keys', () => {
     t.after(() => delete process.env.RPCNET_API_KEYS);
     process.env.RPCNET_API_KEYS = 'sk-4f9a77c1 # Alice, room # 4, department # 2';
     const warned: unknown[] = [];
-    assert.equal((await readKeys(undefined, 'RPCNET_API_KEYS', { warn: (_, fields) => warned.push(fields) })).length, 3);
+    assert.equal(
+      (await readKeys(undefined, 'RPCNET_API_KEYS', { warn: (_, fields) => warned.push(fields) })).length,
+      3,
+    );
     assert.deepEqual(warned, [{ place: 'entry 2 of RPCNET_API_KEYS' }, { place: 'entry 3 of RPCNET_API_KEYS' }]);
   });
 
-  for (const text of ['secret # team, test', 'secret # team, test\nb # ci', 'secret # Bo, ticket #7', '#old,secret', 'a,#old,secret'])
+  for (const text of [
+    'secret # team, test',
+    'secret # team, test\nb # ci',
+    'secret # Bo, ticket #7',
+    '#old,secret',
+    'a,#old,secret',
+  ])
     it(`is refused if a word of a comment could be a key: ${JSON.stringify(text)}`, () =>
-      assert.rejects(read(text), ({ message }: Error) => /^TEST_KEYS, line 1: a comma/.test(message) && !/secret/.test(message)));
+      assert.rejects(
+        read(text),
+        ({ message }: Error) => /^TEST_KEYS, line 1: a comma/.test(message) && !/secret/.test(message),
+      ));
 });

@@ -90,7 +90,10 @@ describe('a secret in place of a path', () => {
   });
 
   it('is told from a mistyped path, which is shown', async () => {
-    assert.match(await errorOf('methods', SEED, '--key', '/run/secrets/worker-key'), /cannot read \/run\/secrets\/worker-key/);
+    assert.match(
+      await errorOf('methods', SEED, '--key', '/run/secrets/worker-key'),
+      /cannot read \/run\/secrets\/worker-key/,
+    );
     await assert.rejects(joinCluster({ identity: '/var/lib/rpcnet/certificates/node1' }), /File not found: .*node1/);
     await assert.rejects(readKeys('missing/keys.txt', 'KEYS'), /missing\/keys\.txt/);
   });

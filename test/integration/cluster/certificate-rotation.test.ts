@@ -14,7 +14,10 @@ describe('a node whose server gets a new certificate', () => {
   let nodes: ClusterNodes;
   before(async () => {
     certificates = await createTestCertificates();
-    nodes = new ClusterNodes({ ...certificates.node, ca: certificates.authority.cert + certificates.otherAuthority.cert });
+    nodes = new ClusterNodes({
+      ...certificates.node,
+      ca: certificates.authority.cert + certificates.otherAuthority.cert,
+    });
   });
   after(() => nodes.close());
 

@@ -42,13 +42,19 @@ describe('createPool on real sockets', () => {
     assert.equal(stdout, `${fingerprint()},0,0\n`);
   });
 
-  it('uses a renewed certificate while it is busy, and keeps it when the files break', { timeout: 60_000 }, async (t) => {
+  it('uses a renewed certificate while it is busy, and keeps it when the files break', {
+    timeout: 60_000,
+  }, async (t) => {
     const { options, fingerprint } = await setUp(t);
     const system = resolveRuntime({});
     let skippedMs = 0;
     const lines: string[] = [];
     const runtime = { ...system, clock: { ...system.clock, now: () => system.clock.now() + skippedMs } };
-    await using pool = createPool({ ...options, runtime, logger: createConsoleLogger({ write: (line) => lines.push(line) }) });
+    await using pool = createPool({
+      ...options,
+      runtime,
+      logger: createConsoleLogger({ write: (line) => lines.push(line) }),
+    });
     const first = await call(pool);
     await writeCertificates({ out: options.identity, client: ['web'], force: true });
     assert.notEqual(fingerprint(), first);

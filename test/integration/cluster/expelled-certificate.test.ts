@@ -2,7 +2,10 @@ import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { it } from 'node:test';
 import { Server } from '../../../src/node/server.ts';
-import { createDevelopmentAuthority, type MadeCertificate } from '../../../src/transports/certs/development-certificates.ts';
+import {
+  createDevelopmentAuthority,
+  type MadeCertificate,
+} from '../../../src/transports/certs/development-certificates.ts';
 import '../../../src/cluster.ts';
 
 it('an expelled node cannot come back with another signature on its certificate', async (t) => {
@@ -21,7 +24,10 @@ it('an expelled node cannot come back with another signature on its certificate'
 
   const cert = withOtherSignature(stolen.cert);
   assert.notEqual(new X509Certificate(cert).fingerprint256, new X509Certificate(stolen.cert).fingerprint256);
-  await assert.rejects(start({ ...stolen, cert }, 'back', [seed.address]), { code: 'PERMISSION_DENIED', message: /"thief" was expelled/ });
+  await assert.rejects(start({ ...stolen, cert }, 'back', [seed.address]), {
+    code: 'PERMISSION_DENIED',
+    message: /"thief" was expelled/,
+  });
   await start(await authority.issue(), 'honest', [seed.address]);
 });
 

@@ -18,7 +18,12 @@ describe('a node with a join token whose server has no ca', () => {
   it('calls workers with the ca of its tls option', async () => {
     const authority = await createDevelopmentAuthority();
     const identity = await authority.issue();
-    const options = { identity, tls: { ca: authority.cert }, joinToken: token, server: { clientAuth: 'none' } } as const;
+    const options = {
+      identity,
+      tls: { ca: authority.cert },
+      joinToken: token,
+      server: { clientAuth: 'none' },
+    } as const;
     await using worker = await joinCluster({ ...options, tags: { role: 'worker' } });
     worker.server.registerRaw('A.echo', (request) => request);
     await using caller = await joinCluster({ ...options, seeds: [worker.server.address ?? ''] });

@@ -37,9 +37,14 @@ describe('large tags over real sockets', () => {
     await eventually('the worker with them', () => registry.workers('version=2').length === 1);
     assert.equal(c.cluster.node('b')?.tags.text, 'y'.repeat(15_500));
 
-    assert.throws(() => b.cluster.setTag('more', 'z'.repeat(1000)), { code: 'INVALID_ARGUMENT', message: /at most 16384 bytes in all/ });
+    assert.throws(() => b.cluster.setTag('more', 'z'.repeat(1000)), {
+      code: 'INVALID_ARGUMENT',
+      message: /at most 16384 bytes in all/,
+    });
     assert.equal(b.cluster.getTag('more'), undefined);
-    for (const { event, node } of told.flatMap((each) => ('node' in each ? [{ event: each.kind, node: each.node }] : []))) {
+    for (const { event, node } of told.flatMap((each) =>
+      'node' in each ? [{ event: each.kind, node: each.node }] : [],
+    )) {
       assert.ok(node.hasCurrentTags, `${event} of ${node.nodeId} came without its tags`);
     }
     registry.close();
@@ -48,7 +53,9 @@ describe('large tags over real sockets', () => {
   it('are given to nobody without a verified certificate', async () => {
     const d = await nodes.node('d', { tags: large('secret') });
     const stranger = new Client(d.address, { ca: trust.ca, defaultTimeoutMs: 5000 });
-    await assert.rejects(stranger.unary(tagsMethod, { clusterName: 'default', wanted: [] }), { code: 'PERMISSION_DENIED' });
+    await assert.rejects(stranger.unary(tagsMethod, { clusterName: 'default', wanted: [] }), {
+      code: 'PERMISSION_DENIED',
+    });
     await stranger.close();
   });
 });

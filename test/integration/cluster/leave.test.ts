@@ -37,7 +37,10 @@ describe('a worker that leaves a cluster under load', () => {
       const events: { kind: string; atMs: number }[] = [];
       told.set(cluster.localNodeId(), events);
       cluster.subscribe((event) => {
-        events.push({ kind: 'node' in event ? `${event.kind} ${event.node.nodeId}` : event.kind, atMs: performance.now() });
+        events.push({
+          kind: 'node' in event ? `${event.kind} ${event.node.nodeId}` : event.kind,
+          atMs: performance.now(),
+        });
       });
     }
   });
@@ -76,7 +79,9 @@ describe('a worker that leaves a cluster under load', () => {
     // On a busy machine a node may be slow enough to be suspected for a moment, or to notice it by itself, which is not the question here.
     const events = (): { kind: string; atMs: number }[][] =>
       others.map(({ cluster }) =>
-        (told.get(cluster.localNodeId()) ?? []).filter(({ kind }) => !/^(node(Suspect|Recovered) |localHealth$)/.test(kind)),
+        (told.get(cluster.localNodeId()) ?? []).filter(
+          ({ kind }) => !/^(node(Suspect|Recovered) |localHealth$)/.test(kind),
+        ),
       );
     await eventually('the leave', () => events().every((list) => list.length > 0));
     for (const list of events())
@@ -87,7 +92,9 @@ describe('a worker that leaves a cluster under load', () => {
     const times = events()
       .map(([first]) => (first?.atMs ?? 0) - leftAtMs)
       .sort((a, b) => a - b);
-    context.diagnostic(`told within ${Math.round(times[times.length >> 1] ?? 0)} ms (median), ${Math.round(times.at(-1) ?? 0)} ms (last)`);
+    context.diagnostic(
+      `told within ${Math.round(times[times.length >> 1] ?? 0)} ms (median), ${Math.round(times.at(-1) ?? 0)} ms (last)`,
+    );
     context.diagnostic(`${byLeaver} calls by the node that left, ${byStayer} by the other`);
     await client.close();
   });

@@ -33,7 +33,9 @@ describe('the gossip key of a cluster over QUIC and UDP', () => {
     const before = all.map(refused);
     const change = await (all[2] as TestNode).cluster.security.rotateKey();
     assert.deepEqual(change, { confirmed: 3, unreached: [] });
-    await eventually('the old key is forgotten', () => all.every(({ cluster }) => cluster.security.status().phase === 'settled'));
+    await eventually('the old key is forgotten', () =>
+      all.every(({ cluster }) => cluster.security.status().phase === 'settled'),
+    );
     const sent = probesOf(all);
     await eventually('probes with the new key', () => probesOf(all).every((count, i) => count >= (sent[i] ?? 0) + 3));
     assert.equal(new Set(all.map(({ cluster }) => String(cluster.security.status().keyIds))).size, 1);
@@ -61,7 +63,9 @@ describe('the gossip key of a cluster over QUIC and UDP', () => {
     const bytesSent = replay();
     await eventually('the replays were refused', () => sumOf(refused(a)) + sumOf(refused(b)) >= before + 40);
     await a.cluster.security.rotateKey();
-    await eventually('the old key is forgotten', () => [a, b].every(({ cluster }) => cluster.security.status().phase === 'settled'));
+    await eventually('the old key is forgotten', () =>
+      [a, b].every(({ cluster }) => cluster.security.status().phase === 'settled'),
+    );
     await eventually('they are unreadable', () => {
       // Each node refuses what it sent itself as its own, so that one round may bring few to one of them.
       replay();
@@ -91,7 +95,10 @@ describe('a node that is expelled from a cluster over QUIC', () => {
     const { cert, key } = c.server.settings;
     const again = { seeds: [a.address, b.address, d.address], server: { cert, key } };
     for (const nodeId of ['n2', 'harmless'])
-      await assert.rejects(nodes.node(nodeId, again), { code: 'PERMISSION_DENIED', message: /"n2" was expelled from the cluster: test/ });
+      await assert.rejects(nodes.node(nodeId, again), {
+        code: 'PERMISSION_DENIED',
+        message: /"n2" was expelled from the cluster: test/,
+      });
     for (const node of [a, b, d]) {
       const alive = node.cluster.nodes().filter(({ state }) => state === 'alive');
       assert.deepEqual(alive.map(({ nodeId }) => nodeId).sort(), ['n0', 'n1', 'n3']);

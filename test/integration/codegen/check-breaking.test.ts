@@ -26,7 +26,10 @@ describe('--check-breaking', () => {
     writeIn(folder, 'defs/item.ts', item('extra?: string; id: string; price: number'));
     const run = await rpcnetGen(folder, '-i', 'defs', '-o', 'out', '--check-breaking');
     assert.equal(run.status, 1);
-    assert.equal(run.stderr, 'breaking: ShopService.order, find: Item.price changed from string to number\n1 breaking change\n');
+    assert.equal(
+      run.stderr,
+      'breaking: ShopService.order, find: Item.price changed from string to number\n1 breaking change\n',
+    );
     assert.equal(
       run.stdout,
       'compatible: ShopService.order, find: Item.note was removed; its place stays reserved\n' +
@@ -38,7 +41,11 @@ describe('--check-breaking', () => {
   test('succeeds when nothing or only compatible things changed', async () => {
     const folder = projectWith('id: string');
     await rpcnetGen(folder, '-i', 'defs', '-o', 'out');
-    assert.deepEqual(await rpcnetGen(folder, '-i', 'defs', '--check-breaking'), { status: 0, stdout: 'no changes\n', stderr: '' });
+    assert.deepEqual(await rpcnetGen(folder, '-i', 'defs', '--check-breaking'), {
+      status: 0,
+      stdout: 'no changes\n',
+      stderr: '',
+    });
     writeIn(folder, 'defs/item.ts', item('id: string; note?: string'));
     const run = await rpcnetGen(folder, '-i', 'defs', '--check-breaking');
     assert.equal(run.status, 0);
@@ -56,7 +63,10 @@ describe('--check-breaking', () => {
     assert.equal((await rpcnetGen(folder, '-i', 'defs', '--check-breaking')).status, 0);
     const run = await rpcnetGen(folder, '-i', 'defs', '--check-breaking', 'main', '--json');
     assert.equal(run.status, 1);
-    const { ok, changes } = JSON.parse(run.stdout) as { ok: boolean; changes: { place: string; text: string; methods: string[] }[] };
+    const { ok, changes } = JSON.parse(run.stdout) as {
+      ok: boolean;
+      changes: { place: string; text: string; methods: string[] }[];
+    };
     assert.equal(ok, false);
     assert.deepEqual(
       changes.map(({ place, text, methods }) => ({ place, text, methods })),
@@ -80,14 +90,21 @@ describe('--check-breaking', () => {
     git(folder, 'init', '-b', 'main');
     git(folder, 'commit', '--allow-empty', '-m', 'empty');
     const run = await rpcnetGen(folder, '-i', 'defs', '--check-breaking', 'main');
-    assert.deepEqual(run, { status: 0, stdout: 'compatible: ShopService is a new service\nno breaking changes\n', stderr: '' });
+    assert.deepEqual(run, {
+      status: 0,
+      stdout: 'compatible: ShopService is a new service\nno breaking changes\n',
+      stderr: '',
+    });
   });
 
   test('says so when a removed service or method breaks callers', async () => {
     const folder = projectWith('id: string');
     await rpcnetGen(folder, '-i', 'defs', '-o', 'out');
     writeIn(folder, 'defs/shop.rpc.ts', shop('find(id: string): Promise<Item>'));
-    assert.match((await rpcnetGen(folder, '-i', 'defs', '--check-breaking')).stderr, /^breaking: ShopService\.order was removed\n/u);
+    assert.match(
+      (await rpcnetGen(folder, '-i', 'defs', '--check-breaking')).stderr,
+      /^breaking: ShopService\.order was removed\n/u,
+    );
   });
 
   const FAILURES: readonly (readonly [string, (folder: string) => void, readonly string[], RegExp])[] = [
@@ -121,9 +138,11 @@ describe('--check-breaking', () => {
 });
 
 describe('--check-breaking after files have changed', () => {
-  const MAIL = "import type { Service } from 'rpcnet';\nexport interface MailService extends Service { send(): Promise<void> }\n";
+  const MAIL =
+    "import type { Service } from 'rpcnet';\nexport interface MailService extends Service { send(): Promise<void> }\n";
   const generate = (folder: string, ...flags: string[]) => rpcnetGen(folder, '-i', 'defs', '-o', 'out', ...flags);
-  const check = async (folder: string, ...flags: string[]) => (await rpcnetGen(folder, '--check-breaking', ...flags)).stderr;
+  const check = async (folder: string, ...flags: string[]) =>
+    (await rpcnetGen(folder, '--check-breaking', ...flags)).stderr;
   const commit = (folder: string) => {
     for (const command of ['init -b main', 'add defs', 'commit -m one']) git(folder, ...command.split(' '));
   };
@@ -140,11 +159,15 @@ describe('--check-breaking after files have changed', () => {
     const folder = await deployed();
     git(folder, 'mv', 'defs/shop.rpc.ts', 'defs/orders.rpc.ts');
     assert.equal(await check(folder, '-i', 'defs'), '');
-    assert.match((await generate(folder)).stderr, /defs\/shop\.rpc\.lock\.json: warning: this lock file has no definition/u);
+    assert.match(
+      (await generate(folder)).stderr,
+      /defs\/shop\.rpc\.lock\.json: warning: this lock file has no definition/u,
+    );
     rmSync(join(folder, 'defs/shop.rpc.lock.json'));
     assert.equal(await check(folder, 'main', '-i', 'defs'), '');
     rmSync(join(folder, 'defs/orders.rpc.lock.json'));
-    for (const input of ['defs', 'defs/orders.rpc.ts']) assert.match(await check(folder, 'main', '-i', input), /Item\.id moved/u);
+    for (const input of ['defs', 'defs/orders.rpc.ts'])
+      assert.match(await check(folder, 'main', '-i', input), /Item\.id moved/u);
   });
 
   test('follows services that swap their files', async () => {
@@ -152,7 +175,11 @@ describe('--check-breaking after files have changed', () => {
     writeIn(folder, 'defs/mail.rpc.ts', shop());
     writeIn(folder, 'defs/shop.rpc.ts', MAIL);
     await generate(folder);
-    assert.deepEqual(await generate(folder, '--check-breaking', 'main'), { status: 0, stdout: 'no changes\n', stderr: '' });
+    assert.deepEqual(await generate(folder, '--check-breaking', 'main'), {
+      status: 0,
+      stdout: 'no changes\n',
+      stderr: '',
+    });
   });
 
   test('reports a deleted definition if the inputs would include it', async () => {
@@ -210,6 +237,9 @@ describe('the lock file', () => {
     writeIn(folder, 'defs/shop.rpc.lock.json', '<<<<<<< HEAD\n{}\n=======\n>>>>>>> other\n');
     const run = await rpcnetGen(folder, '-i', 'defs', '-o', 'out');
     assert.equal(run.status, 1);
-    assert.match(run.stderr, /defs\/shop\.rpc\.lock\.json: error: cannot read the lock file: it has merge conflict markers/u);
+    assert.match(
+      run.stderr,
+      /defs\/shop\.rpc\.lock\.json: error: cannot read the lock file: it has merge conflict markers/u,
+    );
   });
 });

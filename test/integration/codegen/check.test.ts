@@ -7,7 +7,10 @@ import { definitionOf, generatorProject, rpcnetGen, writeIn } from '../../suppor
 
 /** A project with two services, generated. */
 async function twoServices(): Promise<string> {
-  const cwd = generatorProject({ 'defs/compute.rpc.ts': definitionOf('ComputeService'), 'defs/echo.rpc.ts': definitionOf('EchoService') });
+  const cwd = generatorProject({
+    'defs/compute.rpc.ts': definitionOf('ComputeService'),
+    'defs/echo.rpc.ts': definitionOf('EchoService'),
+  });
   await generate({ input: 'defs', output: 'out', cwd });
   return cwd;
 }
@@ -16,7 +19,11 @@ const CHECK = ['-i', 'defs', '-o', 'out', '--check'] as const;
 
 test('a check of current files is quiet and ends with 0', async () => {
   const cwd = await twoServices();
-  assert.deepEqual(await rpcnetGen(cwd, ...CHECK), { status: 0, stdout: '12 generated files up to date\n', stderr: '' });
+  assert.deepEqual(await rpcnetGen(cwd, ...CHECK), {
+    status: 0,
+    stdout: '12 generated files up to date\n',
+    stderr: '',
+  });
 });
 
 test('a check accepts the files of 0.3.0 unless they were edited, and a run renews them', async () => {
@@ -82,7 +89,10 @@ test('what another run generates into the same folder is its own', async () => {
 });
 
 test('what was generated from definitions elsewhere is kept, also when they are not there', async () => {
-  const cwd = generatorProject({ 'defs/a.rpc.ts': definitionOf('AService'), 'elsewhere/b.rpc.ts': definitionOf('BService') });
+  const cwd = generatorProject({
+    'defs/a.rpc.ts': definitionOf('AService'),
+    'elsewhere/b.rpc.ts': definitionOf('BService'),
+  });
   await generate({ input: 'elsewhere', output: 'out', cwd });
   rmSync(join(cwd, 'elsewhere/b.rpc.ts'));
   for (const input of ['defs', 'defs/a.rpc.ts', 'defs/*.rpc.ts', '{defs,other}/**/*.rpc.ts', ['.', '!elsewhere']]) {
@@ -120,7 +130,9 @@ test('a definition is found again, whatever its name', async () => {
 });
 
 test('a service that left its definition leaves orphans', async () => {
-  const cwd = generatorProject({ 'a.rpc.ts': `${definitionOf('AService')}${definitionOf('BService').split('\n').slice(1).join('\n')}` });
+  const cwd = generatorProject({
+    'a.rpc.ts': `${definitionOf('AService')}${definitionOf('BService').split('\n').slice(1).join('\n')}`,
+  });
   assert.equal((await generate({ input: 'a.rpc.ts', output: 'out', cwd, only: 'types' })).files.length, 5);
   writeIn(cwd, 'a.rpc.ts', definitionOf('AService'));
   assert.deepEqual((await generate({ input: 'a.rpc.ts', output: 'out', cwd, only: 'types' })).orphaned, [
@@ -150,7 +162,10 @@ test('orphaned files are warned of, and deleted with --prune together with folde
   for (const ending of ['ts', 'lock.json']) rmSync(join(cwd, `defs/echo.rpc.${ending}`));
   const warned = await rpcnetGen(cwd, '-i', 'defs', '-o', 'out');
   assert.equal(warned.status, 0);
-  assert.equal(warned.stderr.split('\n')[0], 'warning: out/echo/client.ts is no longer generated: delete it, or run with --prune');
+  assert.equal(
+    warned.stderr.split('\n')[0],
+    'warning: out/echo/client.ts is no longer generated: delete it, or run with --prune',
+  );
   writeIn(cwd, 'out/compute/server.ts.txt', 'mine');
   const pruned = await rpcnetGen(cwd, '-i', 'defs', '-o', 'out', '--prune');
   assert.deepEqual([pruned.status, pruned.stderr], [0, '']);

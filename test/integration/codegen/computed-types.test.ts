@@ -30,15 +30,20 @@ describe('what a computed type cannot carry', () => {
       declare namespace runtime { type Select<T> = Same<T> } import $Result = runtime;
       export interface Input { line: { amount: Decimal | string } }
       export type Product = $Result.Select<{ id: string; price: Decimal; parts: Same<{ [K in 'test']: RegExp }>[] }>;`;
-    const project = modelProject({ files: { 'node_modules/db/index.d.ts': types, 'node_modules/db/package.json': '{}' } });
+    const project = modelProject({
+      files: { 'node_modules/db/index.d.ts': types, 'node_modules/db/package.json': '{}' },
+    });
     const model = `import type { Input, Product } from 'db';
       export type Picked = Pick<Product, 'id'>;
       export type Patch = Omit<Partial<Product>, 'price' | 'parts'>;`;
     assert.deepEqual(await project.problems(model), []);
-    assert.deepEqual(await project.problems(`${model}\nexport type Whole = Omit<Product, 'parts'>[];\nexport type Inputs = Input[];`), [
-      "src/model.ts:4: error: 'Product.price' cannot be sent: it is an instance of the class 'Decimal'",
-      "src/model.ts:5: error: 'Input.line.amount' cannot be sent: it is an instance of the class 'Decimal'",
-    ]);
+    assert.deepEqual(
+      await project.problems(`${model}\nexport type Whole = Omit<Product, 'parts'>[];\nexport type Inputs = Input[];`),
+      [
+        "src/model.ts:4: error: 'Product.price' cannot be sent: it is an instance of the class 'Decimal'",
+        "src/model.ts:5: error: 'Input.line.amount' cannot be sent: it is an instance of the class 'Decimal'",
+      ],
+    );
   });
 
   it('includes functions, other keys, empty and endless types', async () => {

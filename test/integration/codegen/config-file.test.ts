@@ -42,33 +42,54 @@ test('the file is found upwards, its paths are relative to it, and paths are sho
   writeIn(cwd, 'defs/old.rpc.ts', 'not typescript');
   mkdirSync(join(cwd, 'a/b'), { recursive: true });
   const { status, stdout } = await rpcnetGen(join(cwd, 'a/b'));
-  assert.deepEqual([status, stdout], [0, '../../out/compute/types.ts\n../../out/compute/index.ts\n../../defs/compute.rpc.lock.json\n']);
+  assert.deepEqual(
+    [status, stdout],
+    [0, '../../out/compute/types.ts\n../../out/compute/index.ts\n../../defs/compute.rpc.lock.json\n'],
+  );
   assert.equal(existsSync(join(cwd, 'out/compute/types.ts')), true);
 });
 
 test('a file above the package is not run', async () => {
   const program = "throw new Error('it ran');";
-  const cwd = generatorProject({ 'rpcnet.config.mjs': program, 'app/package.json': '{}', 'app/src/a.ts': '', 'loose/a.ts': '' });
+  const cwd = generatorProject({
+    'rpcnet.config.mjs': program,
+    'app/package.json': '{}',
+    'app/src/a.ts': '',
+    'loose/a.ts': '',
+  });
   assert.equal(await loadConfig({ cwd: join(cwd, 'app/src') }), undefined);
   // Without a package, only the working directory counts.
   assert.equal(await loadConfig({ cwd: join(cwd, 'loose') }), undefined);
   await assert.rejects(loadConfig({ cwd: join(cwd, 'loose'), path: '../rpcnet.config.mjs' }), /it ran/u);
 });
 
-test('a file in a folder that all users share is not run from below', { skip: process.platform === 'win32' }, async () => {
-  const cwd = generatorProject({ 'rpcnet.config.mjs': "throw new Error('it ran');", 'package.json': '{}', 'mine/a.ts': '' });
+test('a file in a folder that all users share is not run from below', {
+  skip: process.platform === 'win32',
+}, async () => {
+  const cwd = generatorProject({
+    'rpcnet.config.mjs': "throw new Error('it ran');",
+    'package.json': '{}',
+    'mine/a.ts': '',
+  });
   chmodSync(cwd, 0o1777);
   assert.equal(await loadConfig({ cwd: join(cwd, 'mine') }), undefined);
 });
 
 test('nor is one in a shared folder on the way to the package', { skip: process.platform === 'win32' }, async () => {
-  const cwd = generatorProject({ 'team/rpcnet.config.mjs': "throw new Error('it ran');", 'package.json': '{}', 'team/mine/a.ts': '' });
+  const cwd = generatorProject({
+    'team/rpcnet.config.mjs': "throw new Error('it ran');",
+    'package.json': '{}',
+    'team/mine/a.ts': '',
+  });
   chmodSync(join(cwd, 'team'), 0o1770);
   assert.equal(await loadConfig({ cwd: join(cwd, 'team/mine') }), undefined);
 });
 
 test('--config names a file anywhere', async () => {
-  const cwd = generatorProject({ ...DEFINITION, 'conf/x.json': '{ "input": "../defs", "output": "../out", "only": "types" }' });
+  const cwd = generatorProject({
+    ...DEFINITION,
+    'conf/x.json': '{ "input": "../defs", "output": "../out", "only": "types" }',
+  });
   assert.equal(
     (await rpcnetGen(cwd, '--config', 'conf/x.json')).stdout,
     'out/compute/types.ts\nout/compute/index.ts\ndefs/compute.rpc.lock.json\n',
@@ -82,7 +103,10 @@ test('a file in UTF-16 is read, and one in Windows-1252 is refused', async () =>
     return loadConfig({ cwd, path: name }).then((config) => config?.settings);
   };
   assert.deepEqual(await save('A.JSON', '\uFEFF{"output":"größe"}', 'utf16le'), { output: 'größe' });
-  await assert.rejects(save('a.json', '{"output":"größe"}', 'latin1'), /cannot read a\.json: .*Windows-1252: save it as UTF-8/u);
+  await assert.rejects(
+    save('a.json', '{"output":"größe"}', 'latin1'),
+    /cannot read a\.json: .*Windows-1252: save it as UTF-8/u,
+  );
   await assert.rejects(save('a.mjs', '\uFEFFexport default {};', 'utf16le'), /cannot read a\.mjs: it is UTF-16/u);
 });
 
@@ -92,7 +116,16 @@ test('flags win over the file', async () => {
     'other.rpc.ts': definitionOf('OtherService'),
     'rpcnet.config.json': '{ "input": "defs", "output": "out", "only": "server", "importExtension": "ts" }',
   });
-  const { stdout } = await rpcnetGen(cwd, '-i', 'other.rpc.ts', '-o', 'elsewhere', '--types-only', '--import-extension', 'js');
+  const { stdout } = await rpcnetGen(
+    cwd,
+    '-i',
+    'other.rpc.ts',
+    '-o',
+    'elsewhere',
+    '--types-only',
+    '--import-extension',
+    'js',
+  );
   assert.equal(stdout, 'elsewhere/other/types.ts\nelsewhere/other/index.ts\nother.rpc.lock.json\n');
 });
 
@@ -137,7 +170,11 @@ for (const [fact, files, message] of [
     { 'rpcnet.config.json': '{ "input": }' },
     /^cannot read rpcnet\.config\.json: Unexpected token .*/u,
   ],
-  ['a module that throws is refused', { 'rpcnet.config.mjs': "throw new Error('broken');" }, 'cannot read rpcnet.config.mjs: broken'],
+  [
+    'a module that throws is refused',
+    { 'rpcnet.config.mjs': "throw new Error('broken');" },
+    'cannot read rpcnet.config.mjs: broken',
+  ],
   [
     'a file without input needs one from a flag',
     { 'rpcnet.config.json': '{}' },

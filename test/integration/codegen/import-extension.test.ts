@@ -31,12 +31,18 @@ for (const [config, extension] of [
       'node_modules/@company/tsconfig/tsconfig.json': '{ "extends": "../../../base.json" }',
     });
     await generate({ input: 'compute.rpc.ts', cwd });
-    assert.match(readFileSync(join(cwd, 'src/generated/compute/client.ts'), 'utf8'), new RegExp(`'./codec${extension}';`, 'u'));
+    assert.match(
+      readFileSync(join(cwd, 'src/generated/compute/client.ts'), 'utf8'),
+      new RegExp(`'./codec${extension}';`, 'u'),
+    );
   });
 }
 
 test('--import-extension wins over tsconfig', async () => {
-  const cwd = generatorProject({ 'compute.rpc.ts': COMPUTE, 'tsconfig.json': '{ "compilerOptions": { "module": "nodenext" } }' });
+  const cwd = generatorProject({
+    'compute.rpc.ts': COMPUTE,
+    'tsconfig.json': '{ "compilerOptions": { "module": "nodenext" } }',
+  });
   await rpcnetGen(cwd, '-i', 'compute.rpc.ts', '--import-extension', 'none');
   assert.match(readFileSync(join(cwd, 'src/generated/compute/client.ts'), 'utf8'), /'\.\/codec';/u);
 });

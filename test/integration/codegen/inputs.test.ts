@@ -48,7 +48,11 @@ for (const [pattern, services] of [
 }
 
 test('an input with ! before it is left out', async () => {
-  const cwd = generatorProject({ 'a.rpc.ts': definitionOf('AService'), 'old/b.rpc.ts': 'not typescript', 'old/c.rpc.ts': 'neither' });
+  const cwd = generatorProject({
+    'a.rpc.ts': definitionOf('AService'),
+    'old/b.rpc.ts': 'not typescript',
+    'old/c.rpc.ts': 'neither',
+  });
   const { files } = await generate({ input: ['**/*.rpc.ts', '!old'], output: 'out', cwd, only: 'types' });
   assert.deepEqual(files, ['out/a/types.ts', 'out/a/index.ts', 'a.rpc.lock.json']);
 });

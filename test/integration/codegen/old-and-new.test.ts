@@ -33,7 +33,8 @@ for (const name of available('quic', 'tls')) {
 
     it('refuse each other in calls of every kind, with the method and the field', async () => {
       const [before, other] = (await versionsOf(OLD, OTHER)) as [Version, Version];
-      const message = /TestService\.\w has another definition at .*: request(\.p)?\.id is string here and number there/u;
+      const message =
+        /TestService\.\w has another definition at .*: request(\.p)?\.id is string here and number there/u;
       for (const kind of ['m', 's', 'u', 'b'] as const) {
         await assert.rejects(allKinds(name, { client: before, server: other, kinds: [kind] }, { id: 'a' }), {
           code: 'FAILED_PRECONDITION',
@@ -57,7 +58,10 @@ async function allKinds(
   await using service = new Server({ ...trust, transport: transportOf(name) });
   const seen: unknown[] = [];
   for (const registration of registrations(server, seen)) service.registerMethod(registration);
-  await using caller = await Client.connect(await service.listen('127.0.0.1:0'), { ca: trust.ca, transport: transportOf(name) });
+  await using caller = await Client.connect(await service.listen('127.0.0.1:0'), {
+    ca: trust.ca,
+    transport: transportOf(name),
+  });
   const method = (key: string): AnyMethod => client.methods[key] as AnyMethod;
   const calls = {
     m: () => caller.unary(method('m'), { p: value }) as Promise<unknown>,

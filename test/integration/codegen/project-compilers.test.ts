@@ -15,7 +15,10 @@ const SPREAD = 'const make = () => ({ id: 1, ...stamps });\nexport type A = Retu
 const withCompiler = (version, code = '') =>
   modelProject({
     packages: { typescript: undefined },
-    files: version && { 'node_modules/typescript/package.json': JSON.stringify({ version }), 'node_modules/typescript/index.js': code },
+    files: version && {
+      'node_modules/typescript/package.json': JSON.stringify({ version }),
+      'node_modules/typescript/index.js': code,
+    },
   });
 
 describe("the project's TypeScript", () => {
@@ -28,7 +31,10 @@ describe("the project's TypeScript", () => {
 
   it('is loaded only for a computed type, and its exception is a diagnostic', async () => {
     const project = withCompiler('6.0.0', 'globalThis.wasLoaded = true; throw new RangeError("out of stack");');
-    assert.deepEqual(await project.problems("type B = { a: string; b: ReturnType<() => 1> }; export type A = Pick<B, 'a'>;"), []);
+    assert.deepEqual(
+      await project.problems("type B = { a: string; b: ReturnType<() => 1> }; export type A = Pick<B, 'a'>;"),
+      [],
+    );
     assert.equal(globalThis.wasLoaded, undefined);
     assert.match((await project.problems(MAPPED))[0], /error: .*TypeScript failed: out of stack$/u);
   });
@@ -48,21 +54,30 @@ describe("the project's TypeScript", () => {
   });
 
   it('must not have given up on a value that refers to itself', async () => {
-    const project = modelProject({ packages: { typescript: 'node_modules/typescript-6' }, compilerOptions: { strict: false } });
+    const project = modelProject({
+      packages: { typescript: 'node_modules/typescript-6' },
+      compilerOptions: { strict: false },
+    });
     const [problem] = await project.problems(`declare function table<T>(columns: () => T): { row: T };
       const users = table(() => ({ id: 1, parent: users.row.id })); export type A = typeof users.row;`);
     assert.match(problem, /model\.ts:2: error: .*'users' implicitly has type 'any'/u);
   });
 
   it('needs all of tsconfig.json', async () => {
-    const [problem] = await modelProject({ files: { 'tsconfig.json': '{ "extends": "./gone.json" }' } }).problems(MAPPED);
+    const [problem] = await modelProject({ files: { 'tsconfig.json': '{ "extends": "./gone.json" }' } }).problems(
+      MAPPED,
+    );
     assert.match(problem, /cannot read the project's tsconfig\.json: .*gone\.json/u);
   });
 
   it('reads the files of a revision that has no lock file', async () => {
     const project = modelProject({ files: { 'src/old.ts': 'export const stamps = { at: 1 };' } });
     project.write(`import { stamps } from './old.js';\n${SPREAD}`);
-    for (const args of ['init', 'add src', '-c user.name=a -c user.email=a@example.org -c commit.gpgsign=false commit -m a'])
+    for (const args of [
+      'init',
+      'add src',
+      '-c user.name=a -c user.email=a@example.org -c commit.gpgsign=false commit -m a',
+    ])
       execFileSync('git', args.split(' '), { cwd: project.cwd, stdio: 'ignore' });
     rmSync(join(project.cwd, 'src/old.ts'));
     const changes = await project.changes(`const stamps = { at: '' };\n${SPREAD}`, { against: 'HEAD' });
@@ -92,13 +107,26 @@ describe('an import that TypeScript cannot resolve', () => {
   const project = modelProject({ files: { 'src/other.ts': 'export const other = 1;' } });
 
   for (const [what, head, expected] of [
-    ['a missing file', "import { stamps } from './gone.js';", /model\.ts:1: error: .*Cannot find module '\.\/gone\.js'/u],
-    ['a missing export', "import { stamps } from './other.js';", /model\.ts:2: error: .*'stamps' from '\.\/other\.js'/u],
+    [
+      'a missing file',
+      "import { stamps } from './gone.js';",
+      /model\.ts:1: error: .*Cannot find module '\.\/gone\.js'/u,
+    ],
+    [
+      'a missing export',
+      "import { stamps } from './other.js';",
+      /model\.ts:2: error: .*'stamps' from '\.\/other\.js'/u,
+    ],
     ['a missing name', '', /model\.ts:2: error: .*Cannot find name 'stamps'/u],
     ['a file without checks', "// @ts-nocheck\nimport { stamps } from 'gone';", /error: .*'stamps' from 'gone'/u],
-    ["another tool's output", "import { all } from './generated/prisma.js'; const stamps = all;", /error: .*'all' from '\.\/generated/u],
+    [
+      "another tool's output",
+      "import { all } from './generated/prisma.js'; const stamps = all;",
+      /error: .*'all' from '\.\/generated/u,
+    ],
   ])
-    it(`is an error for ${what}`, async () => assert.match((await project.problems(`${head}\n${SPREAD}`)).join(), expected));
+    it(`is an error for ${what}`, async () =>
+      assert.match((await project.problems(`${head}\n${SPREAD}`)).join(), expected));
 
   it('is ignored if it leads to code that is not generated yet', async () => {
     const model = `import { ShopClient } from './generated/shop/index.js';

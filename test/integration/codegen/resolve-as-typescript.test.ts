@@ -18,12 +18,30 @@ const dual = (esm: string, cjs: string): Record<string, string> => ({
   'node_modules/dual/a.d.cts': cjs,
 });
 
-const CASES: readonly (readonly [name: string, specifier: string, manifest: object, options: object, files: Record<string, string>])[] = [
+const CASES: readonly (readonly [
+  name: string,
+  specifier: string,
+  manifest: object,
+  options: object,
+  files: Record<string, string>,
+])[] = [
   ['imports into outDir', '#user', imports, BUILT, stale],
   ['imports before the first build', '#user', imports, BUILT, { 'src/user.ts': RIGHT }],
   ['a built file without a source', '#user', imports, BUILT, { 'dist/user.d.ts': RIGHT }],
-  ['no rootDir', '#src/user', imports, { module: 'nodenext', outDir: 'dist' }, { 'src/user.ts': RIGHT, 'dist/src/user.d.ts': WRONG }],
-  ['declarationDir', '#u', { imports: { '#u': { types: './t/u.d.mts' } } }, { ...BUILT, declarationDir: 't' }, { 'src/u.mts': RIGHT }],
+  [
+    'no rootDir',
+    '#src/user',
+    imports,
+    { module: 'nodenext', outDir: 'dist' },
+    { 'src/user.ts': RIGHT, 'dist/src/user.d.ts': WRONG },
+  ],
+  [
+    'declarationDir',
+    '#u',
+    { imports: { '#u': { types: './t/u.d.mts' } } },
+    { ...BUILT, declarationDir: 't' },
+    { 'src/u.mts': RIGHT },
+  ],
   ['the name of the package', 'app/user', { name: 'app', exports: { './*': './dist/*.js' } }, BUILT, stale],
   [
     'customConditions',
@@ -38,7 +56,13 @@ const CASES: readonly (readonly [name: string, specifier: string, manifest: obje
   ['rootDirs', './user.js', {}, { ...BUILT, rootDirs: ['src', 'more'] }, { 'more/user.ts': RIGHT }],
   ['a dual package from CommonJS', 'dual', { type: 'commonjs' }, BUILT, dual(WRONG, RIGHT)],
   ['a dual package from an ES module', 'dual', {}, BUILT, dual(RIGHT, WRONG)],
-  ['a deep import', 'dual/lib/u', {}, { moduleResolution: 'node10' }, { ...dual(WRONG, WRONG), 'node_modules/dual/lib/u.d.ts': RIGHT }],
+  [
+    'a deep import',
+    'dual/lib/u',
+    {},
+    { moduleResolution: 'node10' },
+    { ...dual(WRONG, WRONG), 'node_modules/dual/lib/u.d.ts': RIGHT },
+  ],
 ];
 
 function compilerFinds(cwd: string, specifier: string): string {
@@ -61,7 +85,10 @@ describe('the generator reads the same file as TypeScript', () => {
           'src/echo.rpc.ts': `import type { Service } from 'rpcnet';\nimport type { User } from '${specifier}';
             export interface EchoService extends Service { echo(user: User): Promise<User> }`,
         });
-        for (const [file, json] of Object.entries({ 'tsconfig.json': { extends: './base.json' }, 'base.json': { compilerOptions } }))
+        for (const [file, json] of Object.entries({
+          'tsconfig.json': { extends: './base.json' },
+          'base.json': { compilerOptions },
+        }))
           writeFileSync(join(cwd, file), `${encoding ? '\ufeff' : ''}${JSON.stringify(json)}`, encoding ?? 'utf8');
         assert.equal(compilerFinds(cwd, specifier), RIGHT);
         assert.deepEqual((await generate({ cwd, input: 'src/echo.rpc.ts' })).diagnostics, []);

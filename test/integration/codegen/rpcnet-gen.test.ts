@@ -14,11 +14,18 @@ const command = join(root, 'src/cli/rpcnet-gen.ts');
 const COMPUTE = definitionOf('ComputeService');
 
 /** Runs the command as a process of its own. */
-function run(cwd: string, ...args: string[]): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
-  return spawnSync(process.execPath, ['--import', import.meta.resolve('../../support/load-typescript.mjs'), command, ...args], {
-    cwd,
-    encoding: 'utf8',
-  });
+function run(
+  cwd: string,
+  ...args: string[]
+): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
+  return spawnSync(
+    process.execPath,
+    ['--import', import.meta.resolve('../../support/load-typescript.mjs'), command, ...args],
+    {
+      cwd,
+      encoding: 'utf8',
+    },
+  );
 }
 
 const FILES = [
@@ -61,14 +68,26 @@ test('a second run writes nothing', async () => {
 for (const [fact, args, stderr] of [
   ['a missing input is an error of usage', ['-i', 'x.rpc.ts'], "error: input 'x.rpc.ts' does not exist\n"],
   ['a directory without definitions is an error of usage', ['-i', 'a'], "error: no *.rpc.ts file in 'a'\n"],
-  ['a pattern that matches nothing is an error of usage', ['-i', 'a/**/*.ts'], "error: no *.rpc.ts file matches 'a/**/*.ts'\n"],
+  [
+    'a pattern that matches nothing is an error of usage',
+    ['-i', 'a/**/*.ts'],
+    "error: no *.rpc.ts file matches 'a/**/*.ts'\n",
+  ],
   [
     'inputs that leave nothing are an error of usage',
     ['-i', '*.rpc.ts', '!compute.rpc.ts'],
     'error: the inputs *.rpc.ts, !compute.rpc.ts exclude every *.rpc.ts file\n',
   ],
-  ['no input is an error of usage', [], 'error: no input: name definitions with --input, or write a rpcnet.config.json\n'],
-  ['an unknown option is an error of usage', ['--nonsense'], "error: unknown option '--nonsense'; see rpcnet-gen --help\n"],
+  [
+    'no input is an error of usage',
+    [],
+    'error: no input: name definitions with --input, or write a rpcnet.config.json\n',
+  ],
+  [
+    'an unknown option is an error of usage',
+    ['--nonsense'],
+    "error: unknown option '--nonsense'; see rpcnet-gen --help\n",
+  ],
   [
     'two exclusive options are an error of usage',
     ['-i', 'compute.rpc.ts', '--server-only', '--client-only'],
@@ -90,7 +109,10 @@ for (const [fact, args, stderr] of [
 }
 
 test('all errors of all definitions are printed with their places, and nothing is written', async () => {
-  const cwd = generatorProject({ 'a.rpc.ts': definitionOf('ComputeService', 'taskId: URL'), 'compute.rpc.ts': COMPUTE });
+  const cwd = generatorProject({
+    'a.rpc.ts': definitionOf('ComputeService', 'taskId: URL'),
+    'compute.rpc.ts': COMPUTE,
+  });
   const { status, stdout, stderr } = await rpcnetGen(cwd, '-i', 'a.rpc.ts', 'compute.rpc.ts');
   assert.deepEqual([status, stdout], [1, '']);
   const { diagnostics } = await generate({ input: ['a.rpc.ts', 'compute.rpc.ts'], cwd });
@@ -134,7 +156,10 @@ test('with --json each run is one line for programs', async () => {
   assert.ok(message.length > 0 && hint.length > 0);
   const usage = await rpcnetGen(cwd, '-i', 'none.rpc.ts', '--json');
   assert.equal(usage.status, 2);
-  assert.deepEqual(JSON.parse(usage.stdout), { ok: false, error: { code: 'NOT_FOUND', message: "input 'none.rpc.ts' does not exist" } });
+  assert.deepEqual(JSON.parse(usage.stdout), {
+    ok: false,
+    error: { code: 'NOT_FOUND', message: "input 'none.rpc.ts' does not exist" },
+  });
 });
 
 test('build scripts get diagnostics, the written files and the sources', async () => {
@@ -147,7 +172,10 @@ test('build scripts get diagnostics, the written files and the sources', async (
   assert.deepEqual([second.files, second.written, second.sources], [first.files, [], ['compute.rpc.ts']]);
   writeFileSync(join(cwd, 'compute.rpc.ts'), COMPUTE.replace('Promise<string>', 'string'));
   const third = await generate({ input: ['compute.rpc.ts'], output: 'out', cwd, only: 'client' });
-  assert.match(third.diagnostics.map((diagnostic) => formatDiagnostic(diagnostic)).join('\n'), /^compute\.rpc\.ts:3:32: error: /u);
+  assert.match(
+    third.diagnostics.map((diagnostic) => formatDiagnostic(diagnostic)).join('\n'),
+    /^compute\.rpc\.ts:3:32: error: /u,
+  );
   await assert.rejects(
     generate({ input: 'none.rpc.ts', cwd }),
     (error: unknown) => error instanceof RpcError && error.code === 'NOT_FOUND',
@@ -167,7 +195,11 @@ test('line breaks and a byte order mark of a checkout make no difference', async
 });
 
 test('the working directory and the order of inputs make no difference', async () => {
-  const cwd = generatorProject({ 'x/compute.rpc.ts': COMPUTE, 'x/echo.rpc.ts': definitionOf('EchoService'), 'y/z/file': '' });
+  const cwd = generatorProject({
+    'x/compute.rpc.ts': COMPUTE,
+    'x/echo.rpc.ts': definitionOf('EchoService'),
+    'y/z/file': '',
+  });
   await generate({ input: ['x/compute.rpc.ts', 'x/echo.rpc.ts'], output: 'x/out', openapi: 'x/openapi.json', cwd });
   const again = await generate({
     input: ['../../x/echo.rpc.ts', '../../x/compute.rpc.ts'],
@@ -179,7 +211,10 @@ test('the working directory and the order of inputs make no difference', async (
 });
 
 test('a file that is not generated is not replaced, and then nothing is written', async () => {
-  const cwd = generatorProject({ 'compute.rpc.ts': COMPUTE, 'src/generated/compute/client.ts': 'export const mine = 1;\n' });
+  const cwd = generatorProject({
+    'compute.rpc.ts': COMPUTE,
+    'src/generated/compute/client.ts': 'export const mine = 1;\n',
+  });
   const { status, stderr } = await rpcnetGen(cwd, '-i', 'compute.rpc.ts');
   assert.equal(status, 2);
   assert.equal(
@@ -190,21 +225,33 @@ test('a file that is not generated is not replaced, and then nothing is written'
 });
 
 test('an OpenAPI document replaces only another one', async () => {
-  const cwd = generatorProject({ 'compute.rpc.ts': COMPUTE, 'rpcnet.config.json': '{ "input": "compute.rpc.ts", "openapi": "api.json" }' });
+  const cwd = generatorProject({
+    'compute.rpc.ts': COMPUTE,
+    'rpcnet.config.json': '{ "input": "compute.rpc.ts", "openapi": "api.json" }',
+  });
   assert.equal((await rpcnetGen(cwd)).status, 0);
   writeFileSync(join(cwd, 'compute.rpc.ts'), `${COMPUTE}\n${definitionOf('EchoService')}`);
   assert.equal((await rpcnetGen(cwd)).status, 0);
   assert.match(readFileSync(join(cwd, 'api.json'), 'utf8'), /"EchoService/u);
   const { stderr } = await rpcnetGen(cwd, '--openapi', 'rpcnet.config.json');
-  assert.match(stderr, /^error: 'rpcnet\.config\.json' exists and was not generated by rpcnet-gen; move it, or choose another file\n$/u);
+  assert.match(
+    stderr,
+    /^error: 'rpcnet\.config\.json' exists and was not generated by rpcnet-gen; move it, or choose another file\n$/u,
+  );
 });
 
 test('the lock file of another tool is not replaced, and a dangling link is not followed', async () => {
   const cwd = generatorProject({ 'compute.rpc.ts': COMPUTE, 'flake.lock.json': '{}' });
   const input = 'compute.rpc.ts';
-  await assert.rejects(generate({ cwd, input, openapi: 'flake.lock.json' }), /'flake\.lock\.json' exists and was not generated/u);
+  await assert.rejects(
+    generate({ cwd, input, openapi: 'flake.lock.json' }),
+    /'flake\.lock\.json' exists and was not generated/u,
+  );
   symlinkSync(join(cwd, 'elsewhere'), join(cwd, 'compute.rpc.lock.json'));
-  await assert.rejects(generate({ cwd, input }), /'compute\.rpc\.lock\.json' is a link to a file that does not exist; remove it/u);
+  await assert.rejects(
+    generate({ cwd, input }),
+    /'compute\.rpc\.lock\.json' is a link to a file that does not exist; remove it/u,
+  );
   assert.equal(existsSync(join(cwd, 'elsewhere')), false);
 });
 
@@ -281,7 +328,12 @@ test('definitions and what they import may be anywhere relative to the output', 
 test('a copy of the golden definitions generates with no diagnostics', async () => {
   const cwd = generatorProject({});
   cpSync(join(root, 'test/golden/codegen/definitions'), join(cwd, 'definitions'), { recursive: true });
-  const { diagnostics, files } = await generate({ input: 'definitions', output: 'out', cwd, libraryModule: '../../../../src/index.ts' });
+  const { diagnostics, files } = await generate({
+    input: 'definitions',
+    output: 'out',
+    cwd,
+    libraryModule: '../../../../src/index.ts',
+  });
   assert.deepEqual(diagnostics, []);
   assert.ok(files.length >= 22);
 });

@@ -147,7 +147,10 @@ test('new definitions are found, also in new folders', async () => {
 });
 
 test('a deleted definition is no error while others are left, and its output is orphaned', async () => {
-  const cwd = generatorProject({ 'defs/compute.rpc.ts': definitionOf('ComputeService'), 'defs/echo.rpc.ts': definitionOf('EchoService') });
+  const cwd = generatorProject({
+    'defs/compute.rpc.ts': definitionOf('ComputeService'),
+    'defs/echo.rpc.ts': definitionOf('EchoService'),
+  });
   await watching({ input: 'defs', output: 'out', only: 'types', cwd }, async (watch) => {
     await watch.result();
     rmSync(join(cwd, 'defs/echo.rpc.ts'));
@@ -156,7 +159,10 @@ test('a deleted definition is no error while others are left, and its output is 
 });
 
 test('with prune the output of a deleted definition goes, too', async () => {
-  const cwd = generatorProject({ 'defs/compute.rpc.ts': definitionOf('ComputeService'), 'defs/echo.rpc.ts': definitionOf('EchoService') });
+  const cwd = generatorProject({
+    'defs/compute.rpc.ts': definitionOf('ComputeService'),
+    'defs/echo.rpc.ts': definitionOf('EchoService'),
+  });
   await watching({ input: 'defs', output: 'out', only: 'types', prune: true, cwd }, async (watch) => {
     await watch.result();
     rmSync(join(cwd, 'defs/echo.rpc.ts'));
@@ -257,10 +263,14 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) {
       'compute.rpc.ts': definitionOf('ComputeService'),
       'rpcnet.config.json': '{ "input": "compute.rpc.ts", "output": "out", "only": "types" }',
     });
-    const child = spawn(process.execPath, ['--import', import.meta.resolve('../../support/load-typescript.mjs'), command, '--watch'], {
-      cwd,
-      stdio: ['ignore', 'pipe', 'pipe'],
-    });
+    const child = spawn(
+      process.execPath,
+      ['--import', import.meta.resolve('../../support/load-typescript.mjs'), command, '--watch'],
+      {
+        cwd,
+        stdio: ['ignore', 'pipe', 'pipe'],
+      },
+    );
     const exit = once(child, 'exit');
     try {
       const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
@@ -287,9 +297,13 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) {
 
 test('a watch with a wrong command line ends at once', async () => {
   const cwd = generatorProject({ 'rpcnet.config.json': '{ "inputs": "x" }' });
-  const child = spawn(process.execPath, ['--import', import.meta.resolve('../../support/load-typescript.mjs'), command, '--watch'], {
-    cwd,
-    stdio: 'ignore',
-  });
+  const child = spawn(
+    process.execPath,
+    ['--import', import.meta.resolve('../../support/load-typescript.mjs'), command, '--watch'],
+    {
+      cwd,
+      stdio: 'ignore',
+    },
+  );
   assert.deepEqual(await once(child, 'exit'), [2, null]);
 });

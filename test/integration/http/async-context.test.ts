@@ -12,9 +12,12 @@ import { defineService } from '../../../src/index.ts';
 const user = new AsyncLocalStorage<string>();
 const accounts = defineService('Accounts', { me: { output: z.string(), safe: true } });
 // A handler must see no store, least of all that of another request.
-const gateway = new HttpGateway(accounts.implement({ me: ({ metadata }) => `${metadata.user}${user.getStore() ?? ''}` }));
+const gateway = new HttpGateway(
+  accounts.implement({ me: ({ metadata }) => `${metadata.user}${user.getStore() ?? ''}` }),
+);
 gateway.route('/me', accounts.methods.me, () => ({ metadata: { user: user.getStore() ?? 'anonymous' } }));
-const signIn: http.RequestListener = (request, response) => user.run(String(request.headers.user), gateway.listener, request, response);
+const signIn: http.RequestListener = (request, response) =>
+  user.run(String(request.headers.user), gateway.listener, request, response);
 const USERS = Array.from({ length: 30 }, (_, index) => `"user${index}"`);
 
 describe('what a middleware puts into an AsyncLocalStorage stays with its request', () => {

@@ -20,7 +20,10 @@ it('above its limit, a gateway cuts off only responses that have stalled for a m
   let skippedMs = 0;
   const system = resolveRuntime({});
   const runtime = { ...system, clock: { ...system.clock, now: () => system.clock.now() + skippedMs } };
-  const gateway = new HttpGateway(service, { maxBufferedBytes: 67_108_864, logger, runtime }).route('/', files.methods.get);
+  const gateway = new HttpGateway(service, { maxBufferedBytes: 67_108_864, logger, runtime }).route(
+    '/',
+    files.methods.get,
+  );
   const responses: ServerResponse[] = [];
   const http = createServer(gateway.listener).on('request', (_, response) => responses.push(response));
   await once(http.listen(0, '127.0.0.1'), 'listening');

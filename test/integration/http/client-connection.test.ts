@@ -36,7 +36,8 @@ const GATEWAYS = {
       .route('/note', files.methods.note)
       .route('/save', files.methods.save, {
         maxFileBytes: BODY.length,
-        options: ({ headers }) => (headers.authorization ? {} : Promise.reject(new RpcError('UNAUTHENTICATED', 'Log in'))),
+        options: ({ headers }) =>
+          headers.authorization ? {} : Promise.reject(new RpcError('UNAUTHENTICATED', 'Log in')),
       });
     t.after(() => gateway.close({ graceMs: 0 }));
     return { gateway, url: `http://${await gateway.listen('127.0.0.1:0')}` };
@@ -60,7 +61,12 @@ for (const [name, start] of Object.entries(GATEWAYS))
           [401, 'a: b', ''],
           [413, KEY, 'x'],
         ] as const) {
-          const socket = send(url, `POST /save HTTP/${version}`, header, `content-length: ${BODY.length + last.length}`);
+          const socket = send(
+            url,
+            `POST /save HTTP/${version}`,
+            header,
+            `content-length: ${BODY.length + last.length}`,
+          );
           await once(socket, 'readable');
           assert.ifError(await new Promise((resolve) => socket.write(BODY, resolve)));
           if (last) socket.write(last);
@@ -76,7 +82,13 @@ for (const [name, start] of Object.entries(GATEWAYS))
         ['/save', 'text/plain', '1'],
         ['/save', 'multipart/form-data; boundary=b', form],
       ] as const) {
-        const headers = [KEY, 'expect: 100-continue', 'connection: close', `content-type: ${type}`, `content-length: ${body.length}`];
+        const headers = [
+          KEY,
+          'expect: 100-continue',
+          'connection: close',
+          `content-type: ${type}`,
+          `content-length: ${body.length}`,
+        ];
         const socket = send(url, `POST ${path} HTTP/1.1`, ...headers);
         await once(socket, 'readable');
         socket.write(body);
@@ -100,7 +112,12 @@ for (const [name, start] of Object.entries(GATEWAYS))
 
     it('leaves the gateway running when it resets its connection in the middle of a request', async (t) => {
       const { url } = await start(t);
-      for (const header of ['a: b', 'connection: close', 'connection: upgrade\r\nupgrade: h2c', `${KEY}\r\nexpect: 100-continue`]) {
+      for (const header of [
+        'a: b',
+        'connection: close',
+        'connection: upgrade\r\nupgrade: h2c',
+        `${KEY}\r\nexpect: 100-continue`,
+      ]) {
         const socket = send(url, 'POST /save HTTP/1.1', header, 'content-length: 100');
         await once(socket, 'readable');
         await once(socket.resetAndDestroy(), 'close');

@@ -10,7 +10,10 @@ import { Deferred } from '../../../src/base/util/wait.ts';
 import { HttpGateway } from '../../../src/http.ts';
 import { defineService, stream } from '../../../src/index.ts';
 
-const news = defineService('News', { last: { output: z.string(), safe: true }, watch: { output: stream(z.string()), safe: true } });
+const news = defineService('News', {
+  last: { output: z.string(), safe: true },
+  watch: { output: stream(z.string()), safe: true },
+});
 const logger = { debug() {}, info() {}, warn() {}, error() {} };
 
 function start(): { readonly gateway: HttpGateway; readonly called: Promise<void> } {
@@ -26,7 +29,9 @@ function start(): { readonly gateway: HttpGateway; readonly called: Promise<void
       await once(signal, 'abort');
     },
   });
-  const gateway = new HttpGateway(service, { logger }).route('/last', news.methods.last).route('/watch', news.methods.watch);
+  const gateway = new HttpGateway(service, { logger })
+    .route('/last', news.methods.last)
+    .route('/watch', news.methods.watch);
   return { gateway, called: called.promise };
 }
 

@@ -20,8 +20,14 @@ const Job = z.object({
   ]),
 });
 const files = defineService('Files', {
-  nested: { input: [z.object({ audio: z.object({ loud: z.boolean().nullable() }) }), Bytes], output: z.boolean().nullable() },
-  save: { input: [Settings, Bytes], output: z.object({ width: z.number(), loud: z.boolean().optional(), content: z.string() }) },
+  nested: {
+    input: [z.object({ audio: z.object({ loud: z.boolean().nullable() }) }), Bytes],
+    output: z.boolean().nullable(),
+  },
+  save: {
+    input: [Settings, Bytes],
+    output: z.object({ width: z.number(), loud: z.boolean().optional(), content: z.string() }),
+  },
   progress: { input: [Settings, Bytes], output: stream(z.string()) },
   job: { input: [Job, Bytes], output: Job },
   echo: { input: Bytes, output: Bytes },
@@ -64,14 +70,19 @@ const service = files.implement({
   words: () => '',
 });
 
-const gateway = new HttpGateway(service, { logger: { debug() {}, info() {}, warn() {}, error() {} }, maxBodyBytes: 100_000 })
+const gateway = new HttpGateway(service, {
+  logger: { debug() {}, info() {}, warn() {}, error() {} },
+  maxBodyBytes: 100_000,
+})
   .route('/save', files.methods.save, { maxFileBytes: 1_000 })
   .route('/progress', files.methods.progress)
   .route('/nested', files.methods.nested)
   .route('/job', files.methods.job)
   .route('/ignore', files.methods.ignore)
   .route('/echo', files.methods.echo, { download: ({ file }) => ({ fileName: file?.name }) })
-  .route('/read', files.methods.read, { download: ({ request }) => ({ contentType: 'text/plain', fileName: request.name }) });
+  .route('/read', files.methods.read, {
+    download: ({ request }) => ({ contentType: 'text/plain', fileName: request.name }),
+  });
 let origin = '';
 before(async () => {
   origin = `http://${await gateway.listen('127.0.0.1:0')}`;
@@ -98,12 +109,18 @@ for (const way of ['listener', 'fetch'] as const) {
     it('can be a form, with an empty input and a checkbox', async () => {
       const body = formOf({ width: '', loud: 'on', file: new File(['abc'], 'a.txt') });
       assert.deepEqual(await (await ask('/save', { body })).json(), { width: 1, loud: true, content: 'abc' });
-      assert.equal(await (await ask('/nested', { body: formOf({ 'audio.loud': 'on', file: new File([], 'a') }) })).json(), true);
+      assert.equal(
+        await (await ask('/nested', { body: formOf({ 'audio.loud': 'on', file: new File([], 'a') }) })).json(),
+        true,
+      );
     });
 
     it('can be a form with an unticked checkbox and an empty list', async () => {
       const body = formOf({ title: 'a', 'to.kind': 'film', 'to.hd': 'on', file: new File([], 'a') });
-      assert.deepEqual(await (await ask('/job', { body })).json(), { title: 'a', to: { kind: 'film', hd: true, loud: false, tags: [] } });
+      assert.deepEqual(await (await ask('/job', { body })).json(), {
+        title: 'a',
+        to: { kind: 'film', hd: true, loud: false, tags: [] },
+      });
     });
 
     it('says that fields go before the file when one is missing', async () => {
@@ -112,8 +129,13 @@ for (const way of ['listener', 'fetch'] as const) {
     });
 
     it('is refused if it is only a part of its file', async () => {
-      const part = (range: string): RequestInit => ({ method: 'PUT', headers: { 'content-range': `bytes ${range}` }, body: 'abc' });
-      for (const range of ['3-5/6', '0-2/6', '0-2/*']) assert.match(await refusal('/save', part(range)), /^400 Expected a whole file/);
+      const part = (range: string): RequestInit => ({
+        method: 'PUT',
+        headers: { 'content-range': `bytes ${range}` },
+        body: 'abc',
+      });
+      for (const range of ['3-5/6', '0-2/6', '0-2/*'])
+        assert.match(await refusal('/save', part(range)), /^400 Expected a whole file/);
       assert.equal((await ask('/save', part('0-2/3'))).status, 200);
     });
 
@@ -122,9 +144,15 @@ for (const way of ['listener', 'fetch'] as const) {
     });
 
     it('may be as large as the limit, and no larger', async () => {
-      for (const toBody of [(content: string) => content, (content: string) => formOf({ file: new File([content], 'a') })]) {
+      for (const toBody of [
+        (content: string) => content,
+        (content: string) => formOf({ file: new File([content], 'a') }),
+      ]) {
         assert.equal((await ask('/save', { body: toBody('x'.repeat(1_000)) })).status, 200);
-        assert.equal(await refusal('/save', { body: toBody('x'.repeat(1_001)) }), '413 The file has more than 1000 bytes');
+        assert.equal(
+          await refusal('/save', { body: toBody('x'.repeat(1_001)) }),
+          '413 The file has more than 1000 bytes',
+        );
       }
     });
 
@@ -132,7 +160,11 @@ for (const way of ['listener', 'fetch'] as const) {
       ['grows above the limit', 'x'.repeat(2_000), /^413/],
       ['is cut off in the file', 'more', /^400 The form is incomplete/],
       ['is cut off after the file', '\r\n--b\r\n', /^400 The form is incomplete/],
-      ['has a field after the file', `\r\n${partOf('name="width"')}2\r\n--b--\r\n`, /^400 The field "width" comes after the file/],
+      [
+        'has a field after the file',
+        `\r\n${partOf('name="width"')}2\r\n--b--\r\n`,
+        /^400 The field "width" comes after the file/,
+      ],
       ['has a second file', `\r\n${filePart()}2\r\n--b--\r\n`, /^400 The form has more than one file/],
     ] as const;
     for (const [name, rest, expected] of endings)
@@ -144,7 +176,10 @@ for (const way of ['listener', 'fetch'] as const) {
 
     it('fails in the handler when the client leaves', async () => {
       const client = new AbortController();
-      const response = ask('/save', { body: bodyOf(['abc', () => new Promise(() => undefined)]), signal: client.signal });
+      const response = ask('/save', {
+        body: bodyOf(['abc', () => new Promise(() => undefined)]),
+        signal: client.signal,
+      });
       await saving.started.promise;
       client.abort();
       await response.catch(() => undefined);
@@ -154,7 +189,10 @@ for (const way of ['listener', 'fetch'] as const) {
     it('is refused for a form without a file, or with too much besides it', async () => {
       assert.match(await refusal('/save', { body: formOf({ width: '1' }) }), /^400 The form has no file/);
       assert.match(await refusal('/echo', { body: formOf({ note: 'x'.repeat(200_000) }) }), /^413 .* besides its file/);
-      assert.match(await refusal('/save', { headers: { 'content-type': 'multipart/form-data' }, body: 'a' }), /^400 .*boundary/);
+      assert.match(
+        await refusal('/save', { headers: { 'content-type': 'multipart/form-data' }, body: 'a' }),
+        /^400 .*boundary/,
+      );
     });
 
     it('from another origin needs PUT', async () => {
@@ -169,7 +207,10 @@ for (const way of ['listener', 'fetch'] as const) {
     });
 
     it('from its own origin passes proxies that name the host, and says what other proxies need', async () => {
-      const through = (host: string): RequestInit => ({ headers: { origin: 'http://media.test', 'x-forwarded-host': host }, body: 'a' });
+      const through = (host: string): RequestInit => ({
+        headers: { origin: 'http://media.test', 'x-forwarded-host': host },
+        body: 'a',
+      });
       for (const host of ['media.test', 'media.test:80', 'Media.test', 'media.test, inner.test:8080'])
         assert.equal((await ask('/save', through(host))).status, 200, host);
       for (const host of ['media.test:81', 'inner.test', ''])
@@ -181,7 +222,10 @@ for (const way of ['listener', 'fetch'] as const) {
     it('has its type, and its name as text', async () => {
       const response = await ask(`/read?name=${encodeURIComponent('../ü"\r\n.txt')}`, { method: 'GET' });
       assert.equal(response.headers.get('content-type'), 'text/plain');
-      assert.equal(response.headers.get('content-disposition'), `attachment; filename=".._____.txt"; filename*=UTF-8''.._%C3%BC%22__.txt`);
+      assert.equal(
+        response.headers.get('content-disposition'),
+        `attachment; filename=".._____.txt"; filename*=UTF-8''.._%C3%BC%22__.txt`,
+      );
       assert.equal(await response.text(), 'first');
     });
 
@@ -214,15 +258,22 @@ describe('the file of a form', () => {
   it('arrives unchanged, however it is split and however much it resembles the boundary', async () => {
     const piece = fc.constantFrom('\r', '\n', '\r\n', '\r\n-', '\r\n--', '-', 'x', '\r\n--x');
     await fc.assert(
-      fc.asyncProperty(fc.array(piece, { maxLength: 30 }), fc.infiniteStream(fc.integer({ min: 1, max: 9 })), async (pieces, sizes) => {
-        const content = pieces.join('');
-        const form = `${partOf('name="width"')}7\r\n${filePart()}${content}\r\n--b--\r\n`;
-        const chunks: string[] = [];
-        for (let start = 0; start < form.length; start += chunks.at(-1)?.length ?? 0)
-          chunks.push(form.slice(start, start + sizes.next().value));
-        const init = { method: 'POST', duplex: 'half', headers: formType(), body: bodyOf(chunks) } as const;
-        assert.deepEqual(await (await gateway.fetch(new Request(`${origin}/save`, init))).json(), { width: 7, content });
-      }),
+      fc.asyncProperty(
+        fc.array(piece, { maxLength: 30 }),
+        fc.infiniteStream(fc.integer({ min: 1, max: 9 })),
+        async (pieces, sizes) => {
+          const content = pieces.join('');
+          const form = `${partOf('name="width"')}7\r\n${filePart()}${content}\r\n--b--\r\n`;
+          const chunks: string[] = [];
+          for (let start = 0; start < form.length; start += chunks.at(-1)?.length ?? 0)
+            chunks.push(form.slice(start, start + sizes.next().value));
+          const init = { method: 'POST', duplex: 'half', headers: formType(), body: bodyOf(chunks) } as const;
+          assert.deepEqual(await (await gateway.fetch(new Request(`${origin}/save`, init))).json(), {
+            width: 7,
+            content,
+          });
+        },
+      ),
     );
   });
 });
@@ -246,12 +297,19 @@ describe('a client that reads nothing before it has sent the file, as a browser'
     const body = bodyOf([...Array.from({ length: 200 }, () => 'x'.repeat(60_000)), async () => sent.resolve()]);
     const response = await gateway.fetch(new Request(`${origin}/progress`, { method: 'POST', duplex: 'half', body }));
     await sent.promise;
-    assert.deepEqual((await response.text()).match(/^data: "x|^event: .*/gmu), [...Array(200).fill('data: "x'), 'event: end']);
+    assert.deepEqual((await response.text()).match(/^data: "x|^event: .*/gmu), [
+      ...Array(200).fill('data: "x'),
+      'event: end',
+    ]);
   });
 });
 
 describe('a middleware before the gateway', () => {
-  async function statusAfter(t: TestContext, path: string, middleware: (incoming: IncomingMessage) => unknown): Promise<string> {
+  async function statusAfter(
+    t: TestContext,
+    path: string,
+    middleware: (incoming: IncomingMessage) => unknown,
+  ): Promise<string> {
     const http = createServer(async (incoming, response) => {
       const work = middleware(incoming);
       if (work instanceof Promise) await work;
@@ -260,7 +318,14 @@ describe('a middleware before the gateway', () => {
     t.after(() => http.close());
     await once(http.listen(0, '127.0.0.1'), 'listening');
     const { port } = http.address() as AddressInfo;
-    const sent = request({ host: '127.0.0.1', port, path, method: 'POST', agent: false, headers: { 'content-type': 'application/json' } });
+    const sent = request({
+      host: '127.0.0.1',
+      port,
+      path,
+      method: 'POST',
+      agent: false,
+      headers: { 'content-type': 'application/json' },
+    });
     const [response] = (await once(sent.end('{"name":"a"}'), 'response')) as [IncomingMessage];
     await text(response);
     return String(response.statusCode);
@@ -273,7 +338,10 @@ describe('a middleware before the gateway', () => {
   it('causes 500 when it has set an encoding, or has taken bytes of a file', async (t) => {
     assert.equal(await statusAfter(t, '/read', (incoming) => incoming.setEncoding('utf8')), '500');
     assert.equal(await statusAfter(t, '/save', (incoming) => incoming.setEncoding('utf8')), '500');
-    assert.equal(await statusAfter(t, '/save', (incoming) => once(incoming, 'readable').then(() => incoming.read(1))), '500');
+    assert.equal(
+      await statusAfter(t, '/save', (incoming) => once(incoming, 'readable').then(() => incoming.read(1))),
+      '500',
+    );
   });
 });
 

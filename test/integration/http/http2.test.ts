@@ -1,6 +1,13 @@
 import assert from 'node:assert/strict';
 import { EventEmitter, once } from 'node:events';
-import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, createServer, type Settings } from 'node:http2';
+import {
+  type ClientHttp2Session,
+  type ClientHttp2Stream,
+  connect,
+  constants,
+  createServer,
+  type Settings,
+} from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { describe, it, type TestContext } from 'node:test';
 import { hasFragileHttp2 } from '../../../src/gateways/http/http-gateway.ts';
@@ -29,7 +36,9 @@ describe('the listener of a gateway, at a server of node:http2', () => {
     }
   }
 
-  it('keeps few events for a client that does not read, and sends all when it does', { timeout: 20_000 }, async (test) => {
+  it('keeps few events for a client that does not read, and sends all when it does', {
+    timeout: 20_000,
+  }, async (test) => {
     const { client, calls, http } = await start(test, { initialWindowSize: 0 });
     const call = get(client, '/watch?topic=many');
     const [[, response]] = await Promise.all([once(http, 'request'), once(calls, 'call'), once(call, 'response')]);
@@ -57,10 +66,18 @@ describe('the listener of a gateway, at a server of node:http2', () => {
     it(`reads a body that it does not need (${method} ${path})`, { timeout: 20_000 }, async (test) => {
       // The answer cannot leave, so the stream stays open.
       const { client } = await start(test, { initialWindowSize: 0 });
-      const headers = { ':method': method, ':path': path, 'content-type': 'application/json', 'content-length': length };
+      const headers = {
+        ':method': method,
+        ':path': path,
+        'content-type': 'application/json',
+        'content-length': length,
+      };
       const request = client.request(headers, { endStream: false }).on('error', () => undefined);
       // That is more than its window.
-      assert.equal(await new Promise((resolve) => request.write(Buffer.alloc(500_000), (error) => resolve(error ?? 'read'))), 'read');
+      assert.equal(
+        await new Promise((resolve) => request.write(Buffer.alloc(500_000), (error) => resolve(error ?? 'read'))),
+        'read',
+      );
     });
 
   it('warns once if the HTTP/2 server of this Node.js is known to crash', { timeout: 20_000 }, async (test) => {
@@ -70,11 +87,18 @@ describe('the listener of a gateway, at a server of node:http2', () => {
     );
     assert.deepEqual(['24.24.0', '26.15.1', '27.0.0'].filter(hasFragileHttp2), []);
     const warnings: string[] = [];
-    const { client, http } = await start(test, {}, { logger: { ...console, debug() {}, warn: (text) => void warnings.push(text) } });
+    const { client, http } = await start(
+      test,
+      {},
+      { logger: { ...console, debug() {}, warn: (text) => void warnings.push(text) } },
+    );
     const other = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`);
     test.after(() => other.destroy());
     for (const session of [client, other]) await once(get(session, '/run?taskId=a&data='), 'response');
-    assert.equal(warnings.filter((text) => text.includes('can crash')).length, Number(hasFragileHttp2(process.versions.node)));
+    assert.equal(
+      warnings.filter((text) => text.includes('can crash')).length,
+      Number(hasFragileHttp2(process.versions.node)),
+    );
   });
 
   it('runs hundreds of long calls of one connection at once', { timeout: 20_000 }, async (test) => {
@@ -123,7 +147,10 @@ async function start(test: TestContext, settings: Settings = {}, options: HttpGa
     .route('/watch', { ...computeMethods.watch, safe: true }, () => ({ timeoutMs: 0 }));
   const http = createServer(gateway.listener as never).listen(0, '127.0.0.1');
   await once(http, 'listening');
-  const client = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`, { settings, maxSessionMemory: 1_000 });
+  const client = connect(`http://127.0.0.1:${(http.address() as AddressInfo).port}`, {
+    settings,
+    maxSessionMemory: 1_000,
+  });
   test.after(() => {
     client.destroy();
     http.close();

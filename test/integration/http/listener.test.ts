@@ -131,7 +131,8 @@ describe('the listener of a gateway, at a server of node:http', () => {
   });
 
   it('takes a body in thousands of tiny chunks', async () => {
-    const head = 'POST /run HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ntransfer-encoding: chunked\r\nconnection: close';
+    const head =
+      'POST /run HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ntransfer-encoding: chunked\r\nconnection: close';
     const answerTo = async (spaces: number): Promise<string> => {
       const socket = connect((http.address() as AddressInfo).port, '127.0.0.1');
       socket.write(`${head}\r\n\r\n${'1\r\n \r\n'.repeat(spaces)}18\r\n{"taskId":"a","data":""}\r\n0\r\n\r\n`);

@@ -23,9 +23,11 @@ type Reader = (incoming: Readable, onChunk: (chunk: Buffer) => void) => unknown;
 /** These see the chunks that the gateway reads, and take none away. */
 const OBSERVERS: Record<string, Reader> = {
   "listens for 'data'": (incoming, onChunk) => incoming.on('data', onChunk),
-  'calls pipe()': (incoming, onChunk) => incoming.pipe(new Writable({ write: (chunk, _, done) => done(void onChunk(chunk)) })),
+  'calls pipe()': (incoming, onChunk) =>
+    incoming.pipe(new Writable({ write: (chunk, _, done) => done(void onChunk(chunk)) })),
   'calls resume()': (incoming, onChunk) => incoming.resume().on('data', onChunk),
-  "listens for 'readable' without reading": (incoming, onChunk) => incoming.on('readable', () => undefined).on('data', onChunk),
+  "listens for 'readable' without reading": (incoming, onChunk) =>
+    incoming.on('readable', () => undefined).on('data', onChunk),
 };
 
 /** These compete with the gateway: each chunk goes to the reader that asks first. */
@@ -63,7 +65,10 @@ for (const protocol of ['HTTP/1.1', 'HTTP/2'] as const)
           for (const { name, characters, isChunked } of BODIES) {
             seenBytes = 0;
             const body = bodyWith(characters);
-            assert.deepEqual([name, await post('/save', body, isChunked), seenBytes], [name, `200 "${characters}"`, body.length]);
+            assert.deepEqual(
+              [name, await post('/save', body, isChunked), seenBytes],
+              [name, `200 "${characters}"`, body.length],
+            );
           }
         });
 
@@ -84,7 +89,11 @@ for (const protocol of ['HTTP/1.1', 'HTTP/2'] as const)
         );
         for (const path of ['/save', '/upload'])
           for (const { name, characters, isChunked } of BODIES)
-            assert.equal(await post(path, bodyWith(characters), isChunked), `200 "${characters}"`, `${name} at ${path}`);
+            assert.equal(
+              await post(path, bodyWith(characters), isChunked),
+              `200 "${characters}"`,
+              `${name} at ${path}`,
+            );
       });
 
       for (const [what, read] of Object.entries(CONSUMERS))
@@ -166,7 +175,11 @@ describe('an upload through gateway.fetch', () => {
 });
 
 function upload(body: string, announcedBytes: number): Request {
-  return new Request('http://127.0.0.1/upload', { method: 'POST', headers: { 'content-length': `${announcedBytes}` }, body });
+  return new Request('http://127.0.0.1/upload', {
+    method: 'POST',
+    headers: { 'content-length': `${announcedBytes}` },
+    body,
+  });
 }
 
 function bodyWith(characters: number): string {
@@ -174,7 +187,11 @@ function bodyWith(characters: number): string {
 }
 
 /** Starts a server with a gateway. `post` returns the status and the body of a response. */
-async function start(t: TestContext, protocol: 'HTTP/1.1' | 'HTTP/2', middleware?: (incoming: Readable) => Promise<unknown>) {
+async function start(
+  t: TestContext,
+  protocol: 'HTTP/1.1' | 'HTTP/2',
+  middleware?: (incoming: Readable) => Promise<unknown>,
+) {
   /** The requests that handlers have received to their end. */
   const handled: string[] = [];
   const logs: string[] = [];
@@ -190,7 +207,9 @@ async function start(t: TestContext, protocol: 'HTTP/1.1' | 'HTTP/2', middleware
     },
   });
   const logger = { ...SILENT, warn: (_: string, fields: unknown) => void logs.push(JSON.stringify(fields)) };
-  const gateway = new HttpGateway(service, { logger }).route('/save', notes.methods.save).route('/upload', notes.methods.upload);
+  const gateway = new HttpGateway(service, { logger })
+    .route('/save', notes.methods.save)
+    .route('/upload', notes.methods.upload);
   const listener = async (incoming: IncomingMessage, response: ServerResponse): Promise<void> => {
     if (middleware) await middleware(incoming);
     gateway.listener(incoming, response);
@@ -212,7 +231,9 @@ async function start(t: TestContext, protocol: 'HTTP/1.1' | 'HTTP/2', middleware
     if (isChunked) sent.write(body.slice(0, 5));
     sent.end(isChunked ? body.slice(5) : body);
     const [response] = await once(sent, 'response');
-    return session ? `${response[':status']} ${await text(sent as Readable)}` : `${response.statusCode} ${await text(response)}`;
+    return session
+      ? `${response[':status']} ${await text(sent as Readable)}`
+      : `${response.statusCode} ${await text(response)}`;
   };
   return { gateway, server, post, handled, logs };
 }

@@ -21,14 +21,20 @@ describe('the bodies of running calls at a gateway', () => {
         yield null;
         await done.promise;
       }
-      const gateway = new HttpGateway(feed.implement({ watch, ping: () => undefined }), { maxBufferedBytes: 67_108_864 });
+      const gateway = new HttpGateway(feed.implement({ watch, ping: () => undefined }), {
+        maxBufferedBytes: 67_108_864,
+      });
       gateway.route('/watch', feed.methods.watch).route('/ping', feed.methods.ping);
       const http = createServer(gateway.listener).listen(0, '127.0.0.1');
       t.after(() => http.close().closeAllConnections());
       await once(http, 'listening');
       const post = (path: string, bytes: number): Promise<Response> => {
         const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}${path}`;
-        const request = new Request(url, { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{}'.padEnd(bytes) });
+        const request = new Request(url, {
+          method: 'POST',
+          headers: { 'content-type': 'application/json' },
+          body: '{}'.padEnd(bytes),
+        });
         return way === 'fetch' ? gateway.fetch(request) : fetch(request);
       };
       const streams: Response[] = [];
@@ -43,13 +49,19 @@ describe('the bodies of running calls at a gateway', () => {
   }
 
   it('do not count once they are answered, also if the client reads nothing', async (t) => {
-    const gateway = new HttpGateway(feed.implement({ async *watch() {}, ping: () => undefined }), { maxBufferedBytes: 67_108_864 });
-    gateway.route('/ping', feed.methods.ping, () => Promise.reject(new RpcError('INVALID_ARGUMENT', 'An error has a body')));
+    const gateway = new HttpGateway(feed.implement({ async *watch() {}, ping: () => undefined }), {
+      maxBufferedBytes: 67_108_864,
+    });
+    gateway.route('/ping', feed.methods.ping, () =>
+      Promise.reject(new RpcError('INVALID_ARGUMENT', 'An error has a body')),
+    );
     const server = http2.createServer(gateway.listener as never).listen(0, '127.0.0.1');
     await once(server, 'listening');
     t.after(() => server.close());
     for (let i = 0; i < 10; i++) {
-      const session = http2.connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, { settings: { initialWindowSize: 0 } });
+      const session = http2.connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`, {
+        settings: { initialWindowSize: 0 },
+      });
       t.after(() => session.destroy());
       const request = session.request({ ':path': '/ping', ':method': 'POST', 'content-type': 'application/json' });
       const [headers] = await once(request.end('{}'.padEnd(4_000_000)), 'response');

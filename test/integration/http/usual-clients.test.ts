@@ -23,13 +23,19 @@ const service = shop.implement({
 });
 const log: string[] = [];
 const note = (_: string, fields?: object) => void log.push(JSON.stringify(fields));
-const gateway = new HttpGateway(service, { maxBodyBytes: 1_000, logger: { debug: note, info: note, warn: note, error: note } })
+const gateway = new HttpGateway(service, {
+  maxBodyBytes: 1_000,
+  logger: { debug: note, info: note, warn: note, error: note },
+})
   .route('/größe', shop.methods.find)
   .route('/watch', shop.methods.watch)
   .openapi('/openapi.json', { openapi: '3.1.0', paths: {}, components: { schemas: {} } });
 const http = createServer(async (incoming, response) => {
   const kept = incoming.headers['x-read-as'];
-  if (kept) Object.assign(incoming, { [kept === 'lost' ? 'elsewhere' : 'body']: await (kept === 'text' ? text : buffer)(incoming) });
+  if (kept)
+    Object.assign(incoming, {
+      [kept === 'lost' ? 'elsewhere' : 'body']: await (kept === 'text' ? text : buffer)(incoming),
+    });
   if (kept === 'realm') runInNewContext('incoming.body = Uint8Array.from(incoming.body)', { incoming });
   gateway.listener(incoming, response);
 });
@@ -42,7 +48,14 @@ const ADA = '{"customer":"Ada"}';
 const ask = (method: string, path: string, { body, ...headers }: Record<string, string | Buffer> = {}) =>
   new Promise<IncomingMessage>((resolve) => {
     request(
-      { host: '127.0.0.1', port, method, path, agent: false, headers: { 'content-type': 'application/json', ...headers } },
+      {
+        host: '127.0.0.1',
+        port,
+        method,
+        path,
+        agent: false,
+        headers: { 'content-type': 'application/json', ...headers },
+      },
       resolve,
     ).end(body);
   });
@@ -61,7 +74,10 @@ describe('a gateway', () => {
   });
 
   it('says why it cannot', async () => {
-    assert.match(await outcome(ask('POST', FIND, { body: gzipSync(' '.repeat(2_000)), 'content-encoding': 'gzip' })), /^413/);
+    assert.match(
+      await outcome(ask('POST', FIND, { body: gzipSync(' '.repeat(2_000)), 'content-encoding': 'gzip' })),
+      /^413/,
+    );
     assert.match(await outcome(ask('POST', FIND, { body: ADA, 'content-encoding': 'gzip' })), /^400 .*not gzip/);
     assert.match(await outcome(ask('POST', FIND, { body: ADA, 'content-encoding': 'br' })), /^415 .*got br/);
     assert.match(await outcome(ask('POST', FIND, { body: ADA, 'x-read-as': 'lost' })), /^500/);
@@ -70,7 +86,10 @@ describe('a gateway', () => {
 
   it('keeps to the specification of HTTP', async () => {
     const head = await ask('HEAD', FIND);
-    assert.deepEqual([head.statusCode, head.headers['content-length'], head.headers['x-content-type-options']], [200, '11', 'nosniff']);
+    assert.deepEqual(
+      [head.statusCode, head.headers['content-length'], head.headers['x-content-type-options']],
+      [200, '11', 'nosniff'],
+    );
     assert.equal((await ask('HEAD', '/watch')).headers['content-type'], 'text/event-stream');
     assert.equal(await outcome(ask('GET', `http://127.0.0.1:${port}${FIND}?customer=Ada`)), '200 "Ada"');
     assert.equal((await ask('GET', '/watch?code=UNAUTHENTICATED')).headers['www-authenticate'], 'Bearer');

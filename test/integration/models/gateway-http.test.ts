@@ -10,7 +10,10 @@ describe('the HTTP side of a gateway', () => {
     for (const origin of ['https://other.test', 'http://localhost.test', 'null']) {
       const headers = { origin };
       for (const path of ['/v1/chat/completions', '/chat/completions', '/v1/embeddings'])
-        assert.match(await errorOf(pool.post(path, { model: 'smol' }, { headers })), /^403 .*origin_not_allowed.*--cors/);
+        assert.match(
+          await errorOf(pool.post(path, { model: 'smol' }, { headers })),
+          /^403 .*origin_not_allowed.*--cors/,
+        );
       assert.equal((await fetch(`${url}/models`, { headers })).status, 403);
     }
     assert.equal(requests.length, 0);

@@ -9,7 +9,8 @@ const ANSWER = TOKENS.join('');
 const STREAM = { stream: true, stream_options: { include_usage: true } };
 const events = async (response: Promise<Response>) => readEvents(await (await response).text());
 const json = async (response: Promise<Response>) => (await (await response).json()) as AnyJson;
-const times = <T>(count: number, make: (index: number) => Promise<T>) => Promise.all(Array.from({ length: count }, (_, i) => make(i)));
+const times = <T>(count: number, make: (index: number) => Promise<T>) =>
+  Promise.all(Array.from({ length: count }, (_, i) => make(i)));
 
 describe('a gateway with exposed servers', { concurrency: 3 }, () => {
   it('routes by model, and follows the models, slots and health of its servers', async (t) => {
@@ -58,23 +59,33 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
       [(response) => response.end('<html>'), /^502 .*no JSON object/],
       [(response) => response.writeHead(500).end('<h1>Oops'), /^500 server_error .*Oops/],
       [(response) => response.writeHead(422).end('{"detail":"too long"}'), /^422 .*: too long$/],
-      [(response) => response.writeHead(400).end('{"error":{"message":"own","type":"t","code":"c"}}'), /^400 t c: own$/],
+      [
+        (response) => response.writeHead(400).end('{"error":{"message":"own","type":"t","code":"c"}}'),
+        /^400 t c: own$/,
+      ],
     ] as [NonNullable<typeof server.override>, RegExp][]) {
       server.override = override;
       assert.match(await errorOf(pool.chat({}, key)), expected);
     }
-    server.override = (response) => response.writeHead(200, sse).end('data: {"choices":[{"delta":{"content":"a"}}]}\n\ndata: {oops\n\n');
+    server.override = (response) =>
+      response.writeHead(200, sse).end('data: {"choices":[{"delta":{"content":"a"}}]}\n\ndata: {oops\n\n');
     const broken = await events(pool.chat(STREAM, key));
     assert.deepEqual([broken.text, broken.error.code, broken.isDone], ['a', 'bad_gateway', false]);
     server.override = undefined;
     assert.equal((await json(pool.chat({}, key))).id, 'a');
-    assert.deepEqual(new Set(server.requests.map(({ authorization }) => authorization)), new Set(['Bearer secret-server']));
+    assert.deepEqual(
+      new Set(server.requests.map(({ authorization }) => authorization)),
+      new Set(['Bearer secret-server']),
+    );
     assert.ok(pool.log.some((line) => line.includes('a request failed')));
     assert.doesNotMatch(pool.log.join('\n'), /secret/);
   });
 
   it('needs keys, or the word that it is open, beyond loopback', async (t) => {
-    await assert.rejects(new ModelPool(t).gateway({ http: '0.0.0.0:0' }), { code: 'INVALID_ARGUMENT', message: /API keys.*--open/ });
+    await assert.rejects(new ModelPool(t).gateway({ http: '0.0.0.0:0' }), {
+      code: 'INVALID_ARGUMENT',
+      message: /API keys.*--open/,
+    });
   });
 
   it('passes a body of 30 MB', async (t) => {
@@ -109,7 +120,10 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     Object.assign(await pool.server('a'), { tokenMs: 500 });
     const response = await pool.chat(STREAM);
     await gateway.close({ graceMs: 20 });
-    assert.match(await response.text(), /data: \{"error":\{"message":"The gateway is shutting down".*"code":"unavailable"\}\}\n\n$/);
+    assert.match(
+      await response.text(),
+      /data: \{"error":\{"message":"The gateway is shutting down".*"code":"unavailable"\}\}\n\n$/,
+    );
   });
 
   it('continues a stream whose server dies, stalls or just ends, and says so when it cannot', async (t) => {
@@ -126,7 +140,11 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     for (const how of ['destroy', 'end', 'stall'] as const) {
       breakAt(4, how);
       const { text, usage, isDone } = await events(pool.chat(STREAM));
-      assert.deepEqual([text, usage.prompt_tokens, usage.completion_tokens, isDone], [ANSWER, PROMPT_TOKENS, TOKENS.length, true], how);
+      assert.deepEqual(
+        [text, usage.prompt_tokens, usage.completion_tokens, isDone],
+        [ANSWER, PROMPT_TOKENS, TOKENS.length, true],
+        how,
+      );
     }
     breakAt(1, 'destroy');
     assert.equal((await events(pool.chat(STREAM, { gateway: 1 }))).text, ANSWER);
@@ -190,7 +208,10 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     for (let i = 0; i < 2; i++) await pool.gateway();
     const servers = await times(3, (i) => pool.server(`s${i}`, { capacity: 2 }));
     const statuses = await times(200, async (i) => (await json(pool.chat({}, { gateway: i % 2 }))).id !== undefined);
-    assert.deepEqual([new Set(statuses), Math.max(...servers.map(({ mostRunning }) => mostRunning))], [new Set([true]), 2]);
+    assert.deepEqual(
+      [new Set(statuses), Math.max(...servers.map(({ mostRunning }) => mostRunning))],
+      [new Set([true]), 2],
+    );
     const system = { role: 'system', content: 'You are helpful. '.repeat(100) };
     const talks = Array.from({ length: 12 }, (_, i) => ({
       last: '',
@@ -216,7 +237,10 @@ describe('a gateway with exposed servers', { concurrency: 3 }, () => {
     good.override = (response, body) => response.writeHead(201, { 'x-own': 'yes' }).end(`got ${body}`);
     gone.kill();
     for (const response of await times(6, (i) => pool.post('/predict?x=1', i)))
-      assert.deepEqual([response.status, response.headers.get('x-own'), /^got \d$/.test(await response.text())], [201, 'yes', true]);
+      assert.deepEqual(
+        [response.status, response.headers.get('x-own'), /^got \d$/.test(await response.text())],
+        [201, 'yes', true],
+      );
     assert.deepEqual([good.requests.length, good.requests[0]?.url], [6, '/predict?x=1']);
     good.override = (response) => response.destroy();
     assert.match(await errorOf(pool.post('/predict', 1)), /^502/);

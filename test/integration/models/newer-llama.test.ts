@@ -20,7 +20,11 @@ for (const kind of SERVER_KINDS)
     it('loses a Messages stream at its flat error event, which invites a retry after content', async (t) => {
       const { pool, server } = await start(t);
       const whole = CONTENT + event('message_stop');
-      await pool.server('second', { fallback: true }, { override: (response) => response.writeHead(200, EVENTS).end(whole) });
+      await pool.server(
+        'second',
+        { fallback: true },
+        { override: (response) => response.writeHead(200, EVENTS).end(whole) },
+      );
       const ask = async (sent: string) => {
         server.override = (response) => response.writeHead(200, EVENTS).end(sent);
         return (await pool.post('/v1/messages', { stream: true, messages: [{ role: 'user', content: sent }] })).text();

@@ -48,7 +48,11 @@ for (const kind of SERVER_KINDS)
       const server = await pool.server('a', { capacity: 10 });
       server.override = (response, json) => json.image ?? response.end('{}');
       const chunked = (request: object, signal?: AbortSignal) =>
-        pool.chat({}, { body: new Blob([JSON.stringify({ model: 'smol', ...request })]).stream(), duplex: 'half', signal } as RequestInit);
+        pool.chat({}, {
+          body: new Blob([JSON.stringify({ model: 'smol', ...request })]).stream(),
+          duplex: 'half',
+          signal,
+        } as RequestInit);
       for (let i = 0; i < 4; i++) chunked({ image: 'x'.repeat(17_000_000) }).catch(() => undefined);
       await until(() => server.requests.length === 2);
       assert.equal((await chunked({ text: 'x'.repeat(300_000) }, AbortSignal.timeout(10_000))).status, 200);

@@ -34,18 +34,25 @@ class MockOllama {
 
   respond(response: ServerResponse, json: AnyJson): void {
     const body = this.#bodyFor(response.req.url, json);
-    response.writeHead(body ? 200 : 404, { 'content-type': 'application/json' }).end(JSON.stringify(body ?? { error: 'not found' }));
+    response
+      .writeHead(body ? 200 : 404, { 'content-type': 'application/json' })
+      .end(JSON.stringify(body ?? { error: 'not found' }));
   }
 
   #bodyFor(path: string | undefined, json: AnyJson): object | undefined {
     if (path === '/api/tags') return { models: this.installed.map(({ name, digest }) => ({ name, digest })) };
-    if (path === '/api/ps') return { models: this.loaded.map(({ name, digest, context }) => ({ name, digest, context_length: context })) };
+    if (path === '/api/ps')
+      return { models: this.loaded.map(({ name, digest, context }) => ({ name, digest, context_length: context })) };
     const model = this.installed.find(({ name }) => name === json.model || name === `${json.model}:latest`);
     if (model === undefined) return undefined;
-    if (path === '/api/show') return { modelfile: `# FROM ${model.name}\n\nFROM ${model.weights}\nTEMPLATE {{ .Prompt }}\n` };
+    if (path === '/api/show')
+      return { modelfile: `# FROM ${model.name}\n\nFROM ${model.weights}\nTEMPLATE {{ .Prompt }}\n` };
     // The routes under /v1 have no `options`.
     const context = (path?.startsWith('/api/') && json.options?.num_ctx) || DEFAULT_CONTEXT;
-    if (this.keepsModels && !this.loaded.some((runner) => runner.weights === model.weights && runner.context === context))
+    if (
+      this.keepsModels &&
+      !this.loaded.some((runner) => runner.weights === model.weights && runner.context === context)
+    )
       this.loaded = [...this.loaded.filter(({ weights }) => weights !== model.weights), { ...model, context }];
     return { done: true };
   }
@@ -60,8 +67,13 @@ for (const kind of SERVER_KINDS)
       const ollama = new MockOllama();
       const mock = { models: [SMOL.name], details: { owned_by: 'library' }, override: ollama.respond.bind(ollama) };
       await pool.server('ollama', { fallback: true }, mock);
-      const statusFor = async (tokens: number, path = '/v1/chat/completions', request: object = {}): Promise<number> => {
-        main.override = (response) => response.writeHead(400).end(JSON.stringify({ error: { n_prompt_tokens: tokens } }));
+      const statusFor = async (
+        tokens: number,
+        path = '/v1/chat/completions',
+        request: object = {},
+      ): Promise<number> => {
+        main.override = (response) =>
+          response.writeHead(400).end(JSON.stringify({ error: { n_prompt_tokens: tokens } }));
         const response = await pool.post(path, { model: 'smol', stream: false, ...request });
         await response.arrayBuffer();
         return response.status;
@@ -77,7 +89,11 @@ for (const kind of SERVER_KINDS)
             { ...OTHER, context },
             { ...model, context: DEFAULT_CONTEXT },
           ];
-          assert.deepEqual([await statusFor(1_000), await statusFor(3_000)], [200, 400], `beside a context of ${context}`);
+          assert.deepEqual(
+            [await statusFor(1_000), await statusFor(3_000)],
+            [200, 400],
+            `beside a context of ${context}`,
+          );
         }
       });
 

@@ -24,7 +24,8 @@ describe('the fetch of a pool', { concurrency: 3 }, () => {
   it('routes by model and resumes, as a gateway does', async (t) => {
     const { servers, fetch } = await started(t);
     let breaks = 0;
-    for (const server of servers) server.onEvent = (index, response) => index === 4 && breaks++ === 0 && response.destroy();
+    for (const server of servers)
+      server.onEvent = (index, response) => index === 4 && breaks++ === 0 && response.destroy();
     const chat = (request: object) =>
       fetch(
         new Request('http://any/v1/chat/completions', {
@@ -33,7 +34,10 @@ describe('the fetch of a pool', { concurrency: 3 }, () => {
         }),
       );
     assert.equal(readEvents(await (await chat({ stream: true })).text()).text, TOKENS.join(''));
-    assert.deepEqual([(await chat({ model: 'none' })).status, (await chat({ image: 'x'.repeat(9e6) })).status], [404, 200]);
+    assert.deepEqual(
+      [(await chat({ model: 'none' })).status, (await chat({ image: 'x'.repeat(9e6) })).status],
+      [404, 200],
+    );
     assert.equal((await chat({ image: 'x'.repeat(34e6) })).status, 413);
   });
 
@@ -44,10 +48,12 @@ describe('the fetch of a pool', { concurrency: 3 }, () => {
       ['/jobs', [500, 1]],
     ] as const) {
       const statuses = [500, 200];
-      for (const server of servers) server.override = (response) => response.writeHead(statuses.shift() as number).end();
+      for (const server of servers)
+        server.override = (response) => response.writeHead(statuses.shift() as number).end();
       assert.deepEqual([(await fetch(path, { method: 'POST', body: '1' })).status, runs()], expected);
     }
-    for (const server of servers) server.override = (response) => response.writeHead(server.name === 'b' ? 200 : 404).end(server.name);
+    for (const server of servers)
+      server.override = (response) => response.writeHead(server.name === 'b' ? 200 : 404).end(server.name);
     for (let i = 0; i < 6; i++) assert.equal(await (await fetch('/jobs/7')).text(), 'b');
   });
 
@@ -81,7 +87,10 @@ describe('the fetch of a pool', { concurrency: 3 }, () => {
         return response.writeHead(200, { 'content-encoding': 'gzip' }).end(gzipSync(`${url} ${json}`));
       };
     const followed = await fetch('/jobs', { method: 'POST', body: '7' });
-    assert.deepEqual([await followed.text(), followed.url, followed.redirected], ['/jobs/new?a=1 7', 'http://pool/jobs/new?a=1', true]);
+    assert.deepEqual(
+      [await followed.text(), followed.url, followed.redirected],
+      ['/jobs/new?a=1 7', 'http://pool/jobs/new?a=1', true],
+    );
     assert.equal((await fetch('/jobs', { redirect: 'manual' })).headers.get('location'), '/jobs/new?a=1');
     assert.equal((await fetch('/jobs/none')).body, null);
     const leaving = new AbortController();

@@ -4,7 +4,13 @@ import type { ClusterNode, JoinOptions } from '../../../src/cluster.ts';
 import { DirectServer } from '../../../src/gateways/models/gateway/direct-server.ts';
 import { ModelServer } from '../../../src/gateways/models/upstream/model-server.ts';
 import { createDevelopmentCertificates } from '../../../src/index.ts';
-import { type ExposeOptions, exposeServer, type GatewayOptions, type ModelGateway, startGateway } from '../../../src/models.ts';
+import {
+  type ExposeOptions,
+  exposeServer,
+  type GatewayOptions,
+  type ModelGateway,
+  startGateway,
+} from '../../../src/models.ts';
 import { type AnyJson, MockModelServer } from '../../support/mock-model-server.ts';
 
 const { ca, node: nodeIdentity } = await createDevelopmentCertificates();
@@ -54,7 +60,9 @@ export class ModelPool {
       await new DirectServer(new ModelServer(server.url, options), node, options.capacity).start();
       return Object.assign(server, { node });
     }
-    return Object.assign(server, { node: await this.ready(exposeServer(server.url, { ...this.options, nodeId: name, ...options })) });
+    return Object.assign(server, {
+      node: await this.ready(exposeServer(server.url, { ...this.options, nodeId: name, ...options })),
+    });
   }
 
   /** Waits until all gateways send to a worker. */
@@ -69,13 +77,21 @@ export class ModelPool {
     return node;
   }
 
-  post(path: string, body: unknown, { gateway = 0, ...init }: RequestInit & { gateway?: number } = {}): Promise<Response> {
+  post(
+    path: string,
+    body: unknown,
+    { gateway = 0, ...init }: RequestInit & { gateway?: number } = {},
+  ): Promise<Response> {
     const text = typeof body === 'string' ? body : JSON.stringify(body);
     return fetch(new URL(path, this.gateways[gateway]?.url), { method: 'POST', body: text, ...init });
   }
 
   chat(request: object = {}, init: RequestInit & { gateway?: number } = {}): Promise<Response> {
-    return this.post('/v1/chat/completions', { model: 'smol', messages: [{ role: 'user', content: 'a secret prompt' }], ...request }, init);
+    return this.post(
+      '/v1/chat/completions',
+      { model: 'smol', messages: [{ role: 'user', content: 'a secret prompt' }], ...request },
+      init,
+    );
   }
 }
 
@@ -86,5 +102,6 @@ export async function errorOf(response: Response | Promise<Response>): Promise<s
 }
 
 export async function until(condition: () => unknown): Promise<void> {
-  for (const end = Date.now() + 20_000; !(await condition()); await sleep(10)) if (Date.now() > end) throw new Error(`Never: ${condition}`);
+  for (const end = Date.now() + 20_000; !(await condition()); await sleep(10))
+    if (Date.now() > end) throw new Error(`Never: ${condition}`);
 }

@@ -10,7 +10,8 @@ import { type AnyJson, MockModelServer, readEvents, TOKENS } from '../../support
 import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
 
 const json = async (response: Promise<Response>) => (await (await response).json()) as AnyJson;
-const times = <T>(count: number, make: (index: number) => Promise<T>) => Promise.all(Array.from({ length: count }, (_, i) => make(i)));
+const times = <T>(count: number, make: (index: number) => Promise<T>) =>
+  Promise.all(Array.from({ length: count }, (_, i) => make(i)));
 const named = (type: string, more = {}) => `event: ${type}\r\ndata: ${JSON.stringify({ type, ...more })}\r\n\r\n`;
 const SSE = 'text/event-stream';
 
@@ -76,7 +77,9 @@ for (const kind of SERVER_KINDS)
       ];
       for (const server of servers)
         server.override = (response) => response.writeHead(server.name === 'lacking' ? 404 : 200).end(server.name);
-      for (const response of await times(6, () => pool.post('/v1/rerank', '{ "model": "smol", "seed": 9007199254740993 }')))
+      for (const response of await times(6, () =>
+        pool.post('/v1/rerank', '{ "model": "smol", "seed": 9007199254740993 }'),
+      ))
         assert.equal(await response.text(), 'good');
       assert.equal(servers[2]?.requests[0]?.body, '{ "model":"own", "seed": 9007199254740993 }');
       const body = new FormData();
@@ -100,8 +103,12 @@ for (const kind of SERVER_KINDS)
     it('take any model at a server that has listed the path and has no models', async (t) => {
       const pool = new ModelPool(t, kind);
       await pool.gateway();
-      const servers = [await pool.server('chat'), await pool.server('speech', { paths: ['/v1/audio/speech'] }, { models: [] })];
-      for (const server of servers) server.override = (response) => response.writeHead(server.name === 'chat' ? 404 : 200).end(server.name);
+      const servers = [
+        await pool.server('chat'),
+        await pool.server('speech', { paths: ['/v1/audio/speech'] }, { models: [] }),
+      ];
+      for (const server of servers)
+        server.override = (response) => response.writeHead(server.name === 'chat' ? 404 : 200).end(server.name);
       for (const model of ['tts-1', 'smol', undefined])
         assert.equal(await (await pool.post('/v1/audio/speech', { model })).text(), 'speech');
       const lines = () => pool.log.filter((line) => line.startsWith('request {'));
@@ -167,7 +174,12 @@ describe('a gateway with servers and no cluster', { concurrency: 3 }, () => {
     const servers = await times(2, (i) => new MockModelServer(`s${i}`).start());
     t.after(() => servers.map((server) => server.kill()));
     const quiet = { debug() {}, info() {}, warn() {}, error() {} };
-    const settings = { servers: servers.map(({ url }) => toUrl(url)), http: '127.0.0.1:0', closeOnSignal: false, logger: quiet } as const;
+    const settings = {
+      servers: servers.map(({ url }) => toUrl(url)),
+      http: '127.0.0.1:0',
+      closeOnSignal: false,
+      logger: quiet,
+    } as const;
     const gateway = await startGateway({ ...settings, identity: 'no such folder', ...options });
     t.after(() => gateway.close({ graceMs: 0 }));
     const chat = (request = {}, headers = {}) =>
@@ -221,12 +233,16 @@ describe('a gateway with servers and no cluster', { concurrency: 3 }, () => {
     const pool = new ModelPool(t);
     await pool.gateway({ servers: [direct.url], listen: '127.0.0.1:0', capacity: 1 });
     await pool.server('exposed', { capacity: 1 });
-    assert.deepEqual(new Set(await times(10, async () => (await json(pool.chat())).id)), new Set(['direct', 'exposed']));
+    assert.deepEqual(
+      new Set(await times(10, async () => (await json(pool.chat())).id)),
+      new Set(['direct', 'exposed']),
+    );
   });
 
   it('lets pages on loopback and of given origins call it', async (t) => {
     const { gateway, chat, servers } = await started(t, { apiKeys: ['k'], cors: ['https://App.example.com:443/'] });
-    for (const server of servers) server.override = (response) => response.writeHead(200, { 'access-control-allow-origin': '*' }).end('{}');
+    for (const server of servers)
+      server.override = (response) => response.writeHead(200, { 'access-control-allow-origin': '*' }).end('{}');
     for (const [origin, isAllowed] of [
       ['http://localhost:5173', true],
       ['http://[::1]:3000', true],
@@ -234,14 +250,21 @@ describe('a gateway with servers and no cluster', { concurrency: 3 }, () => {
       ['http://localhost.example.com', false],
       ['null', false],
     ] as const) {
-      const headers = { origin, 'access-control-request-method': 'POST', 'access-control-request-headers': 'authorization' };
+      const headers = {
+        origin,
+        'access-control-request-method': 'POST',
+        'access-control-request-headers': 'authorization',
+      };
       const preflight = await fetch(`${gateway.url}/chat/completions`, { method: 'OPTIONS', headers });
       assert.deepEqual(
         [preflight.status, preflight.headers.get('access-control-allow-headers')],
         isAllowed ? [204, 'authorization'] : [403, null],
       );
       for (const authorization of ['Bearer k', 'Bearer wrong'])
-        assert.equal((await chat({}, { origin, authorization })).headers.get('access-control-allow-origin'), isAllowed ? origin : null);
+        assert.equal(
+          (await chat({}, { origin, authorization })).headers.get('access-control-allow-origin'),
+          isAllowed ? origin : null,
+        );
     }
   });
 
@@ -253,7 +276,12 @@ describe('a gateway with servers and no cluster', { concurrency: 3 }, () => {
     await once(other.listen(0, '127.0.0.1'), 'listening');
     t.after(() => other.close());
     const servers = [`http://127.0.0.1:${(other.address() as AddressInfo).port}`];
-    const { gateway, chat } = await started(t, { servers, health: '/health', models: ['smol'], workers: { waitForWorkerMs: 50 } });
+    const { gateway, chat } = await started(t, {
+      servers,
+      health: '/health',
+      models: ['smol'],
+      workers: { waitForWorkerMs: 50 },
+    });
     const tags = () => JSON.stringify(gateway.node.workers.registry.workers()[0]?.tags);
     const before = tags();
     isFailing = true;
@@ -263,7 +291,8 @@ describe('a gateway with servers and no cluster', { concurrency: 3 }, () => {
 
   it('leaves other pages to the server of a path that is no inference route', async (t) => {
     const { gateway, servers } = await started(t, { paths: ['/predict'] });
-    for (const server of servers) server.override = (response) => response.writeHead(200, { 'access-control-allow-origin': '*' }).end('{}');
+    for (const server of servers)
+      server.override = (response) => response.writeHead(200, { 'access-control-allow-origin': '*' }).end('{}');
     const headers = { origin: 'https://app.example.com', 'access-control-request-method': 'POST' };
     for (const method of ['OPTIONS', 'POST']) {
       const response = await fetch(new URL('/predict', gateway.url), { method, headers, body: '{}' });

@@ -20,7 +20,10 @@ describe('a chat model in TypeScript', () => {
       [text, chunks[0].choices[0].delta.role, chunks.at(-1).choices[0].finish_reason, isDone],
       ['123', 'assistant', 'length', true],
     );
-    assert.match(await errorOf(pool.chat({ ...asking([{ type: 'text', text: 'refuse' }]), ...STREAM })), /^400 .*too long$/);
+    assert.match(
+      await errorOf(pool.chat({ ...asking([{ type: 'text', text: 'refuse' }]), ...STREAM })),
+      /^400 .*too long$/,
+    );
     assert.match(await errorOf(pool.chat({ messages: [] })), /^400 .*messages/);
     assert.match(await errorOf(pool.chat({ max_tokens: 0 })), /^400 .*max_tokens/);
   });
@@ -28,9 +31,14 @@ describe('a chat model in TypeScript', () => {
   it('runs in a thread, and is continued when that crashes', async (t) => {
     const pool = new ModelPool(t);
     await pool.gateway({ resume: true, workers: { waitForWorkerMs: 60_000 } });
-    await pool.ready(serveModel({ ...pool.options, name: 'smol', module: new URL('./counting-model.ts', import.meta.url) }));
+    await pool.ready(
+      serveModel({ ...pool.options, name: 'smol', module: new URL('./counting-model.ts', import.meta.url) }),
+    );
     const { text, usage, error } = readEvents(await (await pool.chat({ ...asking('crash'), ...STREAM })).text());
-    assert.deepEqual([text, usage, error], ['12345', { prompt_tokens: 10, completion_tokens: 5, total_tokens: 15 }, undefined]);
+    assert.deepEqual(
+      [text, usage, error],
+      ['12345', { prompt_tokens: 10, completion_tokens: 5, total_tokens: 15 }, undefined],
+    );
   });
 
   it('needs a name, and either a generator or a module', async () => {

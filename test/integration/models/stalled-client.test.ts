@@ -33,7 +33,9 @@ describe('a client of a model gateway that keeps up and then stalls', () => {
       );
       Readable.from(events).pipe(response.writeHead(200, { 'content-type': 'text/event-stream' }));
     };
-    const sent = request(`${url}/chat/completions`, { method: 'POST', agent: false }).end(JSON.stringify({ ...CHAT, stream: true }));
+    const sent = request(`${url}/chat/completions`, { method: 'POST', agent: false }).end(
+      JSON.stringify({ ...CHAT, stream: true }),
+    );
     const [response] = await run(once(sent, 'response'));
     const done = stalled.read(response);
     await advanceUntil(() => stalled.hasStalled);
@@ -45,10 +47,16 @@ describe('a client of a model gateway that keeps up and then stalls', () => {
     });
 
     // The kernel's socket buffers differ between machines, so count only what lies between them.
-    const fromServer = sockets.find(({ localPort }) => localPort === sidecarPort) ?? assert.fail('no socket of the sidecar');
-    const toClient = sockets.find(({ remotePort }) => remotePort === response.socket.localPort) ?? assert.fail('no socket of the gateway');
+    const fromServer =
+      sockets.find(({ localPort }) => localPort === sidecarPort) ?? assert.fail('no socket of the sidecar');
+    const toClient =
+      sockets.find(({ remotePort }) => remotePort === response.socket.localPort) ??
+      assert.fail('no socket of the gateway');
     const heldBytes = fromServer.bytesRead - (toClient.bytesWritten - toClient.writableLength);
-    assert.ok(heldBytes > INITIAL_WINDOW_BYTES + MAX_BORROWED_BYTES / 2, `the window has not grown: ${heldBytes} bytes are held`);
+    assert.ok(
+      heldBytes > INITIAL_WINDOW_BYTES + MAX_BORROWED_BYTES / 2,
+      `the window has not grown: ${heldBytes} bytes are held`,
+    );
     assert.ok(heldBytes <= INITIAL_WINDOW_BYTES + MAX_BORROWED_BYTES + BUFFER_BYTES, `${heldBytes} bytes are held`);
 
     assert.equal(await chat(), 200);
@@ -87,7 +95,9 @@ async function started(t: TestContext) {
   t.after(() => network.run(sidecar.close({ graceMs: 0 })));
   await advanceUntil(() => gateway.models.includes('smol'));
   const chat = async (): Promise<number> => {
-    const response = await run(fetch(`${gateway.url}/chat/completions`, { method: 'POST', body: JSON.stringify(CHAT) }));
+    const response = await run(
+      fetch(`${gateway.url}/chat/completions`, { method: 'POST', body: JSON.stringify(CHAT) }),
+    );
     assert.equal((await run(response.json())).choices.length, 1);
     return response.status;
   };

@@ -8,14 +8,17 @@ import { type AnyJson, MockModelServer, readEvents, TOKENS } from '../../support
 import { errorOf, ModelPool, NO_WAIT, SERVER_KINDS, until } from './pool.ts';
 
 const refuse = (status: number) => (response: ServerResponse) =>
-  response.writeHead(status, { 'content-type': 'application/json' }).end(`{"error":{"message":"refused with ${status}"}}`);
+  response
+    .writeHead(status, { 'content-type': 'application/json' })
+    .end(`{"error":{"message":"refused with ${status}"}}`);
 const events = (response: ServerResponse) => response.writeHead(200, { 'content-type': 'text/event-stream' });
 const newChat = () => ({ messages: [{ role: 'user', content: `What do you think of ${randomUUID()}?` }] });
 const serverOf = async (response: Promise<Response>) => ((await (await response).json()) as AnyJson).id;
 const logged = (pool: ModelPool, text: string) => pool.log.filter((line) => line.includes(text));
 const refuseInEvent = (message: string) => (response: ServerResponse) =>
   events(response).end(`data: {"error":{"code":400,"message":"${message}"}}\n\n`);
-const untilWaiting = (pool: ModelPool, count: number) => until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === count);
+const untilWaiting = (pool: ModelPool, count: number) =>
+  until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === count);
 const OLLAMA = { models: ['smol:latest'], details: { owned_by: 'library' }, contextLength: 4 };
 const PATHS = ['/v1/chat/completions', '/v1/messages', '/v1/responses', '/v1/embeddings'];
 
@@ -48,7 +51,8 @@ for (const kind of SERVER_KINDS)
       const pool = await start(t);
       const first = await pool.server('first');
       await pool.server('second', { fallback: true });
-      const inEvent = (response: ServerResponse) => events(response).end('data: {"error":{"code":400,"message":"too long"}}\n\n');
+      const inEvent = (response: ServerResponse) =>
+        events(response).end('data: {"error":{"code":400,"message":"too long"}}\n\n');
       for (const override of [...[400, 401, 403, 413, 422].map(refuse), inEvent]) {
         first.override = override;
         assert.equal(readEvents(await (await pool.chat({ stream: true })).text()).text, TOKENS.join(''));
@@ -80,7 +84,9 @@ for (const kind of SERVER_KINDS)
     it('wait for the busy one that serves, beside three idle ones and any fallbacks that refuse', async (t) => {
       const pool = await start(t);
       const release = await occupy(pool, await pool.server('loaded', { capacity: 1 }));
-      await Promise.all([...'abcde'].map((name) => pool.server(name, { fallback: name > 'c' }, { override: refuse(400) })));
+      await Promise.all(
+        [...'abcde'].map((name) => pool.server(name, { fallback: name > 'c' }, { override: refuse(400) })),
+      );
       const served = serverOf(pool.chat(newChat()));
       await until(() => pool.gateways[0]?.node.workers.stats().waitingCalls === 1);
       await release();
@@ -130,7 +136,8 @@ for (const kind of SERVER_KINDS)
       const pool = await start(t);
       const main = await pool.server('main', {}, { ...OLLAMA, details: { owned_by: 'llama-swap' } });
       const ollama = await pool.server('ollama', { fallback: true }, OLLAMA);
-      const say = (status, message) => (response) => response.writeHead(status).end(JSON.stringify({ error: { message } }));
+      const say = (status, message) => (response) =>
+        response.writeHead(status).end(JSON.stringify({ error: { message } }));
       for (const override of [refuse(405), say(400, 'model is not loaded')]) {
         main.override = override;
         assert.equal(await serverOf(pool.chat()), 'ollama');
@@ -149,7 +156,8 @@ for (const kind of SERVER_KINDS)
       const ollama = await pool.server('ollama', { fallback: true }, OLLAMA);
       for (const override of [...[400, 413, 422].map(refuse), refuseInEvent('refused with 400')]) {
         main.override = override;
-        for (const path of PATHS) assert.match(await (await pool.post(path, { model: 'smol', stream: true })).text(), /refused with 4/);
+        for (const path of PATHS)
+          assert.match(await (await pool.post(path, { model: 'smol', stream: true })).text(), /refused with 4/);
       }
       main.override = refuse(404);
       assert.equal((await pool.post('/v1/responses', { previous_response_id: 'gone' })).status, 404);
@@ -167,7 +175,10 @@ for (const kind of SERVER_KINDS)
       const tooLong = (tokens) => (response) =>
         response.writeHead(400).end(JSON.stringify({ error: { message: 'too long', n_prompt_tokens: tokens } }));
       main.override = tooLong(731);
-      assert.deepEqual(await Promise.all(PATHS.map((path) => serverOf(pool.post(path, { model: 'smol' })))), Array(4).fill('ollama'));
+      assert.deepEqual(
+        await Promise.all(PATHS.map((path) => serverOf(pool.post(path, { model: 'smol' })))),
+        Array(4).fill('ollama'),
+      );
       assert.equal(readEvents(await (await pool.chat({ stream: true })).text()).text, TOKENS.join(''));
       main.override = refuse(400);
       assert.equal(await serverOf(pool.chat()), 'ollama');
@@ -185,7 +196,8 @@ for (const kind of SERVER_KINDS)
       const ollama = await pool.server('ollama', { fallback: true }, { ...OLLAMA, contextLength: undefined });
       const client = new AbortController();
       const closed = new Deferred<void>();
-      const onLoad = (load) => (response, json) => (json ? load(response) : response.end('{"models":[{"name":"smol:latest"}]}'));
+      const onLoad = (load) => (response, json) =>
+        json ? load(response) : response.end('{"models":[{"name":"smol:latest"}]}');
       ollama.override = onLoad((response) => response.on('close', () => closed.resolve()) && client.abort());
       await assert.rejects(pool.chat({}, { signal: client.signal }));
       await closed.promise;
@@ -213,7 +225,8 @@ for (const kind of SERVER_KINDS)
       it(`wait for a main ${name} that restarts, whatever a fallback refuses`, async (t) => {
         const pool = await start(t);
         const main = await pool.server('main', {}, mock);
-        const override = (response: ServerResponse, json: AnyJson) => (json.stream ? refuseInEvent('small') : refuse(400))(response);
+        const override = (response: ServerResponse, json: AnyJson) =>
+          (json.stream ? refuseInEvent('small') : refuse(400))(response);
         await pool.server('small', { fallback: true }, { override });
         await takeDown(pool, main);
         const whole = PATHS.map((path) => serverOf(pool.post(path, { model: 'smol' })));
@@ -255,8 +268,12 @@ for (const kind of SERVER_KINDS)
 
     it('reach the fallback with the long context', async (t) => {
       const pool = await start(t);
-      const override = (response: ServerResponse, json: AnyJson) => (json.isLong ? refuse(400)(response) : response.end('{}'));
-      await Promise.all([...[...'abc'].map((name) => pool.server(name, {}, { override })), pool.server('long', { fallback: true })]);
+      const override = (response: ServerResponse, json: AnyJson) =>
+        json.isLong ? refuse(400)(response) : response.end('{}');
+      await Promise.all([
+        ...[...'abc'].map((name) => pool.server(name, {}, { override })),
+        pool.server('long', { fallback: true }),
+      ]);
       for (let round = 0; round < 3; round++) {
         await Promise.all(Array.from({ length: 6 }, () => serverOf(pool.chat(newChat()))));
         assert.equal(await serverOf(pool.chat({ isLong: true })), 'long');
@@ -345,7 +362,9 @@ for (const kind of SERVER_KINDS)
         for (const code of [400, 500]) {
           const reading = new Deferred<ServerResponse>();
           first.override = (response) =>
-            events(response).write('data: {"stop":false,"prompt_progress":{"total":9}}\n\n', () => reading.resolve(response));
+            events(response).write('data: {"stop":false,"prompt_progress":{"total":9}}\n\n', () =>
+              reading.resolve(response),
+            );
           let body = '';
           for await (const bytes of (await pool.post(path, { model: 'smol', stream: true })).body ?? []) {
             if (body === '') (await reading.promise).end(`data: {"error":{"code":${code}}}\n\n`);
@@ -372,7 +391,13 @@ describe('a gateway', () => {
     const pool = new ModelPool(t, 'direct');
     await pool.gateway();
     await pool.server('only');
-    for (const origin of ['app://obsidian.md', 'tauri://localhost', 'vscode-file://vscode-app', 'vscode-webview://1a2b', 'file://'])
+    for (const origin of [
+      'app://obsidian.md',
+      'tauri://localhost',
+      'vscode-file://vscode-app',
+      'vscode-webview://1a2b',
+      'file://',
+    ])
       assert.equal((await pool.chat({}, { headers: { origin } })).headers.get('access-control-allow-origin'), origin);
     for (const origin of ['null', 'https://app.example', 'web+app://a'])
       assert.equal((await pool.chat({}, { headers: { origin } })).status, 403);

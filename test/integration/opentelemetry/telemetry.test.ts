@@ -22,7 +22,9 @@ it('a program with the telemetry of the example sends traces and metrics to a co
   const folder = await mkdtemp(join(tmpdir(), 'rpcnet-telemetry-'));
   const { ca, node } = await createDevelopmentCertificates();
   await writeFile(join(folder, 'ca_cert.pem'), ca.cert);
-  const server = new Server({ ...node, transport: 'tls' }).register(greetingService({ greet: (name) => `Hello, ${name}!` }));
+  const server = new Server({ ...node, transport: 'tls' }).register(
+    greetingService({ greet: (name) => `Hello, ${name}!` }),
+  );
   const env = {
     ...process.env,
     CERT_DIR: folder,

@@ -58,7 +58,10 @@ describe('the admin port', () => {
     await network.advance(1_000);
     assert.equal((await get(address, '/sd')).status, 503);
     await network.run(
-      Promise.all([joining, joinCluster({ runtime: network.host('seed'), listen: 'seed:1', tags: { adminPort: '9700' } })]),
+      Promise.all([
+        joining,
+        joinCluster({ runtime: network.host('seed'), listen: 'seed:1', tags: { adminPort: '9700' } }),
+      ]),
     );
     server.health.set('', 'NOT_SERVING');
     let body: string | undefined;
@@ -112,7 +115,12 @@ describe('the admin port', () => {
 });
 
 // biome-ignore lint/complexity/useMaxParams: as in the request line
-function get(address: string, path: string, headers: IncomingHttpHeaders = {}, method = 'GET'): Promise<{ status: number; body: string }> {
+function get(
+  address: string,
+  path: string,
+  headers: IncomingHttpHeaders = {},
+  method = 'GET',
+): Promise<{ status: number; body: string }> {
   return new Promise((resolve, reject) => {
     const sent = request(`http://${address}${path}`, { method, headers }, (response) => {
       let body = '';

@@ -25,7 +25,10 @@ describe('a server that gets a new certificate', () => {
   };
   /** The name in the certificate that a new connection sees. */
   const shownName = async (address: string, transport: 'tls' | 'quic' = 'tls'): Promise<string | undefined> => {
-    const connection = await createTransport(transport).connect(address, { alpn: ALPN, ca: certificates.authority.cert });
+    const connection = await createTransport(transport).connect(address, {
+      alpn: ALPN,
+      ca: certificates.authority.cert,
+    });
     watchConnection(connection);
     connection.close(0, '');
     return connection.peer.certificate?.commonName;
@@ -102,7 +105,10 @@ describe('a server that gets a new certificate', () => {
     await using server = createServer('auto');
     const address = await server.listen('127.0.0.1:0');
     const { node, expired } = certificates;
-    await assert.rejects(server.updateCertificate({ cert: node.cert, key: expired.key }), rejection('INVALID_ARGUMENT', /does not belong/));
+    await assert.rejects(
+      server.updateCertificate({ cert: node.cert, key: expired.key }),
+      rejection('INVALID_ARGUMENT', /does not belong/),
+    );
     await assert.rejects(
       server.updateCertificate({ cert: 'nonsense', key: node.key }),
       rejection('INVALID_ARGUMENT', /no PEM certificate/),
@@ -114,6 +120,9 @@ describe('a server that gets a new certificate', () => {
 
   it('must listen for it', async () => {
     await using server = createServer('tls');
-    await assert.rejects(server.updateCertificate(certificates.node), rejection('FAILED_PRECONDITION', /while it listens/));
+    await assert.rejects(
+      server.updateCertificate(certificates.node),
+      rejection('FAILED_PRECONDITION', /while it listens/),
+    );
   });
 });

@@ -68,7 +68,10 @@ describe('calls in early data', NEEDS_QUIC, () => {
   it('do not keep a server that refuses their client from saying why', async () => {
     await using scene = await Scene.start(certificates, { server: { maxConnections: 1 } });
     await scene.connectBefore();
-    await using other = await Client.connect(scene.server.address ?? '', { ca: certificates.authority.cert, transport: 'quic' });
+    await using other = await Client.connect(scene.server.address ?? '', {
+      ca: certificates.authority.cert,
+      transport: 'quic',
+    });
     assert.equal(other.state, 'open');
     const refused = scene.client({ whenDisconnected: 'fail' }).callRaw('Test.echo', Buffer.from('x'), EARLY);
     await assert.rejects(refused, { code: 'RESOURCE_EXHAUSTED', message: /the limit is 1 \(maxConnections\)/ });
@@ -100,7 +103,10 @@ describe('calls in early data', NEEDS_QUIC, () => {
 
   it('have the certificate of their client, as long as the server trusts it', async () => {
     const { authority, otherAuthority, node } = certificates;
-    await using scene = await Scene.start(certificates, { server: { ca: authority.cert, clientAuth: 'require' }, client: node });
+    await using scene = await Scene.start(certificates, {
+      server: { ca: authority.cert, clientAuth: 'require' },
+      client: node,
+    });
     await scene.connectBefore();
     scene.isSecondFlightLost = true;
     await scene.client().callRaw('Test.echo', Buffer.from('x'), EARLY);
@@ -147,7 +153,11 @@ class Scene {
     });
     const address = await server.listen('127.0.0.1:0');
     scene.serverPort = Number(address.slice(address.lastIndexOf(':') + 1));
-    scene.#proxy = await startUdpProxy(scene.serverPort, { next: () => 0.5 }, { passes: (...args) => scene.#passes(...args) });
+    scene.#proxy = await startUdpProxy(
+      scene.serverPort,
+      { next: () => 0.5 },
+      { passes: (...args) => scene.#passes(...args) },
+    );
     return scene;
   }
 

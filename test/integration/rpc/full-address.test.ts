@@ -8,7 +8,9 @@ import { available } from '../../support/transport-by-name.ts';
 const { ca, node } = await createDevelopmentCertificates();
 const IPS = ['127.0.0.1', '127.0.0.2'];
 
-describe('a name with several addresses', { skip: process.platform !== 'linux' && 'needs a second loopback address' }, () => {
+describe('a name with several addresses', {
+  skip: process.platform !== 'linux' && 'needs a second loopback address',
+}, () => {
   for (const transport of available('quic', 'tls', 'auto')) {
     it(`leads to the next server when one is full, and says so when all are, over ${transport}`, async (t) => {
       t.mock.method(dns, 'lookup', async () => IPS.map((address) => ({ address })));
@@ -16,7 +18,8 @@ describe('a name with several addresses', { skip: process.platform !== 'linux' &
       const servers = IPS.map(() => new Server({ ...node, maxConnections: 1 }));
       t.after(() => Promise.all(servers.map((server) => server.close({ graceMs: 0 }))));
       let port = '0';
-      for (const [index, server] of servers.entries()) port = (await server.listen(`${IPS[index]}:${port}`)).split(':')[1] as string;
+      for (const [index, server] of servers.entries())
+        port = (await server.listen(`${IPS[index]}:${port}`)).split(':')[1] as string;
       const connect = (): Promise<Client> => Client.connect(`pool.example:${port}`, { ca: ca.cert, transport });
       await using _first = await connect();
       await using _second = await connect();

@@ -19,7 +19,11 @@ const MANY_LANES = 'opens lanes without end';
 /** What a client without manners does, and how it is cut off. */
 const CASES: readonly (readonly [what: string, act: (peer: RawPeer) => void, reason: RegExp])[] = [
   ['sends nonsense', ({ lane }) => lane.write(new Dice(1).bytes(5_000)), /protocol error|payload/],
-  ['says another protocol', ({ lane }) => lane.write(Buffer.from('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')), /protocol error/],
+  [
+    'says another protocol',
+    ({ lane }) => lane.write(Buffer.from('GET / HTTP/1.1\r\nHost: localhost\r\n\r\n')),
+    /protocol error/,
+  ],
   ['says nothing', () => undefined, /no HELLO within/],
   ['stops in the middle of HELLO', ({ lane }) => lane.write(helloFrame().subarray(0, 12)), /no HELLO within/],
   ['floods with HELLO', ({ lane }) => lane.write(Buffer.concat(Array(1_000).fill(helloFrame()))), /a second HELLO/],
@@ -40,7 +44,10 @@ const CASES: readonly (readonly [what: string, act: (peer: RawPeer) => void, rea
     'sends metadata that lies about its size',
     ({ lane }) =>
       lane.write(
-        Buffer.concat([helloFrame(), requestFrame(echo, [1, FrameFlag.METADATA | FrameFlag.DATA], Buffer.from([0xff, 0xff, 0x03]))]),
+        Buffer.concat([
+          helloFrame(),
+          requestFrame(echo, [1, FrameFlag.METADATA | FrameFlag.DATA], Buffer.from([0xff, 0xff, 0x03])),
+        ]),
       ),
     /protocol error: REQUEST/,
   ],

@@ -34,7 +34,9 @@ describe('QUIC after a process was killed', { skip: process.platform !== 'linux'
     const restarted = await transport.listen({ address, ...node, alpn: ALPN, onConnection: echoFrames });
     t.after(() => restarted.close());
     // A client with a datagram in flight may know already.
-    const open = await Promise.all(clients.map(async (client) => ((await Promise.race([client.closed, undefined])) ? [] : [client])));
+    const open = await Promise.all(
+      clients.map(async (client) => ((await Promise.race([client.closed, undefined])) ? [] : [client])),
+    );
     for (const { connection } of open.flat()) connection.openLane().write(Buffer.from('x'));
     // At 50 resets a second, the default of QUIC libraries, this would take 6 s at the very least.
     const ends = await within(5_000, 'the resets', Promise.all(clients.map(({ closed }) => closed)));
@@ -51,7 +53,10 @@ describe('QUIC after a process was killed', { skip: process.platform !== 'linux'
       return response.promise;
     });
     t.after(() => server.close({ graceMs: 0 }));
-    const caller = startScenario('caller-process.ts', { address: await server.listen('127.0.0.1:0'), ca: certificates.authority.cert });
+    const caller = startScenario('caller-process.ts', {
+      address: await server.listen('127.0.0.1:0'),
+      ca: certificates.authority.cert,
+    });
     t.after(() => caller.process.kill('SIGKILL'));
     return { server, caller, response, signal: await within(15_000, 'the call', started.promise) };
   }

@@ -50,7 +50,9 @@ describe('system clock', () => {
 
   it('does not run a task at once whose delay is more than a Node.js timer can hold', async () => {
     let runs = 0;
-    const tasks = [2 ** 31, 1e12, Number.POSITIVE_INFINITY].map((delayMs) => systemClock.schedule(delayMs, () => runs++));
+    const tasks = [2 ** 31, 1e12, Number.POSITIVE_INFINITY].map((delayMs) =>
+      systemClock.schedule(delayMs, () => runs++),
+    );
     await waitFor(20);
     for (const task of tasks) task.cancel();
     assert.equal(runs, 0);

@@ -27,7 +27,9 @@ interface BlackHole {
   close(): Promise<void>;
 }
 
-const NEEDS_CLOSED_PORTS = { skip: NEEDS_QUIC.skip || (process.platform !== 'linux' && 'only Linux reports a closed UDP port') };
+const NEEDS_CLOSED_PORTS = {
+  skip: NEEDS_QUIC.skip || (process.platform !== 'linux' && 'only Linux reports a closed UDP port'),
+};
 
 describe('transport auto', () => {
   let certificates: TestCertificates;
@@ -40,9 +42,19 @@ describe('transport auto', () => {
   const blackHole = async (): Promise<BlackHole> => {
     const { cert, key } = certificates.node;
     const port = await freePort();
-    const listener = await tlsTransport().listen({ address: `127.0.0.1:${port}`, alpn: ALPN, cert, key, onConnection: echoFrames });
+    const listener = await tlsTransport().listen({
+      address: `127.0.0.1:${port}`,
+      alpn: ALPN,
+      cert,
+      key,
+      onConnection: echoFrames,
+    });
     const hole = await swallow(port);
-    const made = { listener, datagrams: hole.datagrams, close: async () => void (await Promise.all([listener.close(), hole.close()])) };
+    const made = {
+      listener,
+      datagrams: hole.datagrams,
+      close: async () => void (await Promise.all([listener.close(), hole.close()])),
+    };
     open.push(made);
     return made;
   };
@@ -60,10 +72,21 @@ describe('transport auto', () => {
     const quic: Transport = { name: 'quic', listen: missing, connect: missing };
     const warnings: string[] = [];
     const silent = (): void => undefined;
-    const logger = { debug: silent, info: silent, error: silent, warn: (message: string) => void warnings.push(message) };
+    const logger = {
+      debug: silent,
+      info: silent,
+      error: silent,
+      warn: (message: string) => void warnings.push(message),
+    };
     const transport = autoTransport({ quic, logger });
     const { cert, key } = certificates.node;
-    const listener = await transport.listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
+    const listener = await transport.listen({
+      address: '127.0.0.1:0',
+      alpn: ALPN,
+      cert,
+      key,
+      onConnection: echoFrames,
+    });
     open.push(listener);
     for (let i = 0; i < 2; i++) {
       const connection = await connect(transport, listener.address);
@@ -72,45 +95,58 @@ describe('transport auto', () => {
     assert.deepEqual(warnings, ['calls use TLS here, because QUIC is not available']);
     const { address } = listener;
     await listener.close();
-    await assert.rejects(connect(autoTransport({ quic, logger }), address), rejection('UNAVAILABLE', /nothing listens there/));
+    await assert.rejects(
+      connect(autoTransport({ quic, logger }), address),
+      rejection('UNAVAILABLE', /nothing listens there/),
+    );
   });
 
   it('takes QUIC where both answer', NEEDS_QUIC, async () => {
     const { cert, key } = certificates.node;
-    const listener = await autoTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
+    const listener = await autoTransport().listen({
+      address: '127.0.0.1:0',
+      alpn: ALPN,
+      cert,
+      key,
+      onConnection: echoFrames,
+    });
     open.push(listener);
     assert.equal((await connect(autoTransport({ headStartMs: 4000 }), listener.address)).protocol, 'quic');
     assert.equal((await connect(quicTransport(), listener.address)).protocol, 'quic');
     assert.equal((await connect(tlsTransport(), listener.address)).protocol, 'tls');
   });
 
-  it('falls back to TLS where UDP is swallowed, goes there first the next time, and tries QUIC again later', NEEDS_QUIC, async (t) => {
-    const hole = await blackHole();
-    let nowMs = performance.now();
-    t.mock.method(performance, 'now', () => nowMs);
-    const tried: string[] = [];
-    const noting = (inner: Transport): Transport => ({
-      ...inner,
-      connect(...args) {
-        tried.push(inner.name);
-        return inner.connect(...args);
-      },
-    });
-    const transport = autoTransport({ quic: noting(quicTransport()), tls: noting(tlsTransport()), rememberMs: 600 });
-    for (const [laterMs, first] of [
-      [0, 'quic'],
-      [599, 'tls'],
-      [601, 'quic'],
-    ] as const) {
-      nowMs += laterMs;
-      const startedAt = process.uptime();
-      const connection = await connect(transport, hole.listener.address);
-      assert.deepEqual([tried.splice(0)[0], connection.protocol], [first, 'tls']);
-      if (first === 'quic') assert.ok(process.uptime() - startedAt >= 0.29, 'QUIC had its head start');
-      await exchangeOne(connection);
-    }
-    assert.ok(hole.datagrams() > 0);
-  });
+  it(
+    'falls back to TLS where UDP is swallowed, goes there first the next time, and tries QUIC again later',
+    NEEDS_QUIC,
+    async (t) => {
+      const hole = await blackHole();
+      let nowMs = performance.now();
+      t.mock.method(performance, 'now', () => nowMs);
+      const tried: string[] = [];
+      const noting = (inner: Transport): Transport => ({
+        ...inner,
+        connect(...args) {
+          tried.push(inner.name);
+          return inner.connect(...args);
+        },
+      });
+      const transport = autoTransport({ quic: noting(quicTransport()), tls: noting(tlsTransport()), rememberMs: 600 });
+      for (const [laterMs, first] of [
+        [0, 'quic'],
+        [599, 'tls'],
+        [601, 'quic'],
+      ] as const) {
+        nowMs += laterMs;
+        const startedAt = process.uptime();
+        const connection = await connect(transport, hole.listener.address);
+        assert.deepEqual([tried.splice(0)[0], connection.protocol], [first, 'tls']);
+        if (first === 'quic') assert.ok(process.uptime() - startedAt >= 0.29, 'QUIC had its head start');
+        await exchangeOne(connection);
+      }
+      assert.ok(hole.datagrams() > 0);
+    },
+  );
 
   it('finds QUIC again when TLS, remembered as the only way, is gone', NEEDS_QUIC, async () => {
     const hole = await blackHole();
@@ -129,7 +165,10 @@ describe('transport auto', () => {
     await using server = new Server({ cert, key });
     server.registerRaw('Echo.bytes', (bytes) => bytes);
     const address = await server.listen('127.0.0.1:0');
-    const proxy = await startUdpProxy(parseAddress(address)!.port, seededRandom(3), { loss: 1, port: await freePort() });
+    const proxy = await startUdpProxy(parseAddress(address)!.port, seededRandom(3), {
+      loss: 1,
+      port: await freePort(),
+    });
     const tcp = await forwardTcp(parseAddress(proxy.address)!.port, parseAddress(address)!.port);
     try {
       await using client = await Client.connect(proxy.address, { ca: certificates.authority.cert });
@@ -162,13 +201,25 @@ describe('transport auto', () => {
     const port = await freePort();
     // The engine alone needs more than a second to believe it.
     const attempt = autoTransport().connect(`127.0.0.1:${port}`, { alpn: ALPN, connectTimeoutMs: 1000 });
-    await assert.rejects(attempt, rejection('UNAVAILABLE', /over QUIC \(UDP\): .* nothing listens.*over TLS \(TCP\): .* refused/));
+    await assert.rejects(
+      attempt,
+      rejection('UNAVAILABLE', /over QUIC \(UDP\): .* nothing listens.*over TLS \(TCP\): .* refused/),
+    );
   });
 
   it('waits for a distant server that has only QUIC, although TCP is refused', NEEDS_QUIC, async () => {
     const { cert, key } = certificates.node;
-    const listener = await quicTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
-    const proxy = await startUdpProxy(parseAddress(listener.address)!.port, seededRandom(3), { delayMs: 40, port: await freePort() });
+    const listener = await quicTransport().listen({
+      address: '127.0.0.1:0',
+      alpn: ALPN,
+      cert,
+      key,
+      onConnection: echoFrames,
+    });
+    const proxy = await startUdpProxy(parseAddress(listener.address)!.port, seededRandom(3), {
+      delayMs: 40,
+      port: await freePort(),
+    });
     open.push(listener, proxy);
     assert.equal((await connect(autoTransport({ headStartMs: 1 }), proxy.address)).protocol, 'quic');
   });
@@ -188,7 +239,13 @@ describe('transport auto', () => {
 
   it('takes a refusal by TLS at its word', NEEDS_QUIC, async () => {
     const { cert, key } = certificates.node;
-    const listener = await autoTransport().listen({ address: '127.0.0.1:0', alpn: ALPN, cert, key, onConnection: echoFrames });
+    const listener = await autoTransport().listen({
+      address: '127.0.0.1:0',
+      alpn: ALPN,
+      cert,
+      key,
+      onConnection: echoFrames,
+    });
     open.push(listener);
     const tls: Transport = { ...tlsTransport(), connect: () => Promise.reject(new Error('TLS was asked')) };
     const attempt = autoTransport({ tls, headStartMs: 4000 }).connect(listener.address, {
@@ -217,9 +274,15 @@ describe('transport auto', () => {
   });
 
   it('serves TLS alone when the UDP socket cannot be set up', async () => {
-    const broken = (): Promise<never> => Promise.reject(new RpcError('UNAVAILABLE', 'Listening failed: Protocol not available'));
+    const broken = (): Promise<never> =>
+      Promise.reject(new RpcError('UNAVAILABLE', 'Listening failed: Protocol not available'));
     const transport = autoTransport({ quic: { name: 'quic', listen: broken, connect: broken } });
-    const listener = await transport.listen({ address: '127.0.0.1:0', alpn: ALPN, ...certificates.node, onConnection: echoFrames });
+    const listener = await transport.listen({
+      address: '127.0.0.1:0',
+      alpn: ALPN,
+      ...certificates.node,
+      onConnection: echoFrames,
+    });
     open.push(listener);
     assert.equal((await connect(autoTransport(), listener.address)).protocol, 'tls');
   });
@@ -231,7 +294,8 @@ describe('transport auto', () => {
       const { answers, warnings, pinned } = (await child.nextMessage()) as NoEngineOutput;
       assert.deepEqual(answers, ['one', 'two']);
       assert.deepEqual(warnings, ['calls use TLS here, because QUIC is not available']);
-      for (const error of pinned) assert.match(error, /^FAILED_PRECONDITION: There is no QUIC engine for .* transport tls, or auto/);
+      for (const error of pinned)
+        assert.match(error, /^FAILED_PRECONDITION: There is no QUIC engine for .* transport tls, or auto/);
       const { code, stderr } = await child.exit(3000);
       assert.deepEqual([code, stderr], [0, '']);
     });
@@ -239,7 +303,10 @@ describe('transport auto', () => {
 
   it('is refused as an option when it is no transport', () => {
     const wrong = { transport: 'udp' } as unknown as { transport: 'quic' };
-    assert.throws(() => new Client('127.0.0.1:1', wrong), rejection('INVALID_ARGUMENT', /"auto", "quic", "tls" or a transport, got "udp"/));
+    assert.throws(
+      () => new Client('127.0.0.1:1', wrong),
+      rejection('INVALID_ARGUMENT', /"auto", "quic", "tls" or a transport, got "udp"/),
+    );
   });
 });
 

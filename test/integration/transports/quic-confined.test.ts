@@ -35,7 +35,9 @@ describe('transport quic where little is allowed', NEEDS_QUIC, () => {
   it(`opens ${CONNECTIONS} connections as an ordinary user with a read-only disk and few threads`, (context) => {
     const probe = run(`require('node:fs').accessSync(process.argv[1])`, 'commonjs', COMPILED);
     if (probe.status !== 0)
-      return context.skip(`this machine cannot run a process with these restrictions: ${probe.error?.message ?? probe.stderr}`);
+      return context.skip(
+        `this machine cannot run a process with these restrictions: ${probe.error?.message ?? probe.stderr}`,
+      );
     const { status, stdout, stderr } = run(CODE, 'module', COMPILED, JSON.stringify(trust));
     assert.deepEqual([status, stdout, stderr], [0, `${CONNECTIONS}\n`, '']);
   });

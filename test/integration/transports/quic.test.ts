@@ -28,7 +28,9 @@ describe('certificates over QUIC', NEEDS_QUIC, () => {
     const x509 = await loadX509Library();
     const algorithm = { name: 'ECDSA', namedCurve: 'P-521', hash: 'SHA-512' };
     const keys = await webcrypto.subtle.generateKey(algorithm, true, ['sign', 'verify']);
-    const cert = (await x509.X509CertificateGenerator.createSelfSigned({ keys, signingAlgorithm: algorithm })).toString('pem');
+    const cert = (await x509.X509CertificateGenerator.createSelfSigned({ keys, signingAlgorithm: algorithm })).toString(
+      'pem',
+    );
     const key = KeyObject.from(keys.privateKey).export({ type: 'pkcs8', format: 'pem' });
     const message = /Use a P-256, P-384, Ed25519 or RSA key, or set transport: 'tls'/;
     const listener = await bench.listen();

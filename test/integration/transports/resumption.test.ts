@@ -4,7 +4,13 @@ import { once } from 'node:events';
 import { type AddressInfo, connect as connectTcp, createServer } from 'node:net';
 import { afterEach, before, describe, it } from 'node:test';
 import { TLSSocket } from 'node:tls';
-import type { Connection, ConnectOptions, Listener, ListenOptions, Transport } from '../../../src/base/interfaces/transport.ts';
+import type {
+  Connection,
+  ConnectOptions,
+  Listener,
+  ListenOptions,
+  Transport,
+} from '../../../src/base/interfaces/transport.ts';
 import { parseAddress } from '../../../src/base/util/address.ts';
 import { Deferred } from '../../../src/base/util/wait.ts';
 import { expiryOf } from '../../../src/transports/certs/peer-certificate.ts';
@@ -41,7 +47,11 @@ for (const createTransport of HAS_QUIC ? [tlsTransport, quicTransport] : [tlsTra
       return listener;
     };
     /** Connects and exchanges something, so that the tickets have come. */
-    const use = async (transport: Transport, address: string, options: Partial<ConnectOptions> = {}): Promise<Connection> => {
+    const use = async (
+      transport: Transport,
+      address: string,
+      options: Partial<ConnectOptions> = {},
+    ): Promise<Connection> => {
       const connection = await transport.connect(address, { alpn: ALPN, ca: certificates.authority.cert, ...options });
       watchConnection(connection);
       open.push({ close: () => connection.close(0, '') });
@@ -58,10 +68,17 @@ for (const createTransport of HAS_QUIC ? [tlsTransport, quicTransport] : [tlsTra
         assert.equal((await use(transport, listener.address)).isResumed, false);
         for (let i = 0; i < 3; i++) {
           const { isResumed, peer } = await use(transport, listener.address);
-          assert.deepEqual([isResumed, peer.certificate?.commonName], [true, 'test node'], 'it still says who the server is');
+          assert.deepEqual(
+            [isResumed, peer.certificate?.commonName],
+            [true, 'test node'],
+            'it still says who the server is',
+          );
         }
         assert.equal((await use(transport, listener.address, node)).isResumed, false);
-        assert.equal((await use(transport, listener.address, { ca: authority.cert + otherAuthority.cert })).isResumed, false);
+        assert.equal(
+          (await use(transport, listener.address, { ca: authority.cert + otherAuthority.cert })).isResumed,
+          false,
+        );
         assert.equal((await use(tlsTransport(), listener.address)).isResumed, false);
       });
 
@@ -140,7 +157,11 @@ for (const createTransport of HAS_QUIC ? [tlsTransport, quicTransport] : [tlsTra
       for (let i = 0; i < 2; i++) await use(transport, listener.address);
       const attempt = transport.connect(listener.address, { alpn: ALPN, ca: otherAuthority.cert });
       await assert.rejects(attempt, rejection('UNAUTHENTICATED', /unknown authority/));
-      const renamed = transport.connect(listener.address, { alpn: ALPN, ca: certificates.authority.cert, serverName: 'elsewhere.example' });
+      const renamed = transport.connect(listener.address, {
+        alpn: ALPN,
+        ca: certificates.authority.cert,
+        serverName: 'elsewhere.example',
+      });
       await assert.rejects(renamed, rejection('UNAUTHENTICATED', /elsewhere\.example/));
     });
 

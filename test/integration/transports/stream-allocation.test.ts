@@ -30,7 +30,10 @@ for (const transport of ['quic', 'tls'] as const) {
           await readAll();
           const allocatedBytes = countAllocations(t);
           const receivedBytes = await readAll();
-          assert.ok(allocatedBytes() <= receivedBytes * 1.4, `${allocatedBytes()} bytes were allocated for ${receivedBytes}`);
+          assert.ok(
+            allocatedBytes() <= receivedBytes * 1.4,
+            `${allocatedBytes()} bytes were allocated for ${receivedBytes}`,
+          );
         });
       }
     }
@@ -59,7 +62,11 @@ for (const transport of ['quic', 'tls'] as const) {
 }
 
 /** Serves chunks of these sizes, filled with the request's byte plus their index. Returns a function that connects. */
-async function serve(t: TestContext, transport: 'quic' | 'tls', sizes: readonly number[]): Promise<() => Promise<Client>> {
+async function serve(
+  t: TestContext,
+  transport: 'quic' | 'tls',
+  sizes: readonly number[],
+): Promise<() => Promise<Client>> {
   const server = new Server({ cert: node.cert, key: node.key, transport });
   server.registerMethod({
     kind: 'serverStreaming',

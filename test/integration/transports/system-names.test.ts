@@ -36,7 +36,10 @@ describe('a real name server', () => {
 
   it('has no such record, or no such name: both are said in the same way', async () => {
     await assert.rejects(names.services(EMPTY), { code: 'UNAVAILABLE', message: /has no SRV record \(ENODATA\)/ });
-    await assert.rejects(names.services('_none._tcp.example.test'), { code: 'UNAVAILABLE', message: /has no SRV record \(ENOTFOUND\)/ });
+    await assert.rejects(names.services('_none._tcp.example.test'), {
+      code: 'UNAVAILABLE',
+      message: /has no SRV record \(ENOTFOUND\)/,
+    });
   });
 
   it('is not needed for the names that the machine knows itself', async () => {
@@ -45,7 +48,10 @@ describe('a real name server', () => {
   });
 
   it('does not have the names that are reserved for not being there', async () => {
-    await assert.rejects(systemNames().addresses('no-such-host.invalid'), { code: 'UNAVAILABLE', message: /no-such-host\.invalid/ });
+    await assert.rejects(systemNames().addresses('no-such-host.invalid'), {
+      code: 'UNAVAILABLE',
+      message: /no-such-host\.invalid/,
+    });
   });
 });
 
@@ -58,7 +64,8 @@ function answerTo(query: Buffer): Buffer {
   }
   const question = query.subarray(12, at + 5);
   const name = labels.join('.').toLowerCase();
-  const records = name === SERVICE ? [srvRecord(10, 5, 61000, 'a.example.test'), srvRecord(20, 0, 61001, 'b.example.test')] : [];
+  const records =
+    name === SERVICE ? [srvRecord(10, 5, 61000, 'a.example.test'), srvRecord(20, 0, 61001, 'b.example.test')] : [];
   const header = Buffer.alloc(12);
   query.copy(header, 0, 0, 2);
   header.writeUInt16BE(name === SERVICE || name === EMPTY ? 0x8180 : 0x8183, 2);

@@ -55,7 +55,11 @@ describe('transport tls', () => {
     const { connection } = await bench.connectAndWatch(listener.address);
     const { port } = parseAddress(listener.address)!;
     const junk = await Promise.all(Array.from({ length: 60 }, (_, index) => sendJunk(port, index)));
-    await within(20_000, 'the last echo', exchange(connection, { lanes: 1, messages: 200, inFlight: 32, maxBytes: 20_000 }));
+    await within(
+      20_000,
+      'the last echo',
+      exchange(connection, { lanes: 1, messages: 200, inFlight: 32, maxBytes: 20_000 }),
+    );
     const late = await bench.connectAndWatch(listener.address);
     await exchangeOne(late.connection);
     for (const socket of junk) socket.destroy();
@@ -134,10 +138,17 @@ describe('transport tls', () => {
     // With another subject, it claims to be issued by the intermediate.
     der.write('X', der.lastIndexOf('intermediate'));
     const forged = { cert: new X509Certificate(der).toString(), key };
-    for (const ca of [bench.certificates.authority, await createIntermediateAuthority(), await createIntermediateAuthority(SERVER_AUTH)]) {
+    for (const ca of [
+      bench.certificates.authority,
+      await createIntermediateAuthority(),
+      await createIntermediateAuthority(SERVER_AUTH),
+    ]) {
       const { address } = await bench.listen({ ca: ca.cert, clientAuth: 'request' });
       for (const serverName of SERVER_NAMES)
-        await assert.rejects(connectOrEnd(bench.connect(address, { ...forged, serverName })), rejection('UNAUTHENTICATED', /rejected/));
+        await assert.rejects(
+          connectOrEnd(bench.connect(address, { ...forged, serverName })),
+          rejection('UNAUTHENTICATED', /rejected/),
+        );
     }
   });
 
@@ -183,10 +194,17 @@ describe('transport tls', () => {
       const [trusted, other] = [await createIntermediateAuthority(), await createIntermediateAuthority()];
       const listener = await bench.listen({ ca: trusted.cert, clientAuth: 'require' });
       for (let round = 0; round < 2; round++) {
-        const { connection } = await bench.connectAndWatch(listener.address, { ...(await trusted.issue()), serverName });
+        const { connection } = await bench.connectAndWatch(listener.address, {
+          ...(await trusted.issue()),
+          serverName,
+        });
         await within(5_000, 'the echo', exchangeOne(connection));
         const { cert, key } = await other.issue();
-        for (const identity of [{ cert: cert + other.cert, key }, { cert, key }, await trusted.issue({ nowMs: Date.UTC(2020, 0) })])
+        for (const identity of [
+          { cert: cert + other.cert, key },
+          { cert, key },
+          await trusted.issue({ nowMs: Date.UTC(2020, 0) }),
+        ])
           await assert.rejects(
             connectOrEnd(bench.connect(listener.address, { ...identity, serverName })),
             rejection('UNAUTHENTICATED', /rejected/),
@@ -212,7 +230,10 @@ describe('transport tls', () => {
       [second, first],
     ] as const) {
       await within(5_000, 'the echo', exchangeOne((await bench.connectAndWatch(listener.address, pinned)).connection));
-      await assert.rejects(connectOrEnd(bench.connect(listener.address, other)), rejection('UNAUTHENTICATED', /rejected/));
+      await assert.rejects(
+        connectOrEnd(bench.connect(listener.address, other)),
+        rejection('UNAUTHENTICATED', /rejected/),
+      );
       await listener.updateIdentity?.({ ...node, ca: other.cert });
     }
   });
@@ -232,7 +253,9 @@ describe('transport tls', () => {
     const writable = new PassThrough();
     connectTls({ socket: Duplex.from({ readable: new PassThrough(), writable }), ALPNProtocols: [ALPN] });
     const [hello] = (await once(writable, 'data')) as [Buffer];
-    const sockets = Array.from({ length: 100 }, () => connectTcp(parseAddress(address)!.port, '127.0.0.1').on('error', () => undefined));
+    const sockets = Array.from({ length: 100 }, () =>
+      connectTcp(parseAddress(address)!.port, '127.0.0.1').on('error', () => undefined),
+    );
     t.after(() => sockets.map((socket) => socket.destroy()));
     await exchangeOne((await bench.connectAndWatch(address)).connection);
     const responses = sockets.map(async (socket) => {
@@ -246,8 +269,10 @@ describe('transport tls', () => {
   it('refuses costly key exchanges, also with a new certificate', async () => {
     const listener = await bench.listen();
     for (let round = 0; round < 2; round++) {
-      for (const ecdhCurve of ['P-384', 'P-521', 'X448']) await assert.rejects(connectForeign(listener.address, { ecdhCurve }));
-      for (const ecdhCurve of ['X25519', 'P-521:P-256']) (await connectForeign(listener.address, { ecdhCurve })).destroy();
+      for (const ecdhCurve of ['P-384', 'P-521', 'X448'])
+        await assert.rejects(connectForeign(listener.address, { ecdhCurve }));
+      for (const ecdhCurve of ['X25519', 'P-521:P-256'])
+        (await connectForeign(listener.address, { ecdhCurve })).destroy();
       await listener.updateIdentity?.(bench.certificates.node);
     }
   });
@@ -260,7 +285,10 @@ describe('transport tls', () => {
     });
     const attempt = bench.connect(listener.address, { ca: bench.certificates.otherAuthority.cert });
     await assert.rejects(attempt, rejection('UNAUTHENTICATED', /unknown authority/));
-    await assert.rejects(bench.connect(listener.address, { serverName: 'elsewhere.example' }), rejection('UNAUTHENTICATED', /elsewhere/));
+    await assert.rejects(
+      bench.connect(listener.address, { serverName: 'elsewhere.example' }),
+      rejection('UNAUTHENTICATED', /elsewhere/),
+    );
   });
 
   it('closes its listener soon although silent sockets hold on to it', async () => {
@@ -319,7 +347,9 @@ describe('transport tls', () => {
       const data = Buffer.alloc(1_000, 7);
       socket.end(Buffer.concat([data, new CloseRecordCodec(socket).encode({ code: 42, reason, by: 'local' })]));
       const received: Uint8Array[] = [];
-      const { closed } = watchConnection(await accepted.promise, (lane) => readBytes(lane, (bytes) => received.push(bytes)));
+      const { closed } = watchConnection(await accepted.promise, (lane) =>
+        readBytes(lane, (bytes) => received.push(bytes)),
+      );
       assert.deepEqual(await within(5000, 'onClose', closed), { code: 42, reason, by: 'remote' });
       assert.deepEqual(Buffer.concat(received), data);
     });
@@ -369,7 +399,10 @@ describe('transport tls', () => {
       const nothing = bench.connect(silent.address, { connectTimeoutMs: 200 });
       await assert.rejects(nothing, rejection('UNAVAILABLE', /Nothing answered at 127\.0\.0\.1:\d+ within 200 ms/));
       await assert.rejects(bench.connect(plain.address), rejection('FAILED_PRECONDITION', /does not speak TLS 1\.3/));
-      await assert.rejects(bench.connect(resetting.address), rejection('UNAVAILABLE', /closed the connection during the handshake/));
+      await assert.rejects(
+        bench.connect(resetting.address),
+        rejection('UNAVAILABLE', /closed the connection during the handshake/),
+      );
     } finally {
       for (const { server } of [silent, plain, resetting]) server.close();
     }

@@ -15,7 +15,10 @@ describe('UDP network', () => {
     for (const socket of open.splice(0)) await socket.close();
   });
 
-  const bind = async (address: string, onMessage: (bytes: Uint8Array, from: string) => void = () => undefined): Promise<DatagramSocket> => {
+  const bind = async (
+    address: string,
+    onMessage: (bytes: Uint8Array, from: string) => void = () => undefined,
+  ): Promise<DatagramSocket> => {
     const socket = await udpNetwork().bind(address, onMessage);
     open.push(socket);
     return socket;
@@ -43,7 +46,10 @@ describe('UDP network', () => {
   });
 
   it('fails with INVALID_ARGUMENT on an address of another machine, and on none', async () => {
-    await assert.rejects(bind('192.0.2.1:0'), failure('INVALID_ARGUMENT', /no address 192\.0\.2\.1:0 \(EADDRNOTAVAIL\)/));
+    await assert.rejects(
+      bind('192.0.2.1:0'),
+      failure('INVALID_ARGUMENT', /no address 192\.0\.2\.1:0 \(EADDRNOTAVAIL\)/),
+    );
     // Without a name server, the system cannot tell that the name does not exist.
     const isOffline = await lookup('no-such-host.invalid').then(
       () => false,
@@ -68,7 +74,9 @@ describe('UDP network', () => {
   for (const { from, to, via, shown } of pairs) {
     it(`carries datagrams from ${from} to ${via}, bound to ${to}, and shows where they come from`, async () => {
       const received = new Deferred<string>();
-      const receiver = await bind(`${to}:0`, (bytes, source) => received.resolve(`${Buffer.from(bytes).toString()} from ${source}`));
+      const receiver = await bind(`${to}:0`, (bytes, source) =>
+        received.resolve(`${Buffer.from(bytes).toString()} from ${source}`),
+      );
       const sender = await bind(`${from}:0`);
       const { port } = parseAddress(receiver.address)!;
       const answer = await answerTo(sender, `${via}:${port}`, received);

@@ -19,7 +19,14 @@ export interface RecordedLoad {
   readonly event: 'none' | 'slow' | 'dead' | 'deploy';
 }
 
-export type LoadName = 'steady' | 'heavy-tailed' | 'bursts' | 'slow worker' | 'dead worker' | 'deploy' | 'shared prefixes';
+export type LoadName =
+  | 'steady'
+  | 'heavy-tailed'
+  | 'bursts'
+  | 'slow worker'
+  | 'dead worker'
+  | 'deploy'
+  | 'shared prefixes';
 
 export const WORKERS: number = 8;
 const WORK_MS = 100;
@@ -68,7 +75,10 @@ interface Shape {
   readonly prefixes?: number;
 }
 
-function recordCalls(random: Random, { count, load, slots, workMs, rateAt = () => 1, prefixes }: Shape): RecordedCall[] {
+function recordCalls(
+  random: Random,
+  { count, load, slots, workMs, rateAt = () => 1, prefixes }: Shape,
+): RecordedCall[] {
   const meanGapMs = WORK_MS / (WORKERS * slots * load);
   let atMs = 0;
   return Array.from({ length: count }, () => {

@@ -33,7 +33,9 @@ export async function playLoad(load: RecordedLoad, strategy: PlayedStrategy, see
     { length: WORKERS },
     (_, index) => new PlayedWorker(network, { name: `worker-${index}`, slots: load.slots, isPlain }),
   );
-  const callers = await network.run(Promise.all(Array.from({ length: CALLERS }, (_, index) => startGateway(network, `caller-${index}`))));
+  const callers = await network.run(
+    Promise.all(Array.from({ length: CALLERS }, (_, index) => startGateway(network, `caller-${index}`))),
+  );
   await network.run(Promise.all(workers.map((worker) => worker.start())));
   await network.advance(3_000);
   const send = callers.map((cluster, index) =>
@@ -56,7 +58,11 @@ export async function playLoad(load: RecordedLoad, strategy: PlayedStrategy, see
   const restarts = load.event === 'deploy' ? restartAll(network, workers) : undefined;
   const latenciesMs = await network.run(Promise.all(calls), 600_000);
   await network.run(Promise.resolve(restarts), 600_000);
-  return { latenciesMs, served: workers.map(({ served }) => served), hits: workers.reduce((sum, { hits }) => sum + hits, 0) };
+  return {
+    latenciesMs,
+    served: workers.map(({ served }) => served),
+    hits: workers.reduce((sum, { hits }) => sum + hits, 0),
+  };
 }
 
 type Send = (call: RecordedCall, index: number) => Promise<unknown>;
@@ -68,7 +74,9 @@ async function startGateway(network: TestNetwork, name: string): Promise<Cluster
 }
 
 function clusterCaller(cluster: ClusterMembership, strategy: StrategyName | 'affinity'): Send {
-  const client = new ClusterClient(new WorkerRegistry(cluster, strategy === 'affinity' ? 'leastConnections' : strategy));
+  const client = new ClusterClient(
+    new WorkerRegistry(cluster, strategy === 'affinity' ? 'leastConnections' : strategy),
+  );
   return (call, index) => {
     const prompt = `${String(call.prefix).repeat(500)} question ${index}`;
     const affinity = strategy === 'affinity' ? { affinity: { prefixOf: prompt } } : {};

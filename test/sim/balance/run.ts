@@ -10,7 +10,14 @@ import { type LoadName, recordLoads, sharedQueue, WORKERS } from './loads.ts';
 import { type PlayedLoad, type PlayedStrategy, playLoad } from './play.ts';
 
 const LOADS: readonly LoadName[] = ['steady', 'heavy-tailed', 'bursts', 'slow worker', 'dead worker', 'deploy'];
-const STRATEGIES = ['leastConnections', 'powerOfTwoChoices', 'roundRobin', 'random', 'plain round robin', 'plain random'] as const;
+const STRATEGIES = [
+  'leastConnections',
+  'powerOfTwoChoices',
+  'roundRobin',
+  'random',
+  'plain round robin',
+  'plain random',
+] as const;
 const seed = integerOption('--seed') ?? 1;
 const loads = recordLoads(seed, integerOption('--calls') ?? 3_000);
 
@@ -27,12 +34,17 @@ const tables = [
 ];
 console.log(`\n${tables.join('\n\n')}`);
 if (process.argv.includes('--write')) {
-  writeFileSync('docs/internals/balance.svg', drawChart({ title: '99 % of the calls take at most', rows: LOADS, series: chosenSeries() }));
+  writeFileSync(
+    'docs/internals/balance.svg',
+    drawChart({ title: '99 % of the calls take at most', rows: LOADS, series: chosenSeries() }),
+  );
   updatePage('docs/internals/routing.md', 'npm run sim -- balance --write', tables.join('\n\n'));
 }
 
 async function measureLatencies(): Promise<ChartSeries[]> {
-  const found: ChartSeries[] = [{ name: 'one shared queue', valuesMs: LOADS.map((name) => percentile(sharedQueue(loads[name]), 0.99)) }];
+  const found: ChartSeries[] = [
+    { name: 'one shared queue', valuesMs: LOADS.map((name) => percentile(sharedQueue(loads[name]), 0.99)) },
+  ];
   for (const strategy of STRATEGIES) {
     const valuesMs: number[] = [];
     for (const name of LOADS) valuesMs.push(percentile((await play(name, strategy)).latenciesMs, 0.99));
@@ -64,7 +76,9 @@ async function play(name: LoadName, strategy: PlayedStrategy): Promise<PlayedLoa
 
 /** The chart has room for the default strategy between the optimum and what is common. */
 function chosenSeries(): ChartSeries[] {
-  return series.filter(({ name }) => ['one shared queue', 'leastConnections', 'plain round robin', 'plain random'].includes(name));
+  return series.filter(({ name }) =>
+    ['one shared queue', 'leastConnections', 'plain round robin', 'plain random'].includes(name),
+  );
 }
 
 function duration(ms: number): string {

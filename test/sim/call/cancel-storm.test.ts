@@ -18,7 +18,8 @@ describe('a storm of calls of every kind, cancelled at any moment', () => {
       pair.wire.run();
       pair.wire.laneRoom = 40_000;
       const phases = await storm(pair, { dice: new Dice(seed), handlers, states });
-      for (const phase of PHASES) assert.ok((phases.get(phase) ?? 0) > 100, `only ${phases.get(phase)} calls were cancelled ${phase}`);
+      for (const phase of PHASES)
+        assert.ok((phases.get(phase) ?? 0) > 100, `only ${phases.get(phase)} calls were cancelled ${phase}`);
       await pair.settle(30);
       // The server may be letting other connections have their turn.
       pair.wire.pass(1_000);
@@ -43,7 +44,13 @@ describe('a storm of calls of every kind, cancelled at any moment', () => {
   }
 });
 
-const PHASES = ['before it was sent', 'on the way', 'while its handler ran', 'while items came', 'after its end was sent'] as const;
+const PHASES = [
+  'before it was sent',
+  'on the way',
+  'while its handler ran',
+  'while items came',
+  'after its end was sent',
+] as const;
 type Phase = (typeof PHASES)[number];
 
 /** How far the handlers of the calls are, by the number in the call's metadata. */
@@ -60,7 +67,11 @@ interface Storming {
 /** Starts the calls and cancels each after a random number of steps; a step moves bytes one way, a tick, a promise or the clock. */
 async function storm(
   pair: CallPair,
-  { dice, handlers, states }: { readonly dice: Dice; readonly handlers: readonly MethodRegistration[]; readonly states: States },
+  {
+    dice,
+    handlers,
+    states,
+  }: { readonly dice: Dice; readonly handlers: readonly MethodRegistration[]; readonly states: States },
 ): Promise<Map<Phase, number>> {
   const { wire } = pair;
   const phases = new Map<Phase, number>();
@@ -114,7 +125,8 @@ function phaseOf({ call, number }: Storming, states: States): Phase {
 
 /** Handlers of every kind that say in `states` how far they are. */
 function stormHandlers(states: States): readonly MethodRegistration[] {
-  const mark = (context: CallContext, state: 'running' | 'ended'): void => void states.set(String(context.metadata.number), state);
+  const mark = (context: CallContext, state: 'running' | 'ended'): void =>
+    void states.set(String(context.metadata.number), state);
   return [
     {
       kind: 'unary',
@@ -131,7 +143,9 @@ function stormHandlers(states: States): readonly MethodRegistration[] {
       method: rawMethod('Storm.hold'),
       handle: (_: Uint8Array, context) => {
         mark(context, 'running');
-        return new Promise((_resolve, reject) => context.signal.addEventListener('abort', () => reject(context.signal.reason)));
+        return new Promise((_resolve, reject) =>
+          context.signal.addEventListener('abort', () => reject(context.signal.reason)),
+        );
       },
     },
     {
@@ -167,7 +181,9 @@ function stormHandlers(states: States): readonly MethodRegistration[] {
 }
 
 async function stillInUse(pair: CallPair, handlers: readonly MethodRegistration[]): Promise<void> {
-  const calls = handlers.filter(({ method }) => method.name !== 'Storm.hold').map(({ method }) => new FuzzCall(method, 'all'));
+  const calls = handlers
+    .filter(({ method }) => method.name !== 'Storm.hold')
+    .map(({ method }) => new FuzzCall(method, 'all'));
   for (const call of calls) startCall(pair, call, { size: 100_000, items: 20, timeoutMs: 0 });
   for (let i = 0; i < 60; i++) {
     await pair.settle(2);

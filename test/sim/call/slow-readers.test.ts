@@ -75,7 +75,8 @@ describe('messages that come one by one', () => {
     const pair = new CallPair({ isServerRaw: true });
     pair.toClient(helloFrame());
     const calls = Array.from({ length: 16 }, () => new FuzzCall(feed, 'nothing'));
-    for (const call of calls) pair.client.start(call, { request: Buffer.alloc(0), metadata: NO_METADATA, timeoutMs: 0 });
+    for (const call of calls)
+      pair.client.start(call, { request: Buffer.alloc(0), metadata: NO_METADATA, timeoutMs: 0 });
     const before = await memoryInUse();
     for (let i = 0; i < 7_900; i++) {
       for (const call of calls) pair.toClient(frameOf([FrameType.MESSAGE, 0, call.id], Buffer.from([i])));
@@ -102,7 +103,9 @@ describe('a reader that stops half way', () => {
       const streams = Array.from({ length: 200 }, () => {
         const call = new FuzzCall(feed, 'nothing');
         pair.client.start(call, { request: Buffer.alloc(0), metadata: NO_METADATA, timeoutMs: 0 });
-        pair.toClient(Buffer.concat(sizes.map((size) => frameOf([FrameType.MESSAGE, 0, call.id], Buffer.alloc(size, 7)))));
+        pair.toClient(
+          Buffer.concat(sizes.map((size) => frameOf([FrameType.MESSAGE, 0, call.id], Buffer.alloc(size, 7)))),
+        );
         pair.wire.run();
         const inbound = call.inbound as InboundMessages;
         while (inbound.queue.length > unread) inbound.take();
@@ -114,7 +117,8 @@ describe('a reader that stops half way', () => {
       assert.equal(pair.clientClosed, undefined);
       for (const { queue } of streams) {
         assert.equal(queue.length, unread);
-        if (queue.take()) assert.deepEqual(queue.bytes.subarray(queue.start, queue.end), Buffer.alloc(sizes.at(-1) as number, 7));
+        if (queue.take())
+          assert.deepEqual(queue.bytes.subarray(queue.start, queue.end), Buffer.alloc(sizes.at(-1) as number, 7));
       }
     });
 });
@@ -145,7 +149,15 @@ describe('frames that a client does not take', () => {
     const write = (bytes: Uint8Array): boolean => kept.add(bytes.buffer) && isReading;
     const { clock } = new CallPair().client.connection;
     const memory = new MemoryAccount(new MemoryBudget(), () => undefined);
-    const owner = { isServer: true, clock, memory, traffic: { sentBytes: 0 }, onDirty() {}, onBacklog() {}, onDrain() {} };
+    const owner = {
+      isServer: true,
+      clock,
+      memory,
+      traffic: { sentBytes: 0 },
+      onDirty() {},
+      onBacklog() {},
+      onDrain() {},
+    };
     const lane = new FrameLane({ setHandler() {}, write } as unknown as Lane, 0, owner as unknown as LaneOwner);
     for (let i = 0; i < 200; i++) {
       const start = lane.out.begin(FrameType.RESPONSE, 0, i);
@@ -177,7 +189,9 @@ describe('streams on which little comes', () => {
     const padding = frameOf([200, 0, 0], Buffer.alloc(16_384));
     for (const { call, reader } of readers) {
       const next = reader.next();
-      pair.toClient(Buffer.concat([padding, padding, padding, frameOf([FrameType.MESSAGE, 0, call.id], Buffer.from('news'))]));
+      pair.toClient(
+        Buffer.concat([padding, padding, padding, frameOf([FrameType.MESSAGE, 0, call.id], Buffer.from('news'))]),
+      );
       assert.equal((await next).value, 4);
     }
     const grown = (await memoryInUse()).used - before.used;
@@ -207,7 +221,10 @@ const handlers: readonly MethodRegistration[] = [
 ];
 
 /** Streams of a gigabyte each from the server, of which nothing is read for ten seconds of virtual time. */
-async function stalled(options: { readonly streams: number; readonly itemBytes: number }): Promise<{ pair: CallPair; grown: number }> {
+async function stalled(options: {
+  readonly streams: number;
+  readonly itemBytes: number;
+}): Promise<{ pair: CallPair; grown: number }> {
   const pair = new CallPair({ handlers });
   await pair.settle();
   given = 0;

@@ -7,7 +7,9 @@ import { addUp, flat } from './fault-sums.ts';
 
 const happened: Record<string, number> = {};
 
-simulate('whatever happened, a calm cluster comes to one view', 64, (seed) => addUp(happened, flat(runChaos(seed).simulation.faults())));
+simulate('whatever happened, a calm cluster comes to one view', 64, (seed) =>
+  addUp(happened, flat(runChaos(seed).simulation.faults())),
+);
 
 simulate('the chaos does what it says', 1, () => {
   assert.ok(Object.keys(happened).length >= 18);

@@ -22,7 +22,11 @@ export function runChaos(
 ): ChaosRun {
   const random = seededRandom(seed + 1000);
   const profile = seed % 4 === 0 ? 'lan' : 'local';
-  const simulation = new ClusterSimulation({ seed, settings: { profile, maxTombstones: 4 }, isTraced: options.isTraced ?? false });
+  const simulation = new ClusterSimulation({
+    seed,
+    settings: { profile, maxTombstones: 4 },
+    isTraced: options.isTraced ?? false,
+  });
   const chaos: Chaos = { simulation, random, slow: [] };
   options.onStart?.(simulation);
   simulation.addNodes(4 + randomInteger(random, 5), { tags: { turn: '0' } });
@@ -76,7 +80,8 @@ const DEEDS: readonly Deed[] = [
   ({ someone, random }) => someone.setTags({ turn: String(random.next()) }),
   ({ simulation, random }) => weather(simulation, random),
   ({ simulation, random, someone }) => disturbLink(simulation, someone.nodeId, random),
-  ({ simulation }) => simulation.addNode(`late-${Math.round(simulation.nowMs)}`, { seeds: ['node-1', 'node-2'], tags: { turn: 'late' } }),
+  ({ simulation }) =>
+    simulation.addNode(`late-${Math.round(simulation.nowMs)}`, { seeds: ['node-1', 'node-2'], tags: { turn: 'late' } }),
 ];
 
 function misbehave(chaos: Chaos): void {
@@ -90,12 +95,19 @@ function revive(simulation: ClusterSimulation, random: Random): void {
   const running = new Set(simulation.running().map((node) => node.nodeId));
   const gone = ['node-1', 'node-2', 'node-3', 'node-4'].filter((nodeId) => !running.has(nodeId));
   if (gone.length === 0) return;
-  simulation.restart(oneOf(gone, random), { hasNewAddress: random.next() < 0.5, clockBackMs: random.next() < 0.5 ? 3_600_000 : 0 });
+  simulation.restart(oneOf(gone, random), {
+    hasNewAddress: random.next() < 0.5,
+    clockBackMs: random.next() < 0.5 ? 3_600_000 : 0,
+  });
 }
 
 function slowDown({ simulation, random }: Chaos, nodeId: string): ActiveRule {
   const stallMs = 200 + random.next() * 3000;
-  return simulation.slow(nodeId, { stallMs, everyMs: stallMs * (2 + random.next() * 3), what: random.next() < 0.5 ? 'loop' : 'messages' });
+  return simulation.slow(nodeId, {
+    stallMs,
+    everyMs: stallMs * (2 + random.next() * 3),
+    what: random.next() < 0.5 ? 'loop' : 'messages',
+  });
 }
 
 /** Two groups, two groups in one direction, or a shape with bridges and lonely nodes. */

@@ -3,7 +3,10 @@ import type { SimulatedFaults } from '../../../src/testing/simulation/simulated-
 /** The counters of a simulation in one level, the kinds of stalls by name. */
 export function flat(faults: SimulatedFaults): Record<string, number> {
   const { stalls, ...rest } = faults;
-  return { ...rest, ...Object.fromEntries(Object.entries(stalls).map(([place, count]) => [`stalls in ${place}`, count])) };
+  return {
+    ...rest,
+    ...Object.fromEntries(Object.entries(stalls).map(([place, count]) => [`stalls in ${place}`, count])),
+  };
 }
 
 /** Adds the counters of one run to those of others. */

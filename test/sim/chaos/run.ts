@@ -48,7 +48,8 @@ async function runAll(): Promise<void> {
         `FAILED ${result.error}\n  again, with a trace: npm run sim -- --first-seed ${result.seed} --seeds 1 --trace sim-${result.seed}.txt`,
       );
     }
-    if (done % PROGRESS_EVERY === 0 || done === seeds) console.log(`${done} of ${seeds} seeds, ${failures.length} failed`);
+    if (done % PROGRESS_EVERY === 0 || done === seeds)
+      console.log(`${done} of ${seeds} seeds, ${failures.length} failed`);
   };
   if (jobs === 1) runHere(take);
   else await Promise.all(Array.from({ length: jobs }, (_, job) => runInProcess(job, take)));
@@ -75,7 +76,10 @@ function report(found: {
     console.log(`FAILED these faults never happened: ${missing.map(([fault]) => fault).join(', ')}`);
   if (jsonFile !== undefined) {
     const failed = failures.map(({ seed, error }) => ({ seed, error }));
-    writeFileSync(jsonFile, `${JSON.stringify({ firstSeed, seeds, failed, longestCalmMs: longest, virtualMs, faults }, null, 2)}\n`);
+    writeFileSync(
+      jsonFile,
+      `${JSON.stringify({ firstSeed, seeds, failed, longestCalmMs: longest, virtualMs, faults }, null, 2)}\n`,
+    );
   }
   if (failures.length > 0 || (seeds >= ENOUGH && missing.length > 0)) process.exitCode = 1;
 }
@@ -100,7 +104,8 @@ function runSeed(seed: number): SeedResult {
   } catch (error) {
     return { ...result(), error: String(error) };
   } finally {
-    if (traceFile !== undefined && simulation !== undefined) writeFileSync(traceFile, `${simulation.trace.join('\n')}\n`);
+    if (traceFile !== undefined && simulation !== undefined)
+      writeFileSync(traceFile, `${simulation.trace.join('\n')}\n`);
   }
 }
 

@@ -24,7 +24,8 @@ describe('a node that gets the address of a dead node of another cluster', () =>
       await network.node('billing-3', { nodeId: newName, seeds: ['search-1:1000'] });
       await network.advance(60_000);
       for (const node of billing.slice(0, 2)) assert.deepEqual(aliveAt(node), ['billing-1', 'billing-2']);
-      for (const node of search) assert.deepEqual(aliveAt(node), [newName, ...search.map(({ nodeId }) => nodeId)].sort());
+      for (const node of search)
+        assert.deepEqual(aliveAt(node), [newName, ...search.map(({ nodeId }) => nodeId)].sort());
     });
   }
 });
@@ -39,7 +40,9 @@ describe('a worker of a cluster with another name, at the address of a dead work
       await network.advance(1_000);
       const workers = new ClusterClient(new WorkerRegistry(caller.cluster));
       const ask = (): Promise<string> =>
-        network.run(workers.callWorker('W.who', Buffer.alloc(0), undefined, { timeoutMs: 300 }).then(String, () => 'failed'));
+        network.run(
+          workers.callWorker('W.who', Buffer.alloc(0), undefined, { timeoutMs: 300 }).then(String, () => 'failed'),
+        );
       assert.equal(await ask(), 'prod');
       await network.run(worker.cluster.close());
       await network.run(worker.server.close({ graceMs: 0 }));
@@ -55,7 +58,10 @@ describe('a worker of a cluster with another name, at the address of a dead work
 });
 
 describe('a node that gets the address and the name of a node of another cluster', () => {
-  const [one, two] = [1, 2].map((byte) => ({ gossipKey: new Uint8Array(32).fill(byte) })) as [ClusterOptions, ClusterOptions];
+  const [one, two] = [1, 2].map((byte) => ({ gossipKey: new Uint8Array(32).fill(byte) })) as [
+    ClusterOptions,
+    ClusterOptions,
+  ];
   const starts: Record<string, ClusterOptions> = {
     'while it waits for its seed': { seeds: ['search-1:1000'], waitForJoin: false },
     'when it begins a cluster': {},
@@ -151,7 +157,8 @@ describe('another process at the address of a worker that is called all the time
 
 async function startThree(network: TestCluster, name: string, options: ClusterOptions = {}): Promise<TestNode[]> {
   const nodes: TestNode[] = [];
-  for (const i of [1, 2, 3]) nodes.push(await network.node(`${name}-${i}`, { ...options, seeds: i === 1 ? [] : [`${name}-1:1000`] }));
+  for (const i of [1, 2, 3])
+    nodes.push(await network.node(`${name}-${i}`, { ...options, seeds: i === 1 ? [] : [`${name}-1:1000`] }));
   await network.advance(3_000);
   return nodes;
 }

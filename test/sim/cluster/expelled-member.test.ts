@@ -13,7 +13,15 @@ import { Client } from '../../../src/rpc/client/client.ts';
 import type { MethodDescriptor } from '../../../src/rpc/wire/method.ts';
 import type { TestHost } from '../../../src/testing/test-network.ts';
 import type { TestCluster, TestNode } from '../../support/test-cluster.ts';
-import { aliveAt, at, callerKnowing, callerNamed, startNodes, strangerAs, strangerRecord } from '../../support/test-nodes.ts';
+import {
+  aliveAt,
+  at,
+  callerKnowing,
+  callerNamed,
+  startNodes,
+  strangerAs,
+  strangerRecord,
+} from '../../support/test-nodes.ts';
 
 /** Fewer probes and heartbeats make an hour cheaper to simulate. */
 const FOR_AN_HOUR = { tuning: { probeIntervalMs: 10_000, heartbeatIntervalMs: 10_000, gossipIntervalMs: 1_000 } };
@@ -62,7 +70,10 @@ describe('a member that has prepared for its expulsion', () => {
     await network.run(security.expel('x'));
     const planted = { ...EXPULSION, nodeId: 'x', version: network.clock.wallNow() - 1_000 };
     await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: [planted] });
-    await assert.rejects(network.run(security.readmit('x')), { code: 'FAILED_PRECONDITION', message: /expelled again/ });
+    await assert.rejects(network.run(security.readmit('x')), {
+      code: 'FAILED_PRECONDITION',
+      message: /expelled again/,
+    });
     await network.run(security.readmit('x'));
     for (const { cluster } of nodes) assert.deepEqual(cluster.security.status().expelled, []);
   });
@@ -85,7 +96,10 @@ describe('a member that has prepared for its expulsion', () => {
     await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: [planted] });
     await share(network, 'n1', { ...NOTHING_TO_SHARE, expulsions: [{ ...planted, isExpelled: false, version: 99 }] });
     network.heal();
-    assert.deepEqual(await network.run(at(nodes, 0).cluster.security.expel('accomplice')), { confirmed: 1, unreached: [] });
+    assert.deepEqual(await network.run(at(nodes, 0).cluster.security.expel('accomplice')), {
+      confirmed: 1,
+      unreached: [],
+    });
     for (const { cluster } of nodes) assert.equal(cluster.security.status().expelled.length, 1);
   });
 
@@ -122,7 +136,10 @@ describe('a member that has prepared for its expulsion', () => {
       maxVersion: 1,
       self: { ...strangerRecord('bad'), epoch: 2, address: 'stranger:3' },
     };
-    const refused = assert.rejects(callAsBad(network, 'n0')(joinMethod, { message, security: NOTHING_TO_SHARE }), /was expelled/);
+    const refused = assert.rejects(
+      callAsBad(network, 'n0')(joinMethod, { message, security: NOTHING_TO_SHARE }),
+      /was expelled/,
+    );
     await network.advance(100);
     await network.run(Promise.all([at(nodes, 0).cluster.security.expel('bad'), refused]));
   });
@@ -150,7 +167,14 @@ describe('a member that has prepared for its expulsion', () => {
   it('cannot answer as a seed under another name', async () => {
     const { network, nodes } = await startNodes(2);
     const { cluster } = at(nodes, 0);
-    const message = { kind: 'accepted', version: 1, sender: strangerRecord('alias'), members: [], hasMore: false, presentEpoch: 1 };
+    const message = {
+      kind: 'accepted',
+      version: 1,
+      sender: strangerRecord('alias'),
+      members: [],
+      hasMore: false,
+      presentEpoch: 1,
+    };
     await serveAsBad(network, joinMethod, () => ({ message, security: PLANTED }));
     await assert.rejects(network.run(cluster.join(['stranger:1'])), /is not that of node "alias"/);
     assert.equal(cluster.security.status().generation, 0);
@@ -164,7 +188,8 @@ describe('a member that has prepared for its expulsion', () => {
     await tell(network, { ...strangerRecord('ghost'), tags: { role: 'worker' } });
     const expelled = cluster.security.expel('bad');
     const workers = new ClusterClient(new WorkerRegistry(cluster, 'roundRobin'));
-    for (let i = 0; i < 4; i++) assert.equal(String(await network.run(workers.callWorker('W.who', Buffer.alloc(0)))), 'worker');
+    for (let i = 0; i < 4; i++)
+      assert.equal(String(await network.run(workers.callWorker('W.who', Buffer.alloc(0)))), 'worker');
     await network.run(expelled);
     await workers.close();
   });
@@ -202,7 +227,14 @@ describe('a member that has prepared for its expulsion', () => {
   it('cannot become the first seed of a node again by hiding the others from it', async () => {
     const { network, nodes } = await startNodes(4);
     const victim = at(nodes, 0);
-    const message = { kind: 'accepted', version: 1, sender: strangerRecord('bad'), members: [], hasMore: false, presentEpoch: 1 };
+    const message = {
+      kind: 'accepted',
+      version: 1,
+      sender: strangerRecord('bad'),
+      members: [],
+      hasMore: false,
+      presentEpoch: 1,
+    };
     const expulsions = ['n1', 'n2', 'n3'].map((nodeId) => ({ ...EXPULSION, nodeId }));
     await serveAsBad(network, joinMethod, () => ({ message, security: { ...PLANTED, expulsions } }));
     await tell(network);
@@ -216,7 +248,14 @@ describe('a member that has prepared for its expulsion', () => {
     const { cluster } = at(nodes, 0);
     const presentEpoch = 2 ** 44;
     const members = [{ ...strangerRecord('n1'), epoch: presentEpoch, state: 'left' }];
-    const message = { kind: 'accepted', version: 1, sender: strangerRecord('bad'), members, hasMore: false, presentEpoch };
+    const message = {
+      kind: 'accepted',
+      version: 1,
+      sender: strangerRecord('bad'),
+      members,
+      hasMore: false,
+      presentEpoch,
+    };
     await serveAsBad(network, joinMethod, () => ({ message, security: PLANTED }));
     await network.run(cluster.join(['stranger:1']));
     assert.equal(cluster.node('n1')?.state, 'alive');
@@ -225,10 +264,18 @@ describe('a member that has prepared for its expulsion', () => {
   it('cannot keep a partition from healing with a thousand nodes that have left', async () => {
     const { network, nodes } = await startNodes(3);
     const records = Array.from({ length: 990 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), state: 'left' as const }));
-    const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
+    const message = {
+      clusterName: 'default',
+      sender: strangerRecord('bad'),
+      page: 0,
+      pages: 1,
+      digest: undefined,
+      records,
+    };
     await network.run(at(nodes, 0).server.close());
     await network.advance(60_000);
-    for (const nodeId of ['n1', 'n2']) await network.run(callAsBad(network, nodeId)(syncMethod, { message, security: NOTHING_TO_SHARE }));
+    for (const nodeId of ['n1', 'n2'])
+      await network.run(callAsBad(network, nodeId)(syncMethod, { message, security: NOTHING_TO_SHARE }));
     network.partition(['n1'], ['n2']);
     await network.advance(120_000);
     network.heal();
@@ -238,7 +285,8 @@ describe('a member that has prepared for its expulsion', () => {
 
   it('cannot plant expulsions that go on spreading without it, and readmitting undoes them', async () => {
     const { network, nodes } = await startNodes(6, FOR_AN_HOUR);
-    const lists = (): string[][] => nodes.map(({ cluster }) => cluster.security.status().expelled.map(({ nodeId }) => nodeId));
+    const lists = (): string[][] =>
+      nodes.map(({ cluster }) => cluster.security.status().expelled.map(({ nodeId }) => nodeId));
     for (let i = 0; i < 6; i++) {
       const expulsions = [1, 2].map((ahead) => ({ ...EXPULSION, nodeId: `n${(i + ahead) % 6}` }));
       await share(network, `n${i}`, { ...NOTHING_TO_SHARE, expulsions });
@@ -282,7 +330,11 @@ describe('a member that has prepared for its expulsion', () => {
     await serveAsBad(network, tagsMethod, () => {
       throw expelledError({ ...EXPULSION, nodeId: 'n0', version: 9 });
     });
-    await tell(network, { ...strangerRecord('bad'), incarnation: 1, tagsReference: { bytes: 1_000, hash: '0'.repeat(32) } });
+    await tell(network, {
+      ...strangerRecord('bad'),
+      incarnation: 1,
+      tagsReference: { bytes: 1_000, hash: '0'.repeat(32) },
+    });
     await network.advance(10_000);
     assert.doesNotMatch(network.logs.join(), /this node was expelled/);
   });
@@ -298,7 +350,10 @@ describe('a member that has prepared for its expulsion', () => {
 
   it('cannot make up more nodes than maxMembers', async () => {
     const { network, nodes } = await startNodes(1, { tuning: { maxMembers: 100 } });
-    await tell(network, ...Array.from({ length: 400 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), address: 'nowhere:1' })));
+    await tell(
+      network,
+      ...Array.from({ length: 400 }, (_, i) => ({ ...strangerRecord(`ghost${i}`), address: 'nowhere:1' })),
+    );
     assert.equal(at(nodes, 0).cluster.nodes().length, 100);
   });
 
@@ -313,7 +368,9 @@ describe('a member that has prepared for its expulsion', () => {
 
   it('cannot make up a worker at a port that clients refuse to call', async () => {
     const { network } = await startNodes(1);
-    await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), { code: 'INVALID_ARGUMENT' });
+    await assert.rejects(tell(network, { ...strangerRecord('ghost'), address: 'stranger:0' }), {
+      code: 'INVALID_ARGUMENT',
+    });
   });
 });
 
@@ -389,12 +446,22 @@ function share(network: TestCluster, nodeId: string, security: KeysAndExpulsions
 /** Expels `x` and `y` at a node. Not in the first call, which a new node may leave out of the count. */
 async function useUpLimit(network: TestCluster, nodeId: string): Promise<void> {
   await share(network, nodeId, NOTHING_TO_SHARE);
-  await share(network, nodeId, { ...NOTHING_TO_SHARE, expulsions: ['x', 'y'].map((name) => ({ ...EXPULSION, nodeId: name })) });
+  await share(network, nodeId, {
+    ...NOTHING_TO_SHARE,
+    expulsions: ['x', 'y'].map((name) => ({ ...EXPULSION, nodeId: name })),
+  });
 }
 
 /** Tells `n0` of nodes. */
 async function tell(network: TestCluster, ...records: MemberRecord[]): Promise<void> {
-  const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
+  const message = {
+    clusterName: 'default',
+    sender: strangerRecord('bad'),
+    page: 0,
+    pages: 1,
+    digest: undefined,
+    records,
+  };
   await network.run(callAsBad(network, 'n0')(syncMethod, { message, security: NOTHING_TO_SHARE }));
 }
 
@@ -417,5 +484,13 @@ async function serveAsBad<TRequest, TResponse>(
   await network.run(server.listen('stranger:1'));
 }
 
-const EXPULSION = { nodeId: 'bad', version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+const EXPULSION = {
+  nodeId: 'bad',
+  version: 1,
+  isExpelled: true,
+  reason: '',
+  fingerprints: [],
+  shared: [],
+  isVouchedFor: true,
+};
 const PLANTED = { ...NOTHING_TO_SHARE, keys: { ...createKeyring(coverOf([EXPULSION])), generation: 99 } };

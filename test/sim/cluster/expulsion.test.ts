@@ -1,6 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { joinMethod, type Keyed, pingMethod, securityMethod, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
+import {
+  joinMethod,
+  type Keyed,
+  pingMethod,
+  securityMethod,
+  syncMethod,
+} from '../../../src/cluster/links/internal-calls.ts';
 import { expelledError } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
@@ -30,7 +36,9 @@ describe('a node that is expelled', () => {
     await network.advance(5_000);
     for (const i of [0, 1, 3]) {
       assert.equal(at(nodes, i).cluster.node('n2')?.state, 'left');
-      assert.deepEqual(at(nodes, i).cluster.security.status().expelled, [{ nodeId: 'n2', reason: 'its disk was stolen' }]);
+      assert.deepEqual(at(nodes, i).cluster.security.status().expelled, [
+        { nodeId: 'n2', reason: 'its disk was stolen' },
+      ]);
       assert.deepEqual(keyIdsAt(at(nodes, i)), keyIdsAt(at(nodes, 0)));
       assert.deepEqual(told[i], ['nodeLeft n2', 'nodeExpelled n2: its disk was stolen']);
     }
@@ -54,11 +62,17 @@ describe('a node that is expelled', () => {
     await network.run(at(nodes, 0).cluster.security.expel('n2', 'sold'));
     await network.advance(3_000);
     await network.run(at(nodes, 2).server.close());
-    const expelled = { code: 'PERMISSION_DENIED', message: /"n2" was expelled from the cluster: sold/, details: { reason: 'expelled' } };
+    const expelled = {
+      code: 'PERMISSION_DENIED',
+      message: /"n2" was expelled from the cluster: sold/,
+      details: { reason: 'expelled' },
+    };
     await assert.rejects(network.node('n2', { seeds: ['n0:1000', 'n1:1000'] }), expelled);
     // Its machine still has the certificate.
     for (const seed of ['n0:1000', 'n1:1000'])
-      await assert.rejects(network.run(joinAs(network, { commonName: 'n2', nodeId: 'harmless' }, seed)), { code: 'PERMISSION_DENIED' });
+      await assert.rejects(network.run(joinAs(network, { commonName: 'n2', nodeId: 'harmless' }, seed)), {
+        code: 'PERMISSION_DENIED',
+      });
     assert.equal(at(nodes, 0).cluster.node('harmless'), undefined);
   });
 
@@ -66,11 +80,24 @@ describe('a node that is expelled', () => {
     const { network, nodes } = await startNodes(3);
     await network.run(at(nodes, 0).cluster.security.expel('n2'));
     const client = strangerAs(network, 'n2', 'n1:1000');
-    const message = { clusterName: 'default', sender: strangerRecord('n2'), page: 0, pages: 1, digest: [], records: [] };
+    const message = {
+      clusterName: 'default',
+      sender: strangerRecord('n2'),
+      page: 0,
+      pages: 1,
+      digest: [],
+      records: [],
+    };
     const denied = { code: 'PERMISSION_DENIED' };
-    await assert.rejects(network.run(client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('n2'))), denied);
+    await assert.rejects(
+      network.run(client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('n2'))),
+      denied,
+    );
     await assert.rejects(network.run(client.unary(pingMethod, undefined)), denied);
-    await assert.rejects(network.run(client.unary(securityMethod, { message: 'default', security: NOTHING_TO_SHARE })), denied);
+    await assert.rejects(
+      network.run(client.unary(securityMethod, { message: 'default', security: NOTHING_TO_SHARE })),
+      denied,
+    );
     await client.close();
   });
 
@@ -148,7 +175,8 @@ describe('a node that is expelled', () => {
   it('takes no others with it that show the same certificate', async () => {
     const network = new TestCluster();
     const nodes: TestNode[] = [];
-    for (const nodeId of ['n0', 'n1', 'n2', 'n3']) nodes.push(await sharing(network, nodeId, nodeId === 'n0' ? 'own' : 'pool'));
+    for (const nodeId of ['n0', 'n1', 'n2', 'n3'])
+      nodes.push(await sharing(network, nodeId, nodeId === 'n0' ? 'own' : 'pool'));
     await network.advance(1_500);
     await network.run(at(nodes, 0).cluster.security.expel('n3'));
     await network.advance(35_000);
@@ -172,7 +200,10 @@ describe('a node that is expelled', () => {
   it('and readmitted before that is over makes expel() fail', async () => {
     const { network, nodes } = await startNodes(2);
     const { security } = at(nodes, 0).cluster;
-    const failed = assert.rejects(security.expel('x'), { code: 'FAILED_PRECONDITION', message: /"x" was readmitted while/ });
+    const failed = assert.rejects(security.expel('x'), {
+      code: 'FAILED_PRECONDITION',
+      message: /"x" was readmitted while/,
+    });
     await network.run(Promise.all([failed, security.readmit('x')]));
     assert.deepEqual(security.status().expelled, []);
   });
@@ -183,9 +214,12 @@ describe('a node that is expelled', () => {
     assert.deepEqual(change, { confirmed: 1, unreached: [] });
     await network.advance(3_000);
     assert.equal(at(nodes, 2).cluster.node('n1')?.state, 'left');
-    await assert.rejects(network.node('n1b', { nodeId: 'n1', seeds: ['n2:1000'], gossipKey: new Uint8Array(32).fill(3) }), {
-      code: 'PERMISSION_DENIED',
-    });
+    await assert.rejects(
+      network.node('n1b', { nodeId: 'n1', seeds: ['n2:1000'], gossipKey: new Uint8Array(32).fill(3) }),
+      {
+        code: 'PERMISSION_DENIED',
+      },
+    );
   });
 
   it('on the other side of a partition never gets the key that was made without it', async () => {
@@ -257,12 +291,18 @@ describe('a node that is expelled', () => {
       for (let port = 1; port <= (others.length > 0 ? 1 : 3); port++) {
         const liar = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('liar') });
         for (const method of [syncMethod, securityMethod]) liar.registerMethod({ kind: 'unary', method, handle: lie });
-        const sender = { ...strangerRecord('liar'), incarnation: port, address: await network.run(liar.listen(`liar:${port}`)) };
+        const sender = {
+          ...strangerRecord('liar'),
+          incarnation: port,
+          address: await network.run(liar.listen(`liar:${port}`)),
+        };
         const message = { clusterName: 'default', sender, page: 0, pages: 1, digest: undefined, records };
         await network.run(client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('liar')));
         // A new key makes the node call the others.
         const security = { ...NOTHING_TO_SHARE, keys: { ...createKeyring(''), generation: port } };
-        await network.run(client.unary(securityMethod, { message: 'default', security }, callerKnowing('liar', at(nodes, 0))));
+        await network.run(
+          client.unary(securityMethod, { message: 'default', security }, callerKnowing('liar', at(nodes, 0))),
+        );
         await network.advance(200);
       }
       assert.deepEqual(
@@ -302,7 +342,8 @@ describe('a member that expels others', () => {
       const others = nodes.slice(5, 8);
       for (const node of others) assert.ok(aliveAt(node).length >= 6, `${node.nodeId} sees ${aliveAt(node)}`);
       const unreached: (readonly string[])[] = [];
-      for (const { cluster } of others.slice(1)) unreached.push((await network.run(cluster.security.expel('n8', 'compromised'))).unreached);
+      for (const { cluster } of others.slice(1))
+        unreached.push((await network.run(cluster.security.expel('n8', 'compromised'))).unreached);
       assert.ok(unreached[0]?.includes('n5'), 'one node is not enough any more');
       assert.ok(!unreached[1]?.includes('n5'));
       await network.advance(5_000);
@@ -313,7 +354,8 @@ describe('a member that expels others', () => {
 describe('nodes that were told of different expulsions', () => {
   it('do not replace the key of each other for ever', async () => {
     const { network, nodes } = await startNodes(4);
-    for (const { nodeId } of nodes.slice(0, 3)) await expelAs('n3', { network, told: nodeId, victims: [`a${nodeId}`, `b${nodeId}`] });
+    for (const { nodeId } of nodes.slice(0, 3))
+      await expelAs('n3', { network, told: nodeId, victims: [`a${nodeId}`, `b${nodeId}`] });
     await network.advance(120_000);
     const { generation } = at(nodes, 0).cluster.security.status();
     assert.ok(generation < 8, `${generation} rotations in 2 minutes`);
@@ -327,7 +369,15 @@ async function expelAs(
 ): Promise<void> {
   const client = strangerAs(lie.network, nodeId, `${lie.told}:1000`);
   const expulsions = lie.victims.map((victim) => {
-    return { nodeId: victim, version: 100, isExpelled: true, reason: 'a lie', fingerprints: [], shared: [], isVouchedFor: true };
+    return {
+      nodeId: victim,
+      version: 100,
+      isExpelled: true,
+      reason: 'a lie',
+      fingerprints: [],
+      shared: [],
+      isVouchedFor: true,
+    };
   });
   const request = { message: 'default', security: { ...NOTHING_TO_SHARE, expulsions } };
   const call = client.unary(securityMethod, request, callerNamed(nodeId));
@@ -335,7 +385,9 @@ async function expelAs(
 }
 
 async function sharing(network: TestCluster, nodeId: string, commonName: string): Promise<TestNode> {
-  return network.node(nodeId, nodeId === 'n0' ? {} : { seeds: ['n0:1000'] }, { runtime: network.host(nodeId, { commonName }) });
+  return network.node(nodeId, nodeId === 'n0' ? {} : { seeds: ['n0:1000'] }, {
+    runtime: network.host(nodeId, { commonName }),
+  });
 }
 
 /** What each node is told from now on, by index. */
@@ -343,7 +395,8 @@ function listen(nodes: readonly TestNode[]): string[][] {
   return nodes.map((node) => {
     const told: string[] = [];
     node.cluster.subscribe((event) => {
-      if ('node' in event) told.push(`${event.kind} ${event.node.nodeId}${event.kind === 'nodeExpelled' ? `: ${event.reason}` : ''}`);
+      if ('node' in event)
+        told.push(`${event.kind} ${event.node.nodeId}${event.kind === 'nodeExpelled' ? `: ${event.reason}` : ''}`);
     });
     return told;
   });

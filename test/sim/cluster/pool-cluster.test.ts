@@ -35,7 +35,9 @@ describe('a pool stays in its cluster', () => {
             assert.match(await call(), /^[abc]$/);
             await network.advance(pauseMs);
           }
-          const warnings = warningsOf(cluster).filter((line) => /another cluster.*seed:1.*staging.*production/.test(line));
+          const warnings = warningsOf(cluster).filter((line) =>
+            /another cluster.*seed:1.*staging.*production/.test(line),
+          );
           assert.equal(warnings.length, address === 'seed' ? 1 : 0);
         });
 
@@ -47,11 +49,13 @@ describe('a pool stays in its cluster', () => {
       message: /seed:1: it belongs to cluster "staging", not "production": correct seeds or clusterName/,
     });
     await cluster.worker('a', { ...production, seeds: [] });
-    for (let i = 0; i < 5; i++) assert.equal(await cluster.caller({ ...production, seeds: ['seed:1', 'a:1'] }).call(), 'a');
+    for (let i = 0; i < 5; i++)
+      assert.equal(await cluster.caller({ ...production, seeds: ['seed:1', 'a:1'] }).call(), 'a');
   });
 
   it('and refuses a clusterName that is no name', () => {
-    for (const clusterName of ['', 1 as never]) assert.throws(() => new OutsideCluster().caller({ clusterName }), /clusterName/);
+    for (const clusterName of ['', 1 as never])
+      assert.throws(() => new OutsideCluster().caller({ clusterName }), /clusterName/);
   });
 });
 
@@ -95,7 +99,9 @@ describe('a pool that has lost its view', () => {
 
   for (const trouble of ['waits', 'may not wait', 'fails at a worker'])
     it(`finds a new worker at once when a call ${trouble}`, async () => {
-      const { cluster, network, state, pool, call, callFor } = await loseView(trouble === 'may not wait' ? { waitForWorkerMs: 0 } : {});
+      const { cluster, network, state, pool, call, callFor } = await loseView(
+        trouble === 'may not wait' ? { waitForWorkerMs: 0 } : {},
+      );
       await callFor(15_000);
       await cluster.worker('b');
       for (const before = state.refusals; state.refusals === before; ) await callFor(500);
@@ -104,7 +110,9 @@ describe('a pool that has lost its view', () => {
       if (trouble === 'waits') void work.client(pool.workers.channel('name=b')).run(0);
       else
         await assert.rejects(
-          trouble === 'may not wait' ? call('name=b') : network.run(work.client(pool.workers.channel()).run(900, { timeoutMs: 50 })),
+          trouble === 'may not wait'
+            ? call('name=b')
+            : network.run(work.client(pool.workers.channel()).run(900, { timeoutMs: 50 })),
         );
       await network.advance(500);
       assert.equal(pool.workers.registry.workerCount(), 2);

@@ -31,7 +31,8 @@ describe('a seed that is a load balancer', () => {
       balance(world, 'abcdef', seed);
       assert.deepEqual(await world.merge(40_000), ['abcdef']);
       const troubles: string[] = [];
-      for (const { cluster } of world.nodes.values()) cluster.subscribe(({ kind }) => kind === 'nodeFailed' && troubles.push(kind));
+      for (const { cluster } of world.nodes.values())
+        cluster.subscribe(({ kind }) => kind === 'nodeFailed' && troubles.push(kind));
       await world.network.advance(15_000);
       assert.deepEqual([world.groups(), troubles], [['abcdef'], []]);
       assert.ok(world.network.logs.some((line) => line.includes('adopted the gossip key')));
@@ -83,7 +84,10 @@ describe('a seed that is a load balancer', () => {
   });
 });
 
-for (const [shape, seeds] of Object.entries({ addresses: ['a:1', 'b:1', 'c:1'], names: ['to-a:1', 'to-b:1', 'to-c:1'] })) {
+for (const [shape, seeds] of Object.entries({
+  addresses: ['a:1', 'b:1', 'c:1'],
+  names: ['to-a:1', 'to-b:1', 'to-c:1'],
+})) {
   describe(`three seeds given as ${shape}`, () => {
     const create = (seed: number): SeedNetwork => {
       const world = new SeedNetwork(seed);
@@ -128,7 +132,9 @@ for (const [shape, seeds] of Object.entries({ addresses: ['a:1', 'b:1', 'c:1'], 
 
     it('do not let a node that is none of them begin a cluster', async () => {
       const world = create(1);
-      await assert.rejects(world.network.run(world.start('d', { seeds, joinTimeoutMs: 20_000 })), { code: 'UNAVAILABLE' });
+      await assert.rejects(world.network.run(world.start('d', { seeds, joinTimeoutMs: 20_000 })), {
+        code: 'UNAVAILABLE',
+      });
     });
   });
 }

@@ -88,8 +88,21 @@ describe('a first node that is restarted without seeds', () => {
     network.heal();
     // With these it calls the other nodes before they call it.
     const records = nodes.slice(1).flatMap(({ cluster, nodeId }) => cluster.node(nodeId) ?? []);
-    const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
-    await network.run(strangerAs(network, 'bad', 'n0:1000').unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('bad')));
+    const message = {
+      clusterName: 'default',
+      sender: strangerRecord('bad'),
+      page: 0,
+      pages: 1,
+      digest: undefined,
+      records,
+    };
+    await network.run(
+      strangerAs(network, 'bad', 'n0:1000').unary(
+        syncMethod,
+        { message, security: NOTHING_TO_SHARE },
+        callerNamed('bad'),
+      ),
+    );
     await network.run(first.cluster.security.rotateKey());
     await network.advance(70_000);
     for (const node of [first, ...nodes.slice(1)]) {
@@ -137,7 +150,10 @@ describe('a node that its seed joins later', () => {
 });
 
 /** Nodes that have all expelled these names, though none vouches for that: the node that did is gone. */
-async function startWithExpelled(size: number, names: readonly string[]): Promise<{ network: TestCluster; nodes: TestNode[] }> {
+async function startWithExpelled(
+  size: number,
+  names: readonly string[],
+): Promise<{ network: TestCluster; nodes: TestNode[] }> {
   const network = new TestCluster();
   const former = await network.node('former');
   for (const name of names) await network.run(former.cluster.security.expel(name));
@@ -158,7 +174,11 @@ function restartApart(network: TestCluster, nodes: readonly TestNode[]): Promise
   return network.node('n0');
 }
 
-function startTogether(network: TestCluster, names: readonly string[], optionsOf: (index: number) => ClusterOptions): Promise<TestNode[]> {
+function startTogether(
+  network: TestCluster,
+  names: readonly string[],
+  optionsOf: (index: number) => ClusterOptions,
+): Promise<TestNode[]> {
   const start = async (nodeId: string, index: number): Promise<TestNode> => {
     const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host(nodeId) });
     await server.listen(addressOf(nodeId));
@@ -169,13 +189,19 @@ function startTogether(network: TestCluster, names: readonly string[], optionsOf
 
 function joinAsBad(network: TestCluster, nodeId: string, security: KeysAndExpulsions): Promise<unknown> {
   const message = { clusterName: 'default', minVersion: 1, maxVersion: 1, self: strangerRecord('bad') };
-  return network.run(strangerAs(network, 'bad', addressOf(nodeId)).unary(joinMethod, { message, security }, callerNamed('bad')));
+  return network.run(
+    strangerAs(network, 'bad', addressOf(nodeId)).unary(joinMethod, { message, security }, callerNamed('bad')),
+  );
 }
 
 /** A key that would replace that of the cluster, and expulsions of these nodes. */
 function lies(...names: string[]): KeysAndExpulsions {
   const lie = { version: 9, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
-  return { keys: { ...createKeyring(''), generation: 99 }, keyAgeMs: 0, expulsions: names.map((nodeId) => ({ ...lie, nodeId })) };
+  return {
+    keys: { ...createKeyring(''), generation: 99 },
+    keyAgeMs: 0,
+    expulsions: names.map((nodeId) => ({ ...lie, nodeId })),
+  };
 }
 
 function expelledAt({ cluster }: TestNode): string[] {

@@ -9,7 +9,9 @@ import { encode } from '../../support/codec-checks.ts';
 import { collidingIntegers, collidingNumbers, collidingWords } from '../../support/colliding-keys.ts';
 import { codecsOf, NOWHERE, structModel } from '../../support/emit-model.ts';
 
-const scalar = (name: 'bytes' | 'string' | 'number' | 'int32' | 'uint64' | 'bigint' | 'boolean' | 'json'): TypeModel => ({
+const scalar = (
+  name: 'bytes' | 'string' | 'number' | 'int32' | 'uint64' | 'bigint' | 'boolean' | 'json',
+): TypeModel => ({
   kind: 'scalar',
   scalar: name,
 });
@@ -23,7 +25,12 @@ const empty: TypeModel = {
 const single: TypeModel = { kind: 'tuple', items: [scalar('boolean')], rest: undefined, required: 1 };
 const open: TypeModel = { kind: 'tuple', items: [], rest: scalar('boolean'), required: 0 };
 
-const tiny = { 'byte arrays': scalar('bytes'), objects: empty, arrays: list(scalar('string')), sets: set(scalar('string')) };
+const tiny = {
+  'byte arrays': scalar('bytes'),
+  objects: empty,
+  arrays: list(scalar('string')),
+  sets: set(scalar('string')),
+};
 const more = {
   maps: map(scalar('string')),
   records: { kind: 'record', value: scalar('string') },
@@ -38,8 +45,10 @@ const json = codecs.at(-1) as Codec<unknown>;
 const JSON_LIST = 6;
 const MIB_4 = 4_194_304;
 
-const roundTrip = (codec: Codec<unknown>, value: unknown): unknown => codec.decode(new ByteReader(encode(codec, value)));
-const refusal = (error: unknown): boolean => error instanceof MalformedBytesError && /too much memory or time/u.test(error.message);
+const roundTrip = (codec: Codec<unknown>, value: unknown): unknown =>
+  codec.decode(new ByteReader(encode(codec, value)));
+const refusal = (error: unknown): boolean =>
+  error instanceof MalformedBytesError && /too much memory or time/u.test(error.message);
 
 describe('a message of 4 MiB', () => {
   items.forEach(([name], index) => {
@@ -60,7 +69,11 @@ describe('a message of 4 MiB', () => {
   ] as const) {
     it(`cannot be a record with ${count} keys such as "${key}"`, () => {
       const records = codecs[items.findIndex(([name]) => name === 'records')] as Codec<unknown>;
-      const bytes = Buffer.concat([Buffer.from([1]), zeros(count).subarray(0, -count), Buffer.alloc(count * 3, `\x01${key}\0`)]);
+      const bytes = Buffer.concat([
+        Buffer.from([1]),
+        zeros(count).subarray(0, -count),
+        Buffer.alloc(count * 3, `\x01${key}\0`),
+      ]);
       assert.throws(() => records.decode(new ByteReader(bytes)), refusal);
     });
   }
@@ -93,7 +106,10 @@ const costlyCodecs = await codecsOf(costly.map(([, item]) => list(item)));
 describe('a message', () => {
   costly.forEach(([name, , item, count], index) => {
     it(`can have ${count} ${name}`, () => {
-      assert.equal((roundTrip(costlyCodecs[index] as Codec<unknown>, new Array(count).fill(item)) as unknown[]).length, count);
+      assert.equal(
+        (roundTrip(costlyCodecs[index] as Codec<unknown>, new Array(count).fill(item)) as unknown[]).length,
+        count,
+      );
     });
   });
 
@@ -107,14 +123,22 @@ describe('a message', () => {
 const flags = (count: number, optional: boolean): TypeModel =>
   structModel(
     `Flags${count}`,
-    Array.from({ length: count }, (_, i) => ({ name: `f${i}`, type: scalar('boolean'), optional, allowsUndefined: false, at: NOWHERE })),
+    Array.from({ length: count }, (_, i) => ({
+      name: `f${i}`,
+      type: scalar('boolean'),
+      optional,
+      allowsUndefined: false,
+      at: NOWHERE,
+    })),
   );
 const optionalCodecs = await codecsOf([list(flags(28, true)), list(flags(56, true))]);
 
 describe('a list of objects with many optional fields', () => {
   /** Has the fields of the bits of a number. */
   const row = (bits: number, first = 0): object =>
-    Object.fromEntries(Array.from({ length: 28 }, (_, i) => i).flatMap((i) => ((bits >> i) & 1 ? [[`f${first + i}`, true]] : [])));
+    Object.fromEntries(
+      Array.from({ length: 28 }, (_, i) => i).flatMap((i) => ((bits >> i) & 1 ? [[`f${first + i}`, true]] : [])),
+    );
   const [narrow, wide] = optionalCodecs as [Codec<unknown>, Codec<unknown>];
   const mixed = (index: number): number => Math.imul(index + 1, 0x2545_f491) >>> 4;
 
@@ -146,7 +170,11 @@ describe('a list of objects with many optional fields', () => {
 });
 
 const numbered = (optional: boolean): TypeModel =>
-  list(structModel(`Numbered${optional}`, [{ name: '1000', type: scalar('boolean'), optional, allowsUndefined: false, at: NOWHERE }]));
+  list(
+    structModel(`Numbered${optional}`, [
+      { name: '1000', type: scalar('boolean'), optional, allowsUndefined: false, at: NOWHERE },
+    ]),
+  );
 const numberedCodecs = await codecsOf([numbered(true), numbered(false)]);
 
 describe('a list of objects whose fields have numbers as names', () => {
@@ -162,13 +190,16 @@ const [wideRows] = (await codecsOf([list(flags(130, false))])) as [Codec<unknown
 
 describe('a list of objects with 130 required fields', () => {
   it('is charged for each field', () => {
-    const reader = new ByteReader(Buffer.concat([zeros(1_000).subarray(0, -1_000), Buffer.alloc(1_000 * 132, zeros(130))]));
+    const reader = new ByteReader(
+      Buffer.concat([zeros(1_000).subarray(0, -1_000), Buffer.alloc(1_000 * 132, zeros(130))]),
+    );
     assert.equal((wideRows.decode(reader) as unknown[]).length, 1_000);
     assert.ok(reader.memoryTaken >= 1_000 * 130 * 8);
   });
 });
 
-const matching = (pattern: string): TypeModel => list({ kind: 'limited', inner: scalar('string'), limits: { pattern } });
+const matching = (pattern: string): TypeModel =>
+  list({ kind: 'limited', inner: scalar('string'), limits: { pattern } });
 const patternCodecs = await codecsOf([matching(String.raw`\S+@\S+`), matching(String.raw`\S+@\S+\.\S+`)]);
 
 describe('texts with a slow pattern', () => {
@@ -179,10 +210,9 @@ describe('texts with a slow pattern', () => {
 });
 
 const keyCodecs = await codecsOf(
-  [scalar('number'), scalar('int32'), scalar('uint64'), scalar('bigint'), scalar('string'), scalar('json')].flatMap((key) => [
-    set(key),
-    map(key),
-  ]),
+  [scalar('number'), scalar('int32'), scalar('uint64'), scalar('bigint'), scalar('string'), scalar('json')].flatMap(
+    (key) => [set(key), map(key)],
+  ),
 );
 const digits = Array.from({ length: 20_000 }, (_, i) => String(i * 65_536 + 7));
 const colliding: readonly (readonly [string, readonly unknown[]])[] = [

@@ -31,7 +31,8 @@ for (const change of CASES) {
       const [before, after] = await versionsOf(change.before, change.after);
       const changes = compareServices(readLock(before?.lock ?? ''), [...readLock(after?.lock ?? '').values()]);
       const texts = changes.map(changeText);
-      const verdict = changes.length === 0 ? 'none' : changes.some((one) => one.verdict === 'breaking') ? 'breaking' : 'compatible';
+      const verdict =
+        changes.length === 0 ? 'none' : changes.some((one) => one.verdict === 'breaking') ? 'breaking' : 'compatible';
       assert.equal(verdict, change.check, texts.join('\n'));
       if (change.says !== undefined) assert.match(texts[0] ?? '', change.says);
     });
@@ -40,10 +41,15 @@ for (const change of CASES) {
 
 test('the lists of changes in docs/generator.md have exactly these changes and verdicts', () => {
   const verdicts = new Map<string, Set<string>>();
-  for (const { row, check } of CASES) verdicts.set(row, (verdicts.get(row) ?? new Set()).add(check === 'none' ? 'no change' : check));
-  const lists = sectionOf(readDocument('docs/generator.md'), 'Which changes are compatible').matchAll(/^- \*\*(.+):\*\* (.+)\.$/gmu);
+  for (const { row, check } of CASES)
+    verdicts.set(row, (verdicts.get(row) ?? new Set()).add(check === 'none' ? 'no change' : check));
+  const lists = sectionOf(readDocument('docs/generator.md'), 'Which changes are compatible').matchAll(
+    /^- \*\*(.+):\*\* (.+)\.$/gmu,
+  );
   assert.deepEqual(
-    [...lists].flatMap(([, verdict = '', rows = '']) => rows.split('; ').map((row) => `${row}: ${verdict.toLowerCase()}`)).sort(),
+    [...lists]
+      .flatMap(([, verdict = '', rows = '']) => rows.split('; ').map((row) => `${row}: ${verdict.toLowerCase()}`))
+      .sort(),
     [...verdicts].map(([row, all]) => `${row}: ${[...all].sort().reverse().join(' or ')}`).sort(),
   );
 });

@@ -24,7 +24,11 @@ types.forEach((type, index) => {
   test(`a value of ${name} comes back as it went`, () => {
     fc.assert(
       fc.property(values, (value) => {
-        assert.deepStrictEqual(codec.decode(new ByteReader(encode(codec, value))), value, JSON.stringify(type, bigintAsText));
+        assert.deepStrictEqual(
+          codec.decode(new ByteReader(encode(codec, value))),
+          value,
+          JSON.stringify(type, bigintAsText),
+        );
       }),
       { numRuns: 50 },
     );
@@ -32,15 +36,21 @@ types.forEach((type, index) => {
 
   test(`bytes of ${name}, cut short anywhere, changed or made up, are a value or malformed`, () => {
     fc.assert(
-      fc.property(values, fc.uint8Array({ maxLength: 60 }), fc.tuple(fc.nat(), fc.nat(255)), (value, junk, [place, byte]) => {
-        const encoded = encode(codec, value);
-        const step = Math.max(1, Math.floor(encoded.length / 50));
-        for (let length = 0; length < encoded.length; length += step) decodesToItsWeight(codec, encoded.subarray(0, length));
-        decodesToItsWeight(codec, junk);
-        if (encoded.length === 0) return;
-        encoded[place % encoded.length] = byte;
-        decodesToItsWeight(codec, encoded);
-      }),
+      fc.property(
+        values,
+        fc.uint8Array({ maxLength: 60 }),
+        fc.tuple(fc.nat(), fc.nat(255)),
+        (value, junk, [place, byte]) => {
+          const encoded = encode(codec, value);
+          const step = Math.max(1, Math.floor(encoded.length / 50));
+          for (let length = 0; length < encoded.length; length += step)
+            decodesToItsWeight(codec, encoded.subarray(0, length));
+          decodesToItsWeight(codec, junk);
+          if (encoded.length === 0) return;
+          encoded[place % encoded.length] = byte;
+          decodesToItsWeight(codec, encoded);
+        },
+      ),
       { numRuns: 30 },
     );
   });
@@ -57,7 +67,8 @@ function decodesToItsWeight(codec: Codec<unknown>, input: Uint8Array): void {
 function weightOf(value: unknown): number {
   if (typeof value === 'string' || value instanceof Uint8Array) return 1 + value.length;
   if (typeof value !== 'object' || value === null || value instanceof Date) return 1;
-  const parts: unknown[] = value instanceof Map || value instanceof Set || Array.isArray(value) ? [...value] : Object.values(value);
+  const parts: unknown[] =
+    value instanceof Map || value instanceof Set || Array.isArray(value) ? [...value] : Object.values(value);
   return parts.reduce<number>((sum, part) => sum + weightOf(part), 1);
 }
 

@@ -8,7 +8,8 @@ simulate(
   (seed) => {
     const short = churn({ seed, nodes: 8, instances: 40, maxTombstones: 20 });
     const long = churn({ seed, nodes: 8, instances: 120, maxTombstones: 20 });
-    for (const { remembered, bound } of [short, long]) assert.ok(remembered <= bound, `${remembered} remembered, at most ${bound}`);
+    for (const { remembered, bound } of [short, long])
+      assert.ok(remembered <= bound, `${remembered} remembered, at most ${bound}`);
     assert.ok(
       long.callBytesAMinute < 1.5 * short.callBytesAMinute,
       `${long.callBytesAMinute} after ${short.callBytesAMinute} bytes a minute`,

@@ -11,7 +11,10 @@ export interface Figure {
 
 /** Figures as lines of a table for people. */
 export function toTable(figures: readonly Figure[]): string[] {
-  const rows = [['figure', 'found', 'goal', ''], ...figures.map((figure) => [figure.what, figure.found, figure.goal, verdict(figure)])];
+  const rows = [
+    ['figure', 'found', 'goal', ''],
+    ...figures.map((figure) => [figure.what, figure.found, figure.goal, verdict(figure)]),
+  ];
   const widths = [0, 1, 2].map((column) => Math.max(...rows.map((row) => (row[column] as string).length)));
   return rows.map((row) =>
     row

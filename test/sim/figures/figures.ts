@@ -1,4 +1,7 @@
-import { ClusterSimulation, type ClusterSimulationOptions } from '../../../src/testing/simulation/cluster-simulation.ts';
+import {
+  ClusterSimulation,
+  type ClusterSimulationOptions,
+} from '../../../src/testing/simulation/cluster-simulation.ts';
 import type { SimulatedNode } from '../../../src/testing/simulation/simulated-node.ts';
 
 /** Seeds that the nodes of a large cluster join through. */
@@ -41,7 +44,11 @@ export function crash(simulation: ClusterSimulation, turn: number): CrashTimes {
     [...firstMark].some(([node, from]) => node.events.slice(from).some(({ event }) => event.kind === 'nodeSuspect'));
   const suspectedMs = simulation.runUntil(isSuspected, { withinMs: 30_000, everyMs, what: 'a suspicion' });
   const waiting = new Set(simulation.running());
-  simulation.runUntil(() => allKnow(waiting, victim.nodeId), { withinMs: 120_000, everyMs, what: 'the crash to be known' });
+  simulation.runUntil(() => allKnow(waiting, victim.nodeId), {
+    withinMs: 120_000,
+    everyMs,
+    what: 'the crash to be known',
+  });
   return { suspectedMs, knownToAllMs: simulation.nowMs - startMs };
 }
 
@@ -54,22 +61,37 @@ function allKnow(waiting: Set<SimulatedNode>, nodeId: string): boolean {
 }
 
 /** How long a change of tags, a join and a leave take to be known to all. */
-export function changeTimes(simulation: ClusterSimulation, turn: number): { tagMs: number; joinMs: number; leaveMs: number } {
+export function changeTimes(
+  simulation: ClusterSimulation,
+  turn: number,
+): { tagMs: number; joinMs: number; leaveMs: number } {
   const everyMs = 10;
   const running = simulation.running();
   const tagged = running[(turn * 5077) % running.length] as SimulatedNode;
   tagged.setTags({ turn: String(turn) });
   const knowsTag = unless((node) => node.swim.node(tagged.nodeId)?.tags.turn === String(turn));
-  const tagMs = simulation.runUntil(() => knowsTag(simulation), { withinMs: MENDED_MS, everyMs, what: 'the tags to be known' });
+  const tagMs = simulation.runUntil(() => knowsTag(simulation), {
+    withinMs: MENDED_MS,
+    everyMs,
+    what: 'the tags to be known',
+  });
   simulation.run(5000);
   const late = `late-${turn}-${Math.round(simulation.nowMs)}`;
   simulation.addNode(late, { seeds: SEEDS });
   const knowsJoin = unless((node) => node.swim.node(late) !== undefined);
-  const joinMs = simulation.runUntil(() => knowsJoin(simulation), { withinMs: MENDED_MS, everyMs, what: 'the join to be known' });
+  const joinMs = simulation.runUntil(() => knowsJoin(simulation), {
+    withinMs: MENDED_MS,
+    everyMs,
+    what: 'the join to be known',
+  });
   simulation.run(5000);
   simulation.leave(late);
   const knowsLeave = unless((node) => node.nodeId === late || node.swim.node(late)?.state === 'left');
-  const leaveMs = simulation.runUntil(() => knowsLeave(simulation), { withinMs: MENDED_MS, everyMs, what: 'the leave to be known' });
+  const leaveMs = simulation.runUntil(() => knowsLeave(simulation), {
+    withinMs: MENDED_MS,
+    everyMs,
+    what: 'the leave to be known',
+  });
   simulation.run(5000);
   return { tagMs, joinMs, leaveMs };
 }
@@ -117,7 +139,10 @@ export function idleTraffic(simulation: ClusterSimulation, forMs: number): { gos
   simulation.run(forMs);
   const after = sent(simulation);
   const share = simulation.running().length * (forMs / 1000);
-  return { gossip: (after.bytes - before.bytes) / share, calls: ((after.callBytes - before.callBytes) * CALL_OVERHEAD) / share };
+  return {
+    gossip: (after.bytes - before.bytes) / share,
+    calls: ((after.callBytes - before.callBytes) * CALL_OVERHEAD) / share,
+  };
 }
 
 /** Suspicions and failures that a cluster with lost datagrams and no crash tells of. */
@@ -125,7 +150,10 @@ export function falseAlarms(simulation: ClusterSimulation, forMs: number): { sus
   const marks = simulation.running().map((node) => ({ node, from: node.events.length }));
   simulation.run(forMs);
   const count = (kind: string): number =>
-    marks.reduce((sum, { node, from }) => sum + node.events.slice(from).filter(({ event }) => event.kind === kind).length, 0);
+    marks.reduce(
+      (sum, { node, from }) => sum + node.events.slice(from).filter(({ event }) => event.kind === kind).length,
+      0,
+    );
   return { suspected: count('nodeSuspect'), failed: count('nodeFailed') };
 }
 

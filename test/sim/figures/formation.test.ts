@@ -22,13 +22,17 @@ for (const { nodes, seeds, withinMs } of [
   });
 }
 
-simulate('100 nodes that start within a second through three seeds soon have one view, overload no seed and see no failure', 1, (seed) => {
-  const { viewMs, peakCallsOfASeed, failuresTold, joinsTold } = boot(100, seed);
-  assert.ok(viewMs <= 4000, `one view after ${viewMs} ms`);
-  assert.ok(peakCallsOfASeed > 0 && peakCallsOfASeed <= 128, `${peakCallsOfASeed} calls at once`);
-  assert.equal(failuresTold, 0);
-  assert.equal(joinsTold, 100 * 99);
-});
+simulate(
+  '100 nodes that start within a second through three seeds soon have one view, overload no seed and see no failure',
+  1,
+  (seed) => {
+    const { viewMs, peakCallsOfASeed, failuresTold, joinsTold } = boot(100, seed);
+    assert.ok(viewMs <= 4000, `one view after ${viewMs} ms`);
+    assert.ok(peakCallsOfASeed > 0 && peakCallsOfASeed <= 128, `${peakCallsOfASeed} calls at once`);
+    assert.equal(failuresTold, 0);
+    assert.equal(joinsTold, 100 * 99);
+  },
+);
 
 simulate('nodes that start all at once with lost and doubled datagrams find each other', 5, (seed) => {
   const simulation = new ClusterSimulation({ seed, network: { loss: 0.1, duplicates: 0.1, delayMs: [1, 50] } });

@@ -14,7 +14,10 @@ export function bytesPerMember(members: number, collect: () => void): number {
   const replies: Uint8Array[] = [];
   for (let i = 0; i < members; i += RECORDS_A_REPLY) {
     const writer = new ByteWriter();
-    syncReplyCodec.encode({ sender: recordOf(1), records: records.slice(i, i + RECORDS_A_REPLY), wanted: [], hasMore: false }, writer);
+    syncReplyCodec.encode(
+      { sender: recordOf(1), records: records.slice(i, i + RECORDS_A_REPLY), wanted: [], hasMore: false },
+      writer,
+    );
     replies.push(writer.take());
   }
   const before = heapAfter(collect);
@@ -46,7 +49,14 @@ function engineWith(replies: readonly Uint8Array[], index: number): Swim {
 
 function recordOf(host: number): MemberRecord {
   const tags = { role: 'worker', zone: `eu-${host % 3}`, version: '1.4.2', gpu: 'true', pool: `pool-${host % 16}` };
-  return { nodeId: `node-${host}`, epoch: 1_700_000_000_000 + host, incarnation: 0, state: 'alive', ...addressesOfHost(host), tags };
+  return {
+    nodeId: `node-${host}`,
+    epoch: 1_700_000_000_000 + host,
+    incarnation: 0,
+    state: 'alive',
+    ...addressesOfHost(host),
+    tags,
+  };
 }
 
 function heapAfter(collect: () => void): number {

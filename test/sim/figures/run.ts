@@ -83,9 +83,13 @@ function boots(): void {
   });
 }
 
-function crashes(nodes: number, plan: { readonly runs: number; readonly loss: number; readonly goals: readonly [number, number] }): void {
+function crashes(
+  nodes: number,
+  plan: { readonly runs: number; readonly loss: number; readonly goals: readonly [number, number] },
+): void {
   const times: CrashTimes[] = [];
-  for (let seed = 1; seed <= plan.runs; seed++) times.push(crash(formed(nodes, { seed, network: { loss: plan.loss } }), seed * 100));
+  for (let seed = 1; seed <= plan.runs; seed++)
+    times.push(crash(formed(nodes, { seed, network: { loss: plan.loss } }), seed * 100));
   reportCrashes(nodes, times, plan);
 }
 
@@ -114,7 +118,12 @@ function reportCrashes(
       0.5,
     ),
   )}, p99 ${seconds(suspectedMs)}`;
-  report(`${what}, suspected by someone`, { found, goal: 'p99 4.00 s', isReached: suspectedMs <= 4000, values: { p99Ms: suspectedMs } });
+  report(`${what}, suspected by someone`, {
+    found,
+    goal: 'p99 4.00 s',
+    isReached: suspectedMs <= 4000,
+    values: { p99Ms: suspectedMs },
+  });
 }
 
 /** Everything that needs a large cluster at rest, with one cluster for each seed. */

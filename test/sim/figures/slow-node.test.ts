@@ -11,13 +11,24 @@ simulate('a node that does not read for 5 of every 20 seconds makes no healthy n
   assert.equal(failed, 0);
 });
 
-simulate('when its stalls outlast a suspicion, Lifeguard keeps the healthy alive, and without it they are called failed', 1, (seed) => {
-  const scenario = { seed, nodes: 40, forMs: 100_000, what: 'messages', stallMs: 10_000, settings: { suspicionMult: 2 } } as const;
-  const without = accusationsByASlowNode({ ...scenario, without: LIFEGUARD_PARTS });
-  assert.ok(without.failed >= 20, `${without.failed} without Lifeguard`);
-  const { failed } = accusationsByASlowNode(scenario);
-  assert.ok(20 * failed <= without.failed, `${failed} with Lifeguard, ${without.failed} without`);
-});
+simulate(
+  'when its stalls outlast a suspicion, Lifeguard keeps the healthy alive, and without it they are called failed',
+  1,
+  (seed) => {
+    const scenario = {
+      seed,
+      nodes: 40,
+      forMs: 100_000,
+      what: 'messages',
+      stallMs: 10_000,
+      settings: { suspicionMult: 2 },
+    } as const;
+    const without = accusationsByASlowNode({ ...scenario, without: LIFEGUARD_PARTS });
+    assert.ok(without.failed >= 20, `${without.failed} without Lifeguard`);
+    const { failed } = accusationsByASlowNode(scenario);
+    assert.ok(20 * failed <= without.failed, `${failed} with Lifeguard, ${without.failed} without`);
+  },
+);
 
 simulate('a node whose event loop is blocked for 5 of every 20 seconds makes no healthy node suspect', 1, (seed) => {
   const { suspected, failed } = accusationsByASlowNode({ seed, nodes: 50, forMs: 60_000, what: 'loop' });

@@ -21,7 +21,10 @@ describe('files whose readers keep up and then stall at an HTTP gateway', () => 
         assert.ok(streams.every(({ hasStalled }) => hasStalled));
 
         const aheadBytes = streams.reduce((sum, { aheadBytes }) => sum + aheadBytes, 0);
-        assert.ok(aheadBytes > count * STREAM_BYTES + MAX_BORROWED_BYTES / 2, `no window has grown: ${aheadBytes} bytes are unread`);
+        assert.ok(
+          aheadBytes > count * STREAM_BYTES + MAX_BORROWED_BYTES / 2,
+          `no window has grown: ${aheadBytes} bytes are unread`,
+        );
         assert.ok(aheadBytes <= count * STREAM_BYTES + MAX_BORROWED_BYTES, `${aheadBytes} bytes are unread`);
         assert.equal(await ping(), 204);
 
@@ -46,13 +49,16 @@ async function started(streams: readonly StalledStream[]) {
     download: ({ index }) => produce(index),
     upload: ({ index }, chunks) => streams[index].read(chunks),
   });
-  await network.run(new Server({ cert: 'cert', key: 'key', runtime: network.host('worker') }).register(service).listen('worker:1'));
+  await network.run(
+    new Server({ cert: 'cert', key: 'key', runtime: network.host('worker') }).register(service).listen('worker:1'),
+  );
   const runtime = network.host('gateway');
   const gateway = new HttpGateway(new Client('worker:1', { runtime }), { runtime })
     .route('/ping', files.methods.ping)
     .route('/download', files.methods.download, { download: { fileName: 'file.bin' } })
     .route('/upload', files.methods.upload);
-  const send = (path: string, init?: RequestInit): Promise<Response> => gateway.fetch(new Request(`http://gateway${path}`, init));
+  const send = (path: string, init?: RequestInit): Promise<Response> =>
+    gateway.fetch(new Request(`http://gateway${path}`, init));
   const ping = async (): Promise<number> => (await network.run(send('/ping'))).status;
   await ping();
   network.setConditions({ latencyMs: LATENCY_MS.streaming });
@@ -66,7 +72,8 @@ async function started(streams: readonly StalledStream[]) {
     },
     async upload(index: number): Promise<number> {
       const headers = { 'content-type': 'application/octet-stream' };
-      return (await send(`/upload?index=${index}`, { method: 'POST', headers, body: produce(index), duplex: 'half' })).status;
+      return (await send(`/upload?index=${index}`, { method: 'POST', headers, body: produce(index), duplex: 'half' }))
+        .status;
     },
   };
 }

@@ -59,10 +59,18 @@ function started() {
   function upload(mebibytes: number) {
     const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>();
     const connection = new AbortController();
-    const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: readable, signal: connection.signal };
-    const status = gateway.fetch(new Request('http://gateway/put', { ...init, duplex: 'half' })).then((response) => response.status);
+    const init = {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: readable,
+      signal: connection.signal,
+    };
+    const status = gateway
+      .fetch(new Request('http://gateway/put', { ...init, duplex: 'half' }))
+      .then((response) => response.status);
     const writer = writable.getWriter();
-    for (let chunk = 0; chunk < 8 * mebibytes; chunk++) void writer.write(SPACES).then(() => (sent.bytes += SPACES.length));
+    for (let chunk = 0; chunk < 8 * mebibytes; chunk++)
+      void writer.write(SPACES).then(() => (sent.bytes += SPACES.length));
     const finish = (): Promise<number> => {
       void writer.write(Buffer.from('{}'));
       void writer.close();

@@ -48,7 +48,8 @@ describe('streams of a gateway whose clients do not read', () => {
     for (let client = 0; client < 6; client++) readers.push(await open());
     for (let round = 0; round < 5; round++) {
       await network.advance(700);
-      for (const event of await network.run(Promise.all(readers.map((read) => read())))) assert.match(event, /^data: "x/);
+      for (const event of await network.run(Promise.all(readers.map((read) => read()))))
+        assert.match(event, /^data: "x/);
     }
   });
 });
@@ -87,7 +88,8 @@ describe('a stream of a gateway that waits for its next item', () => {
       },
     }));
     const open = async (headers: Record<string, string>) =>
-      (await network.run(gateway.fetch(new Request('http://gateway/feed', { headers })))).body?.getReader() ?? assert.fail();
+      (await network.run(gateway.fetch(new Request('http://gateway/feed', { headers })))).body?.getReader() ??
+      assert.fail();
     const first = await open({});
     const [, id = ''] = /^id: (.*)/.exec(Buffer.from((await network.run(first.read())).value ?? '').toString()) ?? [];
     const second = await open({ 'last-event-id': id });
@@ -114,7 +116,8 @@ describe('small requests that take megabytes when they are checked', () => {
       });
       const allowed = new Deferred<object>();
       gateway.route('/find', service.methods.find, () => allowed.promise);
-      const find = async (): Promise<number> => (await gateway.fetch(new Request(`http://gateway/find${query}`, init))).status;
+      const find = async (): Promise<number> =>
+        (await gateway.fetch(new Request(`http://gateway/find${query}`, init))).status;
       const waiting = Array.from({ length: 20 }, find);
       await network.advance(100);
       assert.equal(await network.run(find(), 120_000), 429);
@@ -136,7 +139,12 @@ async function started(latencyMs = 1) {
       yield item;
     }
   }
-  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('worker'), tuning: { maxBufferedBytes: 2 ** 26 } });
+  const server = new Server({
+    cert: 'cert',
+    key: 'key',
+    runtime: network.host('worker'),
+    tuning: { maxBufferedBytes: 2 ** 26 },
+  });
   await network.run(server.register(service.implement({ ping: () => undefined, feed })).listen('worker:1'));
   const runtime = network.host('gateway');
   const gateway = new HttpGateway(

@@ -23,7 +23,9 @@ async function busyCluster(): Promise<{
   const gateway = await network.node('gateway', { tags: { role: 'gateway' } });
   const [worker] = [await network.worker('w0', ['gateway:1000']), await network.worker('w1', ['gateway:1000'])];
   const workers = new ClusterClient(new WorkerRegistry(gateway.cluster, 'roundRobin'));
-  gateway.server.registerRaw('G.ask', (request) => workers.callWorker('W.who', request, undefined, { idempotent: true }));
+  gateway.server.registerRaw('G.ask', (request) =>
+    workers.callWorker('W.who', request, undefined, { idempotent: true }),
+  );
   const client = new Client('gateway:1000', { runtime: network.host('client') });
   const messages: OverviewMessage[] = [];
   const overview = new LiveOverview(gateway.cluster.inspector, network.clock);
@@ -53,11 +55,10 @@ describe('the overview of a cluster', () => {
     for (let i = 0; i < 5; i++) await callForASecond();
     const { seenBy, flows, total, methods, nodes } = latest();
     assert.equal(seenBy, 'gateway');
-    assert.deepEqual(flows.map(({ from, to, callsPerSecond }) => `${from} ${to} ${Math.round(callsPerSecond)}`).sort(), [
-      ' gateway 10',
-      'gateway w0 5',
-      'gateway w1 5',
-    ]);
+    assert.deepEqual(
+      flows.map(({ from, to, callsPerSecond }) => `${from} ${to} ${Math.round(callsPerSecond)}`).sort(),
+      [' gateway 10', 'gateway w0 5', 'gateway w1 5'],
+    );
     assert.equal(Math.round(total.callsPerSecond), 10);
     assert.deepEqual(methods.map(({ method, callsPerSecond }) => `${method} ${Math.round(callsPerSecond)}`).sort(), [
       'G.ask 10',
@@ -106,14 +107,20 @@ describe('the overview of a cluster', () => {
     const overview = overviewOf(seen, new Map(), new Set());
     assert.ok(JSON.stringify(overview).length < 10_000_000, 'the overview is too large');
     assert.equal(overview.nodes[0]?.services?.at(-1), '…');
-    assert.deepEqual(overviewOf({ ...seen, nodes: nodes.slice(0, 10) }, new Map(), new Set()).nodes[0]?.services, services);
+    assert.deepEqual(
+      overviewOf({ ...seen, nodes: nodes.slice(0, 10) }, new Map(), new Set()).nodes[0]?.services,
+      services,
+    );
   });
 
   it('keeps only so much of what made-up nodes report, and lets none speak for another', async () => {
     const network = new TestCluster();
     const { inspector } = (await network.node('a')).cluster;
     const [status, report] = await network.run(Promise.all([inspector.status(), inspector.report('a')]));
-    const nodes = Array.from({ length: 60 }, (_, index) => ({ ...(status.nodes[0] ?? assert.fail()), nodeId: `n${index}` }));
+    const nodes = Array.from({ length: 60 }, (_, index) => ({
+      ...(status.nodes[0] ?? assert.fail()),
+      nodeId: `n${index}`,
+    }));
     const methods = Array.from({ length: 1_000 }, (_, index) => ({
       name: index + '\x01'.repeat(250),
       active: 1,

@@ -68,7 +68,10 @@ for (const by of ['timeout', 'signal'])
 
     it('at most 20 jobs of a burst begin and are then lost', async () => {
       const { succeeded, begunAndLost } = await burst({ by });
-      assert.ok(succeeded >= 85 && begunAndLost <= 20, `${succeeded} succeeded, and ${begunAndLost} were begun and lost`);
+      assert.ok(
+        succeeded >= 85 && begunAndLost <= 20,
+        `${succeeded} succeeded, and ${begunAndLost} were begun and lost`,
+      );
     });
 
     it('jobs that take a third of their time use nine tenths of the capacity under overload', async () => {
@@ -131,7 +134,10 @@ describe('maxWaitingCalls', () => {
         return Promise.all(calls);
       };
       const [flooded, others] = await scene.mesh.offer(8_000, [25, () => flood(scene)], [0.7, burst]);
-      assert.deepEqual([most, failures(others), flooded.some(({ code }) => code === 'RESOURCE_EXHAUSTED')], [20, 0, true]);
+      assert.deepEqual(
+        [most, failures(others), flooded.some(({ code }) => code === 'RESOURCE_EXHAUSTED')],
+        [20, 0, true],
+      );
     });
 
   it('sheds no call that has a worker for a lower priority of another service', async () => {
@@ -157,7 +163,8 @@ describe('the trouble of one service', () => {
   it('does not hide what other callers do in the called one', async () => {
     const mesh = new Mesh();
     const front = await mesh.node('seed');
-    for (const name of 'ab') await mesh.worker(name, mesh.serve(Pay, { run: (ms) => mesh.sleep(ms).then(() => name) }), mesh.serve(Mail));
+    for (const name of 'ab')
+      await mesh.worker(name, mesh.serve(Pay, { run: (ms) => mesh.sleep(ms).then(() => name) }), mesh.serve(Mail));
     const other = mesh.pool('other');
     for (let call = 0; call < 20; call++) void other.client(Mail).run(20_000, { nodeId: 'b' });
     for (let call = 0; call < 6; call++) void other.client(Pay).run(20_000, { nodeId: 'a' });
@@ -175,7 +182,11 @@ describe('the trouble of one service', () => {
       mesh.serve(Mail, { run: fail }),
       mesh.serve(Pay, { run: (id) => (seen.has(id) ? 'done' : seen.add(id) && fail()) }),
     );
-    const [, payments] = await mesh.offer(6_000, [30, () => front.client(Mail).run(0)], [3, (id) => front.client(Pay).run(id)]);
+    const [, payments] = await mesh.offer(
+      6_000,
+      [30, () => front.client(Mail).run(0)],
+      [3, (id) => front.client(Pay).run(id)],
+    );
     assert.deepEqual([failures(payments), front.workers.stats().retriesLeft], [0, 0]);
   });
 });

@@ -12,20 +12,34 @@ const seed = integerOption('--seed') ?? 1;
 const shares = [];
 for (const shape of Object.keys(SHAPES)) {
   const row = [shape];
-  for (const load of LOADS) row.push((await goodput(shape, { load, seed, ms: load > 2 ? 45_000 : 120_000 })).toFixed(2));
+  for (const load of LOADS)
+    row.push((await goodput(shape, { load, seed, ms: load > 2 ? 45_000 : 120_000 })).toFixed(2));
   shares.push([...row, await spike(shape, seed)]);
 }
 const percent = (share) => `${Number((100 * share).toFixed(1))} %`;
-const afterOutage = (batch) => (options) => workloads.batchAfterOutage({ ...batch, ...options }).then(({ after }) => percent(after));
+const afterOutage = (batch) => (options) =>
+  workloads.batchAfterOutage({ ...batch, ...options }).then(({ after }) => percent(after));
 const longJobs = (jobs) => (options) => workloads.longJobs({ ...jobs, ...options }).then((share) => share.toFixed(2));
 const WORKLOADS = [
   ['36 loops, 0.2 s of 3 s', 'failed after an outage', afterOutage({ loops: 36, workMs: 200, limitMs: 3_000 })],
   ['64 loops, 0.2 s of 4 s', 'failed after an outage', afterOutage({ loops: 64, workMs: 200, limitMs: 4_000 })],
   ['74 loops, 0.2 s of 4 s', 'failed after an outage', afterOutage({ loops: 74, workMs: 200, limitMs: 4_000 })],
   ['100 loops, 0.7 s of 30 s', 'failed after an outage', afterOutage({ loops: 100, workMs: 700, limitMs: 30_000 })],
-  ['36 loops that cancel 5 % early', 'others failed after an outage', afterOutage({ loops: 36, workMs: 200, limitMs: 3_000, early: 0.05 })],
-  ['36 loops that cancel 20 % early', 'others failed after an outage', afterOutage({ loops: 36, workMs: 200, limitMs: 3_000, early: 0.2 })],
-  ['64 loops, 0.2 s of 3 s', 'succeeded, with no outage', (options) => workloads.batchAboveTimeout(options).then(percent)],
+  [
+    '36 loops that cancel 5 % early',
+    'others failed after an outage',
+    afterOutage({ loops: 36, workMs: 200, limitMs: 3_000, early: 0.05 }),
+  ],
+  [
+    '36 loops that cancel 20 % early',
+    'others failed after an outage',
+    afterOutage({ loops: 36, workMs: 200, limitMs: 3_000, early: 0.2 }),
+  ],
+  [
+    '64 loops, 0.2 s of 3 s',
+    'succeeded, with no outage',
+    (options) => workloads.batchAboveTimeout(options).then(percent),
+  ],
   [
     '40 loops, 12 times slower for 20 s',
     'failed in each 15 s afterwards',
@@ -39,7 +53,8 @@ const WORKLOADS = [
   [
     'a burst of jobs, 2 s of 30 s',
     'jobs, succeeded, begun and lost',
-    (options) => workloads.burst(options).then(({ jobs, succeeded, begunAndLost }) => `${jobs}, ${succeeded}, ${begunAndLost}`),
+    (options) =>
+      workloads.burst(options).then(({ jobs, succeeded, begunAndLost }) => `${jobs}, ${succeeded}, ${begunAndLost}`),
   ],
   ['one slot, 1 s of 3 s, 1.5 ×', 'goodput', longJobs({ workers: 1, slots: 1, limitMs: 3_000, load: 1.5 })],
   ['four slots, 1 s of 3 s, 2 ×', 'goodput', longJobs({ limitMs: 3_000, load: 2 })],
@@ -47,9 +62,14 @@ const WORKLOADS = [
   [
     'beside five cancellations a second',
     'out of order, failed',
-    (options) => workloads.besideCancellations(options).then(({ outOfOrder, failed }) => `${percent(outOfOrder)}, ${failed}`),
+    (options) =>
+      workloads.besideCancellations(options).then(({ outOfOrder, failed }) => `${percent(outOfOrder)}, ${failed}`),
   ],
-  ['30 loops that cancel 5 % early', 'out of order', (options) => workloads.batchWithCancellations(options).then(percent)],
+  [
+    '30 loops that cancel 5 % early',
+    'out of order',
+    (options) => workloads.batchWithCancellations(options).then(percent),
+  ],
 ];
 const results = [];
 for (const [name, figure, play] of WORKLOADS)
@@ -63,7 +83,11 @@ for (const callers of [1, 20])
 const tables = [
   formatTable(['share of the capacity that succeeds', ...LOADS.map((load) => `${load} ×`), 'lost in a spike'], shares),
   formatTable(['workload', 'figure', 'with timeouts', 'with signals'], results),
-  formatTable(['callers', 'a mail takes', 'failed payments', '99 % take at most', 'share of the fullest worker'], balances),
+  formatTable(
+    ['callers', 'a mail takes', 'failed payments', '99 % take at most', 'share of the fullest worker'],
+    balances,
+  ),
 ].join('\n\n');
 console.log(tables);
-if (process.argv.includes('--write')) updatePage('docs/internals/overload.md', 'npm run sim -- overload --write', tables);
+if (process.argv.includes('--write'))
+  updatePage('docs/internals/overload.md', 'npm run sim -- overload --write', tables);

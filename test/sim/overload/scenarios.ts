@@ -10,12 +10,16 @@ const timeoutMs = 4_000;
 export const SHAPES = {
   'a handler calls a service twice': {
     calls: 2,
-    start: (mesh, front, workers) => viaOrders(mesh, { front, workers }, (stock, context) => stock.run(WORK_MS, context.callOptions())),
+    start: (mesh, front, workers) =>
+      viaOrders(mesh, { front, workers }, (stock, context) => stock.run(WORK_MS, context.callOptions())),
   },
   'one call, then other work': {
-    start: (mesh, front, workers) => viaOrders(mesh, { front, workers }, (_, { signal }) => mesh.sleep(WORK_MS, signal)),
+    start: (mesh, front, workers) =>
+      viaOrders(mesh, { front, workers }, (_, { signal }) => mesh.sleep(WORK_MS, signal)),
   },
-  'users leave by a signal': { start: (mesh, front) => () => front.client(Stock).run(WORK_MS, { signal: mesh.abortAfter(timeoutMs) }) },
+  'users leave by a signal': {
+    start: (mesh, front) => () => front.client(Stock).run(WORK_MS, { signal: mesh.abortAfter(timeoutMs) }),
+  },
   'users leave a stream': {
     start: (mesh, front) => async () => {
       const items = front.client(Stock).read(WORK_MS);
@@ -30,7 +34,8 @@ export const SHAPES = {
     start: (_, front) => (id) => front.client(Stock).run(WORK_MS, { timeoutMs, tenant: `${Math.floor(id / 3)}` }),
   },
   'the same, with 30 tenants': {
-    start: (mesh, front) => () => front.client(Stock).run(WORK_MS, { timeoutMs, tenant: `${Math.floor(30 * mesh.random.next())}` }),
+    start: (mesh, front) => () =>
+      front.client(Stock).run(WORK_MS, { timeoutMs, tenant: `${Math.floor(30 * mesh.random.next())}` }),
   },
   'the same, with 20 callers': {
     start(mesh) {
@@ -46,7 +51,9 @@ async function viaOrders(mesh, { front, workers = {} }, secondStep) {
     await secondStep(stock, context);
     return 'done';
   };
-  const stock = (await mesh.node('orders', { tags: { role: 'worker' }, services: [mesh.serve(Orders, { run })], workers })).client(Stock);
+  const stock = (
+    await mesh.node('orders', { tags: { role: 'worker' }, services: [mesh.serve(Orders, { run })], workers })
+  ).client(Stock);
   return () => front.client(Orders).run(0, { timeoutMs });
 }
 
@@ -85,7 +92,8 @@ export async function payBesideMail({ callers, mailMs, arePools = false, seed = 
     await mesh.worker(name, mesh.serve(Pay, { run }), ...(name === 'c' ? [] : [mesh.serve(Mail)]));
   }
   const clients = [];
-  for (let id = 0; id < callers; id++) clients.push((arePools ? mesh.pool(`p${id}`) : await mesh.node(`n${id}`)).client(Pay));
+  for (let id = 0; id < callers; id++)
+    clients.push((arePools ? mesh.pool(`p${id}`) : await mesh.node(`n${id}`)).client(Pay));
   const pay = () => clients[Math.floor(callers * mesh.random.next())].run(100, { timeoutMs: 2_000 });
   const [, outcomes] = await mesh.offer(ms, [8, () => mail.run(mailMs)], [18, pay]);
   return {
@@ -96,6 +104,7 @@ export async function payBesideMail({ callers, mailMs, arePools = false, seed = 
         0.99,
       ),
     ),
-    largestShare: Math.max(...[...'abc'].map((name) => outcomes.filter(({ value }) => value === name).length)) / outcomes.length,
+    largestShare:
+      Math.max(...[...'abc'].map((name) => outcomes.filter(({ value }) => value === name).length)) / outcomes.length,
   };
 }

@@ -11,7 +11,8 @@ async function start({ seed = 1, by = 'timeout', workers = 2, slots = 2 }) {
   const nodes = [];
   for (let id = 0; id < workers; id++)
     nodes.push(await mesh.worker(`w${id}`, mesh.serve(Jobs, { capacity: slots, onBegin: (ms) => begun.push(ms) })));
-  const within = (ms, how = by) => (how === 'signal' ? { signal: mesh.abortAfter(Math.round(ms)), timeoutMs: 0 } : { timeoutMs: ms });
+  const within = (ms, how = by) =>
+    how === 'signal' ? { signal: mesh.abortAfter(Math.round(ms)), timeoutMs: 0 } : { timeoutMs: ms };
   return { mesh, jobs, begun, nodes, within };
 }
 
@@ -56,7 +57,9 @@ export async function batchAboveTimeout(options) {
 /** Calls of 40 loops are 12 times slower for 20 s. Returns the failed share of each 15 s after that. */
 export async function batchAfterSlowPeriod(options) {
   const { mesh, jobs, within } = await start(options);
-  const outcomes = await mesh.loops(40, 69_000, (at) => jobs.run(at > 4_000 && at < 24_000 ? 2_500 : 200, within(3_000)));
+  const outcomes = await mesh.loops(40, 69_000, (at) =>
+    jobs.run(at > 4_000 && at < 24_000 ? 2_500 : 200, within(3_000)),
+  );
   return [24_000, 39_000, 54_000].map((from) => failedShare(endedWithin(outcomes, from, from + 15_000)));
 }
 
@@ -72,7 +75,9 @@ export async function nestedBatchAfterSlowPeriod(options) {
   };
   const jobs = (await mesh.worker('orders', mesh.serve(Orders, { run }))).client(Jobs);
   const orders = mesh.pool('batch').client(Orders);
-  const outcomes = await mesh.loops(20, 40_000, (at) => orders.run(at > 4_000 && at < 10_000 ? 700 : 200, within(3_000)));
+  const outcomes = await mesh.loops(20, 40_000, (at) =>
+    orders.run(at > 4_000 && at < 10_000 ? 700 : 200, within(3_000)),
+  );
   return failedShare(endedWithin(outcomes, 20_000, 40_000));
 }
 
@@ -95,7 +100,11 @@ export async function besideCancellations(options) {
   const { mesh, jobs, begun, within } = await start(options);
   // The fraction of the request tells the calls apart.
   const steady = (id) => jobs.run(400 + id / 1e4, within(30_000));
-  const [outcomes] = await mesh.offer(60_000, [6, steady], [5, () => jobs.run(399, within(200 + 600 * mesh.random.next(), 'signal'))]);
+  const [outcomes] = await mesh.offer(
+    60_000,
+    [6, steady],
+    [5, () => jobs.run(399, within(200 + 600 * mesh.random.next(), 'signal'))],
+  );
   return { outOfOrder: outOfOrder(begun.filter((ms) => ms >= 400)), failed: failures(outcomes) };
 }
 

@@ -24,7 +24,8 @@ describe('the ledger of rooms', () => {
     });
 
   it('finds nothing wrong when a worker without callers returns from a cut of 50 s', async () => {
-    for (const seed of [1, 4]) assert.deepEqual((await absentWorker(seed, undefined, { minMs: 50_000, maxMs: 50_000 })).violations, {});
+    for (const seed of [1, 4])
+      assert.deepEqual((await absentWorker(seed, undefined, { minMs: 50_000, maxMs: 50_000 })).violations, {});
   });
 
   it('finds nothing wrong when the majority comes and goes while callers die, after a worker was replaced', async () => {
@@ -46,7 +47,12 @@ describe('the ledger of rooms', () => {
       },
     ],
     confess: [longFaults, KeyPeers, 'noteServed', () => {}],
-    fence: [longFaults, Handoff, 'handleView', (handleView, view, now) => handleView({ ...view, reach: 'majority' }, now)],
+    fence: [
+      longFaults,
+      Handoff,
+      'handleView',
+      (handleView, view, now) => handleView({ ...view, reach: 'majority' }, now),
+    ],
   };
   for (const [rule, [scenario, { prototype }, name, replacement]] of Object.entries(rules))
     it(`finds two owners or stale state without the rule ${rule}`, async (t) => {

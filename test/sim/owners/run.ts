@@ -4,7 +4,8 @@ import { measureChanges } from './scale.ts';
 import { faults, planned } from './scenarios.ts';
 
 const only = textOption('--only');
-if (![undefined, 'planned', 'faults', 'scale'].includes(only)) throw new Error(`Expected --only planned, faults or scale, got ${only}`);
+if (![undefined, 'planned', 'faults', 'scale'].includes(only))
+  throw new Error(`Expected --only planned, faults or scale, got ${only}`);
 const firstSeed = integerOption('--first-seed') ?? 1;
 const log = process.argv.includes('--trace') ? console.log : undefined;
 
@@ -21,7 +22,8 @@ for (const [name, scenario, defaultSeeds] of [
     for (const [rule, text] of Object.entries(violations)) console.log(`FAILED ${name} seed ${seed} ${rule}: ${text}`);
     total.writes += rooms.writes;
     if (Object.keys(violations).length > 0) total.failed++;
-    if (rooms.slowestMs > total.slowestMs) Object.assign(total, { slowestMs: Math.round(rooms.slowestMs), slowestSeed: seed });
+    if (rooms.slowestMs > total.slowestMs)
+      Object.assign(total, { slowestMs: Math.round(rooms.slowestMs), slowestSeed: seed });
   }
   console.log(
     `${name}, seeds ${firstSeed} to ${endSeed - 1}: ${total.failed} failed. ${total.writes} writes; the slowest waited ${total.slowestMs} ms, in seed ${total.slowestSeed}`,

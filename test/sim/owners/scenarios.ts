@@ -37,7 +37,10 @@ export async function planned(seed, log = () => {}) {
     const tasks = [];
     if (random() < 0.4) network.partition(['web'], ['g1', 'g2']);
     for (let step = 0; step < 7; step++) {
-      const kind = free.length === 0 ? 'join' : pick(['join', ...Object.keys(changes).filter((one) => one !== 'stop' || free.length > 1)]);
+      const kind =
+        free.length === 0
+          ? 'join'
+          : pick(['join', ...Object.keys(changes).filter((one) => one !== 'stop' || free.length > 1)]);
       const [nodeId] = kind === 'join' ? [`n${step}`] : free.splice(free.indexOf(pick(free)), 1);
       log(`${Math.round(rooms.now)} ms: ${kind} ${nodeId}`);
       tasks.push(changes[kind](nodeId, nodes.get(nodeId)).then(() => kind === 'stop' || free.push(nodeId)));
@@ -47,7 +50,10 @@ export async function planned(seed, log = () => {}) {
     await rooms.sleep(500);
     network.heal();
   };
-  return { rooms, violations: await play(change, { everyMs: 30, handlerMs: () => (random() < 0.7 ? 0 : random() ** 3 * 800) }) };
+  return {
+    rooms,
+    violations: await play(change, { everyMs: 30, handlerMs: () => (random() < 0.7 ? 0 : random() ** 3 * 800) }),
+  };
 }
 
 /** One fault of each kind in turn. */
@@ -86,9 +92,14 @@ export async function dyingCallers(seed, log = () => {}) {
   const workers = [...rooms.nodes.keys()].filter((nodeId) => nodeId.startsWith('w'));
   const callers = Array.from({ length: rooms.nodes.size + Math.floor(random() * 4) }, (_, index) => `c${index}`);
   await rooms.run(Promise.all(callers.map((nodeId) => rooms.node(nodeId))));
-  if (random() < 0.3) await rooms.run(rooms.worker('former').then(() => rooms.sleep(2_000))).then(() => rooms.kill('former', 'crash'));
+  if (random() < 0.3)
+    await rooms.run(rooms.worker('former').then(() => rooms.sleep(2_000))).then(() => rooms.kill('former', 'crash'));
   await rooms.network.advance(rooms.nodes.has('former') ? 20_000 : pick([1_000, 5_000]));
-  const [how, spreadMs, hasShutdown] = [pick(['kill', 'crash']), pick([0, 0, 500]), workers.length > 1 && random() < 0.4];
+  const [how, spreadMs, hasShutdown] = [
+    pick(['kill', 'crash']),
+    pick([0, 0, 500]),
+    workers.length > 1 && random() < 0.4,
+  ];
   const fault = async () => {
     log(`${Math.round(rooms.now)} ms: ${how} ${callers}, of ${[...rooms.nodes.keys()]}`);
     for (const nodeId of callers) await rooms.sleep(random() * spreadMs).then(() => rooms.kill(nodeId, how));
@@ -106,16 +117,26 @@ export async function dyingCallers(seed, log = () => {}) {
  */
 export async function crashLoop(seed, log = () => {}) {
   const { rooms, random, pick, play } = await begin(seed, { maxWorkers: 4 });
-  const [isWorker, how, liveMs, downMs] = [random() < 0.7, pick(['kill', 'crash']), pick([300, 1_000, 2_000]), pick([200, 1_000, 4_000])];
+  const [isWorker, how, liveMs, downMs] = [
+    random() < 0.7,
+    pick(['kill', 'crash']),
+    pick([300, 1_000, 2_000]),
+    pick([200, 1_000, 4_000]),
+  ];
   const nodeIds = Array.from({ length: 8 }, (_, round) => `loop-${round}`);
   const healthy = [...rooms.nodes.keys()].filter((nodeId) => nodeId.startsWith('w'));
   const keys = Array.from({ length: 200 }, (_, index) => `steady-${index}`);
   const steady = keys.filter((key) => healthy.includes(ownerAmong([...healthy, ...nodeIds], key))).slice(0, 8);
   const loop = async () => {
     for (const [round, nodeId] of nodeIds.entries()) {
-      log(`${Math.round(rooms.now)} ms: start ${isWorker ? 'worker' : 'caller'} ${nodeId} for ${liveMs} ms, beside ${healthy}`);
+      log(
+        `${Math.round(rooms.now)} ms: start ${isWorker ? 'worker' : 'caller'} ${nodeId} for ${liveMs} ms, beside ${healthy}`,
+      );
       const host = seed % 2 === 0 ? 'loop' : nodeId;
-      await rooms[isWorker ? 'worker' : 'node'](nodeId, { runtime: rooms.network.host(host), listen: `${host}:${round + 1}` });
+      await rooms[isWorker ? 'worker' : 'node'](nodeId, {
+        runtime: rooms.network.host(host),
+        listen: `${host}:${round + 1}`,
+      });
       await rooms.sleep(liveMs);
       rooms.kill(nodeId, how, host);
       await rooms.sleep(downMs);
@@ -164,7 +185,13 @@ async function begin(seed, { saveMs, minWorkers = 1, maxWorkers }) {
   for (const [index, key] of rooms.keys.entries()) void rooms.subscribe(key, clients[index % 3]);
   await rooms.network.advance(1_000);
   const play = async (change, { everyMs, handlerMs }) => {
-    await rooms.run(rooms.underLoad(change(), () => rooms.write(pick(rooms.keys), { client: pick(clients), ms: handlerMs() }), everyMs));
+    await rooms.run(
+      rooms.underLoad(
+        change(),
+        () => rooms.write(pick(rooms.keys), { client: pick(clients), ms: handlerMs() }),
+        everyMs,
+      ),
+    );
     return rooms.run(rooms.audit());
   };
   return { rooms, random, pick, play };

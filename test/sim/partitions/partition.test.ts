@@ -6,7 +6,8 @@ simulate('a partition shorter than the suspicion makes no node fail', 8, (seed) 
   const { simulation, groupA, groupB } = split(seed, 5, 5);
   simulation.run(3000);
   simulation.network.heal();
-  const isCalm = (): boolean => simulation.running().every((node) => node.nodes().every(({ state }) => state === 'alive'));
+  const isCalm = (): boolean =>
+    simulation.running().every((node) => node.nodes().every(({ state }) => state === 'alive'));
   simulation.runUntil(isCalm, { withinMs: 10_000, what: 'the end of all suspicions' });
   // Of many refutations in a row a node may miss the last one, until it exchanges views.
   simulation.runUntil(() => simulation.isConverged(), { withinMs: 40_000, everyMs: 100, what: 'one view' });
@@ -86,23 +87,27 @@ simulate('a cluster whose nodes are killed and replaced one by one under new nam
   for (const node of simulation.running()) assert.deepEqual(simulation.eventsOf(node.nodeId, 'partitionDetected'), []);
 });
 
-simulate('a partition longer than failed nodes are remembered is not called healed until it is, and heals without seeds', 2, (seed) => {
-  const settings = { profile: 'local', failedRetentionMs: 60_000, seedRejoinIntervalMs: 0 } as const;
-  const simulation = new ClusterSimulation({ seed, settings });
-  simulation.addNodes(8);
-  simulation.run(5000);
-  const ids = simulation.running().map((node) => node.nodeId);
-  const [groupA, groupB] = [ids.slice(0, 4), ids.slice(4)];
-  simulation.network.partition(groupA, groupB);
-  simulation.run(1_200_000);
-  for (const id of ids) {
-    assert.equal(simulation.eventsOf(id, 'partitionDetected').length, 1);
-    assert.deepEqual(simulation.eventsOf(id, 'partitionHealed'), []);
-  }
-  simulation.network.heal();
-  simulation.runUntil(() => simulation.isConverged(), { withinMs: 60_000, everyMs: 100, what: 'one view' });
-  for (const id of ids) assert.equal(simulation.eventsOf(id, 'partitionHealed').length, 1);
-});
+simulate(
+  'a partition longer than failed nodes are remembered is not called healed until it is, and heals without seeds',
+  2,
+  (seed) => {
+    const settings = { profile: 'local', failedRetentionMs: 60_000, seedRejoinIntervalMs: 0 } as const;
+    const simulation = new ClusterSimulation({ seed, settings });
+    simulation.addNodes(8);
+    simulation.run(5000);
+    const ids = simulation.running().map((node) => node.nodeId);
+    const [groupA, groupB] = [ids.slice(0, 4), ids.slice(4)];
+    simulation.network.partition(groupA, groupB);
+    simulation.run(1_200_000);
+    for (const id of ids) {
+      assert.equal(simulation.eventsOf(id, 'partitionDetected').length, 1);
+      assert.deepEqual(simulation.eventsOf(id, 'partitionHealed'), []);
+    }
+    simulation.network.heal();
+    simulation.runUntil(() => simulation.isConverged(), { withinMs: 60_000, everyMs: 100, what: 'one view' });
+    for (const id of ids) assert.equal(simulation.eventsOf(id, 'partitionHealed').length, 1);
+  },
+);
 
 // One of six hours is in the long form: npm run sim -- partitions --minutes 360.
 simulate('a partition of an hour heals too', 1, (seed) => {
@@ -147,7 +152,11 @@ simulate('two clusters with one name merge when a seed of the other is joined', 
   simulation.runUntil(() => simulation.isConverged(), { withinMs: 120_000, what: 'one view' });
 });
 
-function split(seed: number, sizeA: number, sizeB: number): { simulation: ClusterSimulation; groupA: string[]; groupB: string[] } {
+function split(
+  seed: number,
+  sizeA: number,
+  sizeB: number,
+): { simulation: ClusterSimulation; groupA: string[]; groupB: string[] } {
   const simulation = new ClusterSimulation({ seed });
   simulation.addNodes(sizeA + sizeB);
   simulation.run(5000 + ((seed * 377) % 2000));

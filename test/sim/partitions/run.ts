@@ -29,7 +29,9 @@ if (report('one view, after its end', 'viewMs') > 60_000) process.exitCode = 1;
 function report(what: string, key: keyof SplitTimes): number {
   const values = times.map((item) => item[key]);
   const p99 = percentile(values, 0.99);
-  console.log(`${what}: median ${seconds(percentile(values, 0.5))}, p99 ${seconds(p99)}, worst ${seconds(Math.max(...values))}`);
+  console.log(
+    `${what}: median ${seconds(percentile(values, 0.5))}, p99 ${seconds(p99)}, worst ${seconds(Math.max(...values))}`,
+  );
   return p99;
 }
 

@@ -46,7 +46,11 @@ export function lastAndHeal({ simulation, sides, cutMs }: Split, apartMs: number
   for (const side of sides) for (const node of side) checkApart(node, { simulation, side: side.length, size });
   simulation.network.heal();
   const healMs = simulation.nowMs;
-  const viewMs = simulation.runUntil(() => simulation.isConverged(), { withinMs: 180_000, everyMs: 100, what: 'one view' });
+  const viewMs = simulation.runUntil(() => simulation.isConverged(), {
+    withinMs: 180_000,
+    everyMs: 100,
+    what: 'one view',
+  });
   simulation.run(AFTERMATH_MS);
   const nodes = sides.flat();
   for (const node of nodes) {

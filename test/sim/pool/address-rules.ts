@@ -35,7 +35,14 @@ export function watchAttempts(history: History, caller: Process): Interceptor {
 export function checkAddress(history: History, { call, process }: Run): void {
   const { process: caller, nodeId, ownerOf } = call;
   if (nodeId === undefined && ownerOf === undefined) return;
-  checkDelivery(history, { caller, service: serviceOf(call), worker: process.name, chosen: [call.at, history.now], nodeId, ownerOf });
+  checkDelivery(history, {
+    caller,
+    service: serviceOf(call),
+    worker: process.name,
+    chosen: [call.at, history.now],
+    nodeId,
+    ownerOf,
+  });
 }
 
 function checkDelivery(history: History, { caller, service, worker, chosen, nodeId, ownerOf }: Delivery): void {
@@ -53,13 +60,16 @@ function checkDelivery(history: History, { caller, service, worker, chosen, node
   if (ownerOf === undefined) return;
   // microservices.md: "A key can have two owners while the views of callers differ." So only the caller's own view counts.
   const owners = views.map((view) => ownerIn(view, service, ownerOf));
-  if (!owners.includes(worker)) history.violate('address', `${text}, although the owner of ${ownerOf} was ${[...new Set(owners)]}`);
+  if (!owners.includes(worker))
+    history.violate('address', `${text}, although the owner of ${ownerOf} was ${[...new Set(owners)]}`);
 }
 
 /** Keeps `toldOwners` up to date, as a program does that drops the keys that it has lost. */
 export function followOwners({ pool, toldOwners }: Process): void {
   for (const service of KEYED_SERVICES)
-    pool!.workers.onOwnersChange(service, (ownerOf) => toldOwners.set(service, String(KEYS.map((key) => ownerOf(key)?.nodeId))));
+    pool!.workers.onOwnersChange(service, (ownerOf) =>
+      toldOwners.set(service, String(KEYS.map((key) => ownerOf(key)?.nodeId))),
+    );
 }
 
 /** Called at every sample. Compares the owners that each caller names with those that any caller has named for the same view. */
@@ -74,7 +84,10 @@ export async function checkOwners(history: History): Promise<void> {
         const first = history.ownersByView.get(question) ?? { name: process.name, owners };
         history.ownersByView.set(question, first);
         if (first.owners !== owners)
-          history.violate('oneOwner', `${first.name} names ${first.owners} and ${process.name} ${owners} for ${question}`);
+          history.violate(
+            'oneOwner',
+            `${first.name} names ${first.owners} and ${process.name} ${owners} for ${question}`,
+          );
       }
     }
   }
@@ -97,9 +110,11 @@ export function checkOutcomes(history: History, call: Call): void {
   if (!views.some((view) => String(workersWith(view, serviceOf(call))) === String(names)))
     history.violate('broadcast', `has outcomes of [${names}], and its caller saw ${views.at(-1)?.text}`, call);
   const ranAt = call.runs.map(({ process }) => process.name);
-  for (const name of ranAt) if (!names.includes(name)) history.violate('broadcast', `ran at ${name} without an outcome`, call);
+  for (const name of ranAt)
+    if (!names.includes(name)) history.violate('broadcast', `ran at ${name} without an outcome`, call);
   for (const { nodeId, error } of call.parts)
-    if (error === undefined && !ranAt.includes(nodeId)) history.violate('broadcast', `succeeded at ${nodeId} without running there`, call);
+    if (error === undefined && !ranAt.includes(nodeId))
+      history.violate('broadcast', `succeeded at ${nodeId} without running there`, call);
 }
 
 /** Whether the call may go to this worker, and could do so all the time between `from` and `to`. */

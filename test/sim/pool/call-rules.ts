@@ -38,11 +38,13 @@ function partsOf(call: Call): Call[] {
 
 function checkRuns(history: History, call: Call): void {
   const places = call.runs.map(({ process }) => (call.kind === 'all' ? process : process.plan.tier));
-  if (!call.idempotent && !call.resume && new Set(places).size < places.length) history.violate('atMostOnce', whereItRan(call), call);
+  if (!call.idempotent && !call.resume && new Set(places).size < places.length)
+    history.violate('atMostOnce', whereItRan(call), call);
   // A planned failure is always at the same item, so no run gets further. retries.md: "A graceful restart counts for none of these."
   const failures = call.runs.filter((run) => run.hasFailed && run.endedAt + 1_000 < run.process.closingAt).length;
   // A front makes its own attempts for each of the caller's.
-  if (failures > MAX_FAILURES * (call.viaFront ? 3 : 1)) history.violate('boundedRuns', `failed ${failures} times at the same item`, call);
+  if (failures > MAX_FAILURES * (call.viaFront ? 3 : 1))
+    history.violate('boundedRuns', `failed ${failures} times at the same item`, call);
 }
 
 /** Five, and the two retries of the last resumption. */
@@ -62,7 +64,9 @@ function checkSignals(history: History, call: Call): void {
 
 function checkDeadline(history: History, call: Call): void {
   // A caller cannot see the end while it is frozen, or busy with an item.
-  const thaws = history.faults.filter(({ kind, process }) => kind === 'freeze' && process === call.process).map(({ until }) => until);
+  const thaws = history.faults
+    .filter(({ kind, process }) => kind === 'freeze' && process === call.process)
+    .map(({ until }) => until);
   const lateMs = call.endedAt - Math.max(dueAt(call), call.lastReadAt, ...thaws);
   if (lateMs > 50) history.violate('deadline', `ended ${Math.round(lateMs)} ms late`, call);
 }
@@ -71,14 +75,20 @@ function checkError(history: History, call: Call): void {
   const { error, runs } = call;
   for (const outcome of call.outcomes ?? []) {
     const hasRun = runs.some((run) => run.process.name === outcome.worker.nodeId);
-    if (hasRun && 'error' in outcome && outcome.error?.notTaken) history.violate('notTaken', outcome.error.message, call);
+    if (hasRun && 'error' in outcome && outcome.error?.notTaken)
+      history.violate('notTaken', outcome.error.message, call);
   }
   if (error === undefined) return;
   if (!(error instanceof RpcError)) return history.violate('errorClass', String(error), call);
   const text = `${error.code} ${error.message}; ${whereItRan(call)}`;
   if (error.notTaken && runs.length > 0) history.violate('notTaken', text, call);
   // internals/routing.md: a call that has waited in vain for the worker that it names "fails with an error that names it".
-  if (call.nodeId !== undefined && error.notTaken && error.code === 'UNAVAILABLE' && !error.message.includes(call.nodeId))
+  if (
+    call.nodeId !== undefined &&
+    error.notTaken &&
+    error.code === 'UNAVAILABLE' &&
+    !error.message.includes(call.nodeId)
+  )
     history.violate('address', `its error does not name ${call.nodeId}: ${text}`, call);
   const faults = history.faultsFor(call, call.at, call.endedAt);
   if (!mayFail(history, call, error)) history.violate(ruleAgainstFailure(call, faults), text, call);
@@ -94,7 +104,8 @@ function ruleAgainstFailure(call: Call, faults: readonly Fault[]): Rule {
 /** From when the call is owed a second worker, because its first one has been declared failed for certain. */
 export function secondWorkerDueAt(history: History, call: Call): number {
   const fault = lossOfWorker(history, call);
-  if (fault === undefined || !isSilent(fault) || !call.idempotent || !canResend(call) || call.withoutWorkerMs > 0) return NEVER;
+  if (fault === undefined || !isSilent(fault) || !call.idempotent || !canResend(call) || call.withoutWorkerMs > 0)
+    return NEVER;
   // internals/routing.md: "A call with an address is retried only at its worker". A key gets a new owner, but a name does not.
   if (call.nodeId !== undefined) return NEVER;
   // retries.md: "A stream of responses is retried until its first item."
@@ -108,9 +119,18 @@ function checkSecondWorker(history: History, call: Call): void {
   if (movedAt <= owedAt) return;
   const overtakers = [...history.calls.values()].filter((other) => {
     const ranAt = other.runs[0]?.startedAt ?? NEVER;
-    const sharesQueue = other.process === call.process && other.kind !== 'all' && sharesWorkers(history, [call, other], [owedAt, movedAt]);
+    const sharesQueue =
+      other.process === call.process &&
+      other.kind !== 'all' &&
+      sharesWorkers(history, [call, other], [owedAt, movedAt]);
     // workers.md: "Calls with a higher `priority` go first".
-    return sharesQueue && (other.priority ?? 0) <= (call.priority ?? 0) && other.at > call.at && ranAt > owedAt && ranAt < movedAt;
+    return (
+      sharesQueue &&
+      (other.priority ?? 0) <= (call.priority ?? 0) &&
+      other.at > call.at &&
+      ranAt > owedAt &&
+      ranAt < movedAt
+    );
   });
   if (overtakers.length >= 2)
     history.violate('secondWorker', `stayed at a failed worker while ${overtakers.length} younger calls ran`, call);

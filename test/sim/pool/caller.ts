@@ -25,7 +25,9 @@ export function beginCall(history: History, process: Process, planned: PlannedCa
     call.error = error;
     call.endedAt = history.now;
     const outcome =
-      error instanceof RpcError ? `${error.code} notTaken=${error.notTaken} ${error.message} ${JSON.stringify(error.attempts)}` : error;
+      error instanceof RpcError
+        ? `${error.code} notTaken=${error.notTaken} ${error.message} ${JSON.stringify(error.attempts)}`
+        : error;
     history.trace(`call ${call.id} ends: ${outcome ?? 'ok'}`);
   }
   history.calls.set(call.id, call);
@@ -59,7 +61,11 @@ async function makeCall(history: History, call: Call): Promise<void> {
   const parameters = [request, source, { ...options, ...resumeOptions(call) }];
   if (call.broadcasts) return readOutcomes(history, call, invoke(process, call, parameters));
   if (streamsResponses(call)) return readResponses(history, call, invoke(process, call, parameters));
-  checkMessage(history, await invoke<Promise<Message>>(process, call, parameters), createMessage(id, 0, call.responseBytes));
+  checkMessage(
+    history,
+    await invoke<Promise<Message>>(process, call, parameters),
+    createMessage(id, 0, call.responseBytes),
+  );
 }
 
 async function readResponses(history: History, call: Call, responses: AsyncGenerator<Message, void>): Promise<void> {
@@ -78,14 +84,20 @@ async function readResponses(history: History, call: Call, responses: AsyncGener
 
 type Outcome = WorkerOutcome<Message>;
 
-async function readOutcomes(history: History, call: Call, result: Promise<Outcome[]> | AsyncGenerator<Outcome, void>): Promise<void> {
+async function readOutcomes(
+  history: History,
+  call: Call,
+  result: Promise<Outcome[]> | AsyncGenerator<Outcome, void>,
+): Promise<void> {
   const parts: Part[] = [];
   call.parts = parts;
   const isStream = Symbol.asyncIterator in result;
   const hasLeft = isStream ? planLeaving(call, result) : () => false;
   for await (const outcome of isStream ? result : await result) {
     const { nodeId } = outcome.worker;
-    history.trace(`call ${call.id} gets from ${nodeId}: ${outcome.ok ? `item ${outcome.value.index}` : outcome.error.message}`);
+    history.trace(
+      `call ${call.id} gets from ${nodeId}: ${outcome.ok ? `item ${outcome.value.index}` : outcome.error.message}`,
+    );
     // Only the items of a stream continue a part. Any other outcome of the same worker is one too many.
     const open = isStream ? parts.find((part) => part.nodeId === nodeId && part.error === undefined) : undefined;
     const part: Part = open ?? { nodeId, received: 0, firstItemAt: NEVER };
@@ -100,7 +112,8 @@ async function readOutcomes(history: History, call: Call, result: Promise<Outcom
   }
   call.isComplete = !hasLeft();
   if (!isStream || hasLeft()) return;
-  for (const { error, received } of parts) if (error === undefined) checkLength(history, call, { side: 'response', items: received });
+  for (const { error, received } of parts)
+    if (error === undefined) checkLength(history, call, { side: 'response', items: received });
 }
 
 /** Ends the stream at the call's `leaveMs`. Returns a function that tells whether that has happened. */
@@ -125,7 +138,8 @@ function resumeOptions(call: Call): object {
     return request;
   }
   if (call.resume === 'resume') return { resume: (request: object, last: Message) => rest(request, last.index + 1) };
-  if (call.resume === 'resumeFrom') return { resumeFrom: (request: object, items: Message[]) => rest(request, items.length) };
+  if (call.resume === 'resumeFrom')
+    return { resumeFrom: (request: object, items: Message[]) => rest(request, items.length) };
   return call.resume === 'fromStart' ? { resume: restart } : {};
 }
 

@@ -31,7 +31,11 @@ interface Handlers {
   produce(input: Input): AsyncIterable<Message>;
 }
 
-const message: z.ZodType<Message, Message> = z.object({ id: z.number(), index: z.number(), padding: z.instanceof(Uint8Array) });
+const message: z.ZodType<Message, Message> = z.object({
+  id: z.number(),
+  index: z.number(),
+  padding: z.instanceof(Uint8Array),
+});
 const METHODS = {
   unary: { input: message, output: message },
   batch: { input: message, output: message },
@@ -99,7 +103,12 @@ export function createItem(call: Call, side: 'request' | 'response', index: numb
 }
 
 export function checkMessage(history: History, actual: Message, expected: Message): void {
-  if (actual.id === expected.id && actual.index === expected.index && Buffer.compare(actual.padding, expected.padding) === 0) return;
+  if (
+    actual.id === expected.id &&
+    actual.index === expected.index &&
+    Buffer.compare(actual.padding, expected.padding) === 0
+  )
+    return;
   const text = `expected the bytes of item ${expected.index}, got item ${actual.index} of call ${actual.id}`;
   history.violate('order', text, history.calls.get(expected.id));
 }

@@ -39,7 +39,16 @@ export function mayFail(history: History, call: Call, error: RpcError): boolean 
   return [error, ...passedOn].some(isExcused);
 }
 
-const EXCUSES = [failsByItself, wasShed, ranOutOfTime, outlivedCaller, hadNoWorker, missedBroadcast, hadOnlyBadWorkers, hadNoRetryLeft];
+const EXCUSES = [
+  failsByItself,
+  wasShed,
+  ranOutOfTime,
+  outlivedCaller,
+  hadNoWorker,
+  missedBroadcast,
+  hadOnlyBadWorkers,
+  hadNoRetryLeft,
+];
 
 function* failsByItself({ call }: FailedCall): Codes {
   // failures.md: "fails with that error".
@@ -92,14 +101,21 @@ function* hadNoWorker(failed: FailedCall): Codes {
   if (call.withoutWorkerMs > 0 && call.process.closingAt < call.endedAt) yield 'UNAVAILABLE';
   // failures.md: "A caller that is frozen or cut off for over five seconds loses all its workers at once, so any of its calls can fail."
   const isCaller = ({ name, plan }: Process): boolean => name === call.process.name || plan.tier === 'front';
-  if (faults.some(({ kind, process, at, until }) => isCaller(process) && (kind === 'freeze' || kind === 'cut') && until - at > 5_000))
+  if (
+    faults.some(
+      ({ kind, process, at, until }) =>
+        isCaller(process) && (kind === 'freeze' || kind === 'cut') && until - at > 5_000,
+    )
+  )
     yield 'UNAVAILABLE';
 }
 
 /** microservices.md: "Calls wait for an owner that is full, suspect or unreachable, until it is declared failed or their deadline passes." */
 function hadOwner(call: Call): boolean {
   if (call.ownerOf === undefined) return false;
-  return viewsBetween(call.process, call.endedAt, call.endedAt).every((view) => readyWorkersWith(view, serviceOf(call)).length > 0);
+  return viewsBetween(call.process, call.endedAt, call.endedAt).every(
+    (view) => readyWorkersWith(view, serviceOf(call)).length > 0,
+  );
 }
 
 function* noWorkerCodes({ call, hasMailers }: FailedCall): Codes {
@@ -113,14 +129,19 @@ function* noWorkerCodes({ call, hasMailers }: FailedCall): Codes {
 function* missedBroadcast({ call, error, tried, faults }: FailedCall): Codes {
   const { nodeId, process, at, endedAt } = call;
   if (!call.broadcasts || nodeId === undefined) return;
-  const seemedAway = viewsBetween(process, at, endedAt).some((view) => !readyWorkersWith(view, serviceOf(call)).includes(nodeId));
+  const seemedAway = viewsBetween(process, at, endedAt).some(
+    (view) => !readyWorkersWith(view, serviceOf(call)).includes(nodeId),
+  );
   // The worker itself knows before gossip tells the caller.
   const hasRefused = error.message.includes('NOT_SERVING') && tried.some(({ readyAt }) => readyAt > at);
   const hasStopped = tried.some(({ closingAt, closedAt }) => closingAt <= endedAt && closedAt + STALE_VIEW_MS >= at);
-  const wasUnreachable = faults.some((fault) => fault.kind !== 'sick' && fault.kind !== 'stuck' && !isBriefFreeze(fault));
+  const wasUnreachable = faults.some(
+    (fault) => fault.kind !== 'sick' && fault.kind !== 'stuck' && !isBriefFreeze(fault),
+  );
   if (seemedAway || hasRefused || hasStopped || wasUnreachable) yield 'UNAVAILABLE';
   // internals/routing.md: "A worker that has no service yet is tried for any call." The worker has restarted under the broadcast.
-  if (seemedAway && tried.some(({ beganWithoutService, readyAt }) => beganWithoutService && readyAt > at)) yield 'UNIMPLEMENTED';
+  if (seemedAway && tried.some(({ beganWithoutService, readyAt }) => beganWithoutService && readyAt > at))
+    yield 'UNIMPLEMENTED';
 }
 
 /** For how long a caller may still count a worker that has left. */
@@ -137,9 +158,11 @@ function* hadOnlyBadWorkers({ call, error, tried, faults }: FailedCall): Codes {
   // internals/routing.md: "a caller makes at most 100 in any 10 seconds".
   if (sickRuns > 0 && error.message.includes('too many calls are being retried')) yield 'UNAVAILABLE';
   // retries.md: "The stream fails ... after five failures without progress".
-  if (call.itemTimeoutMs !== undefined && call.runs.length >= 5 && faults.some(({ kind }) => kind === 'stuck')) yield 'DEADLINE_EXCEEDED';
+  if (call.itemTimeoutMs !== undefined && call.runs.length >= 5 && faults.some(({ kind }) => kind === 'stuck'))
+    yield 'DEADLINE_EXCEEDED';
   // membership.md: a read-only node "refuses methods that are not marked `@safe`, with `UNAVAILABLE`".
-  if (error.message.includes('read-only') && tried.some(({ readOnlyUntil }) => readOnlyUntil > call.at)) yield 'UNAVAILABLE';
+  if (error.message.includes('read-only') && tried.some(({ readOnlyUntil }) => readOnlyUntil > call.at))
+    yield 'UNAVAILABLE';
 }
 
 function* hadNoRetryLeft({ call, error, tried, faults }: FailedCall): Codes {
@@ -149,7 +172,9 @@ function* hadNoRetryLeft({ call, error, tried, faults }: FailedCall): Codes {
     return endsCallsAt <= call.endedAt && closedAt >= call.at - 200;
   });
   const harmful = faults.filter((fault) => !isBriefFreeze(fault));
-  const hasHandlerFailed = call.runs.some(({ hasFailed }) => hasFailed || call.handler === 'throws' || call.badItem === 'response');
+  const hasHandlerFailed = call.runs.some(
+    ({ hasFailed }) => hasFailed || call.handler === 'throws' || call.badItem === 'response',
+  );
   // A front reports the shutdown of its worker as an error of its own.
   const troubles = harmful.length + Number(hasHandlerFailed) + Number(wasCutShort && call.viaFront === true);
   // retries.md: "two workers crashed with it | it fails".

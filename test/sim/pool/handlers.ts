@@ -1,7 +1,16 @@
 import { Readable } from 'node:stream';
 import { batched, type CallContext, metadataText, RpcError, type ServiceRegistration } from '../../../src/index.ts';
 import { checkAddress } from './address-rules.ts';
-import { checkLength, checkMessage, createItem, createMessage, type Input, implement, invoke, type Message } from './contract.ts';
+import {
+  checkLength,
+  checkMessage,
+  createItem,
+  createMessage,
+  type Input,
+  implement,
+  invoke,
+  type Message,
+} from './contract.ts';
 import { type Call, type History, NEVER, type Process, type Run } from './history.ts';
 import { AMPLE_MS, streamsResponses } from './plan.ts';
 import { checkReadiness } from './routing-rules.ts';
@@ -25,7 +34,9 @@ export class PlannedHandlers {
     return implement(tier, {
       respond: (input) => this.#respond(input),
       produce: (input) =>
-        returnsNodeStream && !input.items ? Readable.from(this.#produce(input), { highWaterMark: 1 }) : this.#produce(input),
+        returnsNodeStream && !input.items
+          ? Readable.from(this.#produce(input), { highWaterMark: 1 })
+          : this.#produce(input),
     });
   }
 
@@ -107,7 +118,11 @@ export class PlannedHandlers {
     // A handler that misbehaves does so in the middle of its stream.
     if (streamsResponses(call) && index !== Math.floor(call.items / 2)) return;
     if (call.handler === 'throws' || call.runs.length > ENDLESS_RUNS) throw new Error('a bug in the handler');
-    if (call.handler === undefined || (call.handler === 'unavailableOnce' && call.runs.some(({ hasFailed }) => hasFailed))) return;
+    if (
+      call.handler === undefined ||
+      (call.handler === 'unavailableOnce' && call.runs.some(({ hasFailed }) => hasFailed))
+    )
+      return;
     run.hasFailed = true;
     if (call.handler === 'hangs') await machine.sleep(10 * AMPLE_MS, context.signal);
     throw new RpcError('UNAVAILABLE', 'the storage is down');
@@ -118,10 +133,19 @@ export class PlannedHandlers {
     const history = this.#history;
     const process = this.#process;
     const call = history.calls.get(request?.id ?? Number(metadataText(context.metadata, 'id')))!;
-    if (request) checkMessage(history, request, createMessage(call.id, request.index, items ? undefined : call.requestBytes));
+    if (request)
+      checkMessage(history, request, createMessage(call.id, request.index, items ? undefined : call.requestBytes));
     if (call.hasMetadata) context.setResponseMetadata({ by: process.name });
     const abortedAt = context.signal.aborted ? history.now : NEVER;
-    const run: Run = { process, call, startedAt: history.now, abortedAt, endedAt: NEVER, hasFailed: false, wasSick: false };
+    const run: Run = {
+      process,
+      call,
+      startedAt: history.now,
+      abortedAt,
+      endedAt: NEVER,
+      hasFailed: false,
+      wasSick: false,
+    };
     context.signal.addEventListener('abort', () => {
       run.abortedAt = history.now;
     });

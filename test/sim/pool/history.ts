@@ -71,7 +71,9 @@ export class History {
 function isForeign({ name, plan, beganWithoutService }: Process, call: Call): boolean {
   if (call.kind === 'all' || name === call.process.name) return false;
   // internals/routing.md: "A worker that has no service yet is tried for any call."
-  return call.toMailer ? plan.tier === 'worker' || plan.tier === 'front' : plan.tier === 'mailer' && !beganWithoutService;
+  return call.toMailer
+    ? plan.tier === 'worker' || plan.tier === 'front'
+    : plan.tier === 'mailer' && !beganWithoutService;
 }
 
 /** The time of what has not happened yet. */

@@ -35,7 +35,9 @@ class FeedCluster {
 
   async join(nodeId: string, options = {}) {
     const runtime = this.network.host(nodeId);
-    const node = await this.network.run(joinCluster({ nodeId, listen: `${nodeId}:1`, seeds: ['g:1'], runtime, ...options }));
+    const node = await this.network.run(
+      joinCluster({ nodeId, listen: `${nodeId}:1`, seeds: ['g:1'], runtime, ...options }),
+    );
     this.nodes.set(nodeId, node);
     return node;
   }
@@ -236,7 +238,9 @@ describe('a stream with @ownerOf whose caller hears late of a restart', () => {
     const { cluster } = feeds.nodes.get('g');
     const delayed = (listener) => (event) => feeds.network.clock.schedule(3_000, () => listener(event));
     const subscribe = (listener, options) => cluster.subscribe(delayed(listener), options);
-    const workers = new ClusterClient(new WorkerRegistry({ nodes: () => cluster.nodes(), subscribe, poolHost: cluster.poolHost }));
+    const workers = new ClusterClient(
+      new WorkerRegistry({ nodes: () => cluster.nodes(), subscribe, poolHost: cluster.poolHost }),
+    );
     feeds.caller = { workers, client: (service) => service.client(workers.channel()) };
     const subscriber = await feeds.subscribe('a', RESUME);
     feeds.network.kill('a');

@@ -46,7 +46,10 @@ export class Machine {
     return {
       name: transport.name,
       listen: (options) =>
-        transport.listen({ ...options, onConnection: (accepted) => options.onConnection(this.#delayConnection(accepted)) }),
+        transport.listen({
+          ...options,
+          onConnection: (accepted) => options.onConnection(this.#delayConnection(accepted)),
+        }),
       connect: async (...parameters) => this.#delayConnection(await transport.connect(...parameters)),
     };
   }

@@ -22,7 +22,8 @@ export interface PlayOptions {
 export async function play(plan: Plan, { log, errors }: PlayOptions = {}): Promise<History> {
   const world = new World(plan, log);
   const { history, network } = world;
-  const onError = (error: unknown): void => history.violate('uncaught', String(error instanceof Error ? error.stack : error));
+  const onError = (error: unknown): void =>
+    history.violate('uncaught', String(error instanceof Error ? error.stack : error));
   errors?.on('uncaughtException', onError).on('unhandledRejection', onError);
   try {
     await playCalls(world, plan);
@@ -49,7 +50,8 @@ export async function playCalls(world: World, plan: Plan): Promise<void> {
   history.begin();
   const hasOwners = plan.calls.some(({ ownerOf }) => ownerOf !== undefined);
   let pending = plan.faults.length + plan.calls.length;
-  for (const fault of plan.faults) network.clock.schedule(fault.at, () => void world.inject(fault).finally(() => pending--));
+  for (const fault of plan.faults)
+    network.clock.schedule(fault.at, () => void world.inject(fault).finally(() => pending--));
   for (const call of plan.calls)
     network.clock.schedule(call.at, () => {
       const process = world.find(call.by);

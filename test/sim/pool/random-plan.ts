@@ -15,7 +15,11 @@ import {
 export function randomPlan(seed: number): Plan {
   const dice = new Dice(seed);
   const latencyMs = dice.pick(1, 1, 5, 25);
-  const network = { latencyMs, jitterMs: dice.maybe('jitter', 1, latencyMs), laneDelayMs: dice.maybe('lanes', 1, dice.pick(3, 30)) };
+  const network = {
+    latencyMs,
+    jitterMs: dice.maybe('jitter', 1, latencyMs),
+    laneDelayMs: dice.maybe('lanes', 1, dice.pick(3, 30)),
+  };
   const scene: Scene = {
     dice,
     latencyMs,
@@ -82,10 +86,19 @@ function drawMailerFault({ dice, spanMs }: Scene, { name }: PlannedNode): Planne
   const fault = { at: dice.between(0, spanMs), node: name };
   const kind = dice.pick('close', 'kill', 'kill', 'vanish', 'freeze', 'cut', 'sick');
   if (kind === 'freeze' || kind === 'cut' || kind === 'sick') return { ...fault, kind, forMs: dice.pick(3_000, 9_000) };
-  return { ...fault, kind, restartMs: dice.pick(undefined, 100, 100, 3_000), loadMs: dice.pick(undefined, 2_000, 2_000) };
+  return {
+    ...fault,
+    kind,
+    restartMs: dice.pick(undefined, 100, 100, 3_000),
+    loadMs: dice.pick(undefined, 2_000, 2_000),
+  };
 }
 
-function drawAddress(dice: Dice, planned: PlannedCall, { workers, mailers }: Record<'workers' | 'mailers', PlannedNode[]>): PlannedCall {
+function drawAddress(
+  dice: Dice,
+  planned: PlannedCall,
+  { workers, mailers }: Record<'workers' | 'mailers', PlannedNode[]>,
+): PlannedCall {
   const toMailer = dice.flag('mailers', 0.15);
   const call = { ...planned, toMailer, by: dice.maybe('peers', 0.25, dice.pick(...workers).name) ?? planned.by };
   if (dice.flag('broadcasts', 0.12))
@@ -134,7 +147,9 @@ function drawCrowd({ dice, callers }: Scene): Story {
       { name: 'w1', tier: 'worker' },
       { ...callers[0]!, maxWaitingCalls: undefined },
     ],
-    faults: [{ at: dice.between(0, 1_000), kind: dice.pick('kill', 'kill', 'vanish', 'close'), node: 'w0', graceMs: 0 }],
+    faults: [
+      { at: dice.between(0, 1_000), kind: dice.pick('kill', 'kill', 'vanish', 'close'), node: 'w0', graceMs: 0 },
+    ],
     calls: times(450, (id) => ({ id, kind: 'unary', by: 'c0', at: 0, items: 1, workMs: 1_000, idempotent: true })),
   };
 }
@@ -149,8 +164,15 @@ function drawLongQueue(scene: Scene): Story {
     maxCalls: undefined,
   }));
   const common = { by: 'c0', items: 1, workMs: 1_000 };
-  const first = times(8, (id) => ({ ...drawCall(scene, { id, kind: dice.pick(...KINDS), at: 0 }), ...common, idempotent: true }));
-  const later = times(dice.pick(0, 20, 20), (index): PlannedCall => ({ id: 8 + index, kind: 'unary', at: 600 + index, ...common }));
+  const first = times(8, (id) => ({
+    ...drawCall(scene, { id, kind: dice.pick(...KINDS), at: 0 }),
+    ...common,
+    idempotent: true,
+  }));
+  const later = times(
+    dice.pick(0, 20, 20),
+    (index): PlannedCall => ({ id: 8 + index, kind: 'unary', at: 600 + index, ...common }),
+  );
   return {
     nodes: [...workers, { ...callers[0]!, maxWaitingCalls: undefined }],
     faults: [{ at: 800, kind: dice.pick('freeze', 'freeze', 'vanish', 'cut'), node: 'w0', forMs: 25_000 }],
@@ -174,7 +196,9 @@ function drawRefusedRetry(scene: Scene): Story {
 function drawTwoCrashes(scene: Scene): Story {
   const { dice, callers } = scene;
   const workers = times(3, (index): PlannedNode => ({ name: `w${index}`, tier: 'worker' }));
-  const calls = times(12, (id) => drawCall(scene, { id, kind: dice.pick('unary', 'download', 'upload', 'duplex'), at: 0 }));
+  const calls = times(12, (id) =>
+    drawCall(scene, { id, kind: dice.pick('unary', 'download', 'upload', 'duplex'), at: 0 }),
+  );
   return {
     nodes: [...workers, ...callers],
     faults: times(2, (index) => ({ at: 800 + index * 1_700, kind: 'kill', node: `w${index}` })),
@@ -243,15 +267,19 @@ function drawGracefulFaults(scene: Scene): PlannedFault[] {
     hasNewName: dice.chance(0.5),
     loadMs: dice.maybe('readiness', 0.7, 2_000),
   });
-  if (dice.has('readiness') && dice.chance(0.4)) return [{ at, kind: 'unready', node: worker, forMs: dice.pick(10, 500, 4_000, 9_000) }];
-  if (dice.has('readOnly') && dice.chance(0.3)) return [{ at, kind: 'readOnly', node: worker, forMs: dice.pick(500, 4_000, 15_000) }];
-  if (dice.has('resize') && dice.chance(0.5)) return [{ at, kind: 'resize', node: worker, newCapacity: dice.between(1, 4) }];
+  if (dice.has('readiness') && dice.chance(0.4))
+    return [{ at, kind: 'unready', node: worker, forMs: dice.pick(10, 500, 4_000, 9_000) }];
+  if (dice.has('readOnly') && dice.chance(0.3))
+    return [{ at, kind: 'readOnly', node: worker, forMs: dice.pick(500, 4_000, 15_000) }];
+  if (dice.has('resize') && dice.chance(0.5))
+    return [{ at, kind: 'resize', node: worker, newCapacity: dice.between(1, 4) }];
   if (dice.has('overlap') && dice.chance(0.5)) return [{ at, kind: 'overlap', node }];
   if (dice.has('retag') && dice.chance(0.3)) return [{ at, kind: 'retag', node: worker, forMs: dice.pick(300, 3_000) }];
   const scalesToZero = dice.chance(0.15);
   if (scalesToZero) return workers.map(({ name }) => ({ at, kind: 'close', node: name, ...restart() }));
   const isRollingUpdate = dice.chance(0.3);
-  if (isRollingUpdate) return workers.map(({ name }, index) => ({ at: at + index * 1_500, kind: 'replace', node: name }));
+  if (isRollingUpdate)
+    return workers.map(({ name }, index) => ({ at: at + index * 1_500, kind: 'replace', node: name }));
   return [{ at, kind: 'close', node, ...restart(), graceMs: dice.chance(0.25) ? dice.pick(0, 200, 2_000) : undefined }];
 }
 
@@ -259,7 +287,12 @@ function drawHardFault(scene: Scene): PlannedFault {
   const { dice, workers, callers } = scene;
   const at = dice.between(0, scene.spanMs);
   if (dice.chance(0.25))
-    return { at, kind: dice.pick('sick', 'sick', 'stuck'), node: dice.pick(...workers).name, forMs: dice.pick(3_000, 25_000) };
+    return {
+      at,
+      kind: dice.pick('sick', 'sick', 'stuck'),
+      node: dice.pick(...workers).name,
+      forMs: dice.pick(3_000, 25_000),
+    };
   const node = dice.pick(...nodesOf(scene), ...workers).name;
   const kind = dice.pick('kill', 'kill', 'vanish', 'freeze', 'cut', 'cut');
   if (kind === 'kill' || kind === 'vanish')
@@ -276,9 +309,13 @@ function drawCalls(scene: Scene, faults: readonly PlannedFault[]): PlannedCall[]
   function drawStart(): number {
     // These calls wake a pool that has become idle.
     if (dice.has('shortIdle') && dice.chance(0.1)) return spanMs + dice.between(1_000, 6_000);
-    if (faults.length === 0 || dice.chance(0.4)) return dice.maybe('bursts', 0.8, dice.pick(...bursts)) ?? dice.between(0, spanMs);
+    if (faults.length === 0 || dice.chance(0.4))
+      return dice.maybe('bursts', 0.8, dice.pick(...bursts)) ?? dice.between(0, spanMs);
     // Most calls begin within a few round trips of a fault, or are in their middle then.
-    return Math.max(0, dice.pick(...faults).at + dice.between(-8, 8) * latencyMs - dice.pick(0, dice.between(0, 4 * usualMs)));
+    return Math.max(
+      0,
+      dice.pick(...faults).at + dice.between(-8, 8) * latencyMs - dice.pick(0, dice.between(0, 4 * usualMs)),
+    );
   }
   return times(dice.pick(8, 25, 40, 60), (id) => ({
     ...drawCall(scene, { id, kind: dice.pick(...kinds), at: drawStart() }),
@@ -309,7 +346,9 @@ function drawCall(scene: Scene, start: Pick<PlannedCall, 'id' | 'kind' | 'at'>):
     hasMetadata: dice.flag('metadata', 0.5),
     cleanUpMs: dice.maybe('cleanUp', 0.7, 150),
     ignoresSignal: dice.flag('ignoresSignal', 0.3),
-    handler: dice.maybe('throws', 0.15, dice.pick('throws', 'unavailable', 'unavailableOnce')) ?? dice.maybe('hangs', 0.08, 'hangs'),
+    handler:
+      dice.maybe('throws', 0.15, dice.pick('throws', 'unavailable', 'unavailableOnce')) ??
+      dice.maybe('hangs', 0.08, 'hangs'),
     badItem: dice.maybe('badItem', 0.1, dice.pick('request', 'response')),
     ...(streamsRequests(call) && {
       source: dice.pick(undefined, 'function', 'generator', 'node', 'web'),
@@ -379,4 +418,14 @@ function times<T>(count: number, create: (index: number) => T): T[] {
   return Array.from({ length: count }, (_, index) => create(index));
 }
 
-const KINDS = ['unary', 'batch', 'download', 'download', 'upload', 'bareUpload', 'duplex', 'bareDuplex', 'all'] as const;
+const KINDS = [
+  'unary',
+  'batch',
+  'download',
+  'download',
+  'upload',
+  'bareUpload',
+  'duplex',
+  'bareDuplex',
+  'all',
+] as const;

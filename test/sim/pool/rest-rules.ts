@@ -34,17 +34,21 @@ function* leftovers(history: History): Findings {
 }
 
 /** Without `rpcnet_client_waiting_calls`, which also counts the membership's attempts to reach failed nodes. */
-const GAUGES_ABOVE_ZERO = /^rpcnet_\w*(active_calls|service_waiting_calls|demand|used_slots|longest_wait)\w*(\{.*\})? (?!0$).*/gm;
+const GAUGES_ABOVE_ZERO =
+  /^rpcnet_\w*(active_calls|service_waiting_calls|demand|used_slots|longest_wait)\w*(\{.*\})? (?!0$).*/gm;
 
 function* wrongViews(history: History, { name, node, pool, plan, machine }: Process): Findings {
   if (node === undefined) {
     if (machine.timers.size > 0) yield ['idlePool', `a timer keeps ${name} alive`];
-    if (plan.idleConnectionMs && pool!.workers.registry.workers().length > 0) yield ['idlePool', `${name} still follows the cluster`];
+    if (plan.idleConnectionMs && pool!.workers.registry.workers().length > 0)
+      yield ['idlePool', `${name} still follows the cluster`];
     return;
   }
   const nodes = node.cluster.nodes();
   const truth = history.running.filter((process) => process.node).map((process) => `${process.name} alive`);
-  const view = nodes.filter(({ state }) => state === 'alive' || state === 'suspect').map(({ nodeId, state }) => `${nodeId} ${state}`);
+  const view = nodes
+    .filter(({ state }) => state === 'alive' || state === 'suspect')
+    .map(({ nodeId, state }) => `${nodeId} ${state}`);
   if (String(view.sort()) !== String(truth.sort())) yield ['oneView', `${name} sees ${view}`];
   if (plan.tier !== 'seed' || history.faults.some(({ kind }) => kind === 'cut' || kind === 'freeze')) return;
   for (const { nodeId, state } of nodes) {
@@ -58,7 +62,9 @@ function* wrongViews(history: History, { name, node, pool, plan, machine }: Proc
 export async function checkSlotsAreFree({ history, network }: World, limitMs = 100_000): Promise<void> {
   const workers = history.running.filter(({ plan }) => plan.tier === 'worker');
   const slots = workers.reduce((sum, worker) => sum + Math.min(worker.slots, 4), 0);
-  for (const caller of history.running.filter(({ plan }) => plan.tier === 'caller' && plan.maxWaitingCalls === undefined)) {
+  for (const caller of history.running.filter(
+    ({ plan }) => plan.tier === 'caller' && plan.maxWaitingCalls === undefined,
+  )) {
     const probe = {
       kind: 'probe',
       by: caller.name,
@@ -68,7 +74,9 @@ export async function checkSlotsAreFree({ history, network }: World, limitMs = 1
       workMs: AMPLE_MS,
       cancelMs: AMPLE_MS,
     } as const;
-    const probes = Array.from({ length: slots }, () => beginCall(history, caller, { ...probe, id: 1_000 + history.calls.size }));
+    const probes = Array.from({ length: slots }, () =>
+      beginCall(history, caller, { ...probe, id: 1_000 + history.calls.size }),
+    );
     const filled = (): number => probes.flatMap(({ runs }) => runs).filter(({ endedAt }) => endedAt === NEVER).length;
     while (filled() < slots && history.now < probe.at + limitMs) await network.advance(100);
     if (filled() < slots) history.violate('slotLeft', `${caller.name} can fill only ${filled()} of ${slots} slots`);
@@ -82,7 +90,9 @@ export function checkClosed(history: History): void {
   for (const { name, isDead, closingAt, closedAt, graceMs, machine } of history.processes) {
     if (isDead) continue;
     const tookMs = Math.round(closedAt - closingAt);
-    if (tookMs > Math.min(graceMs + 3_000, AMPLE_MS)) history.violate('closesInTime', `${name} took ${tookMs} ms of ${graceMs}`);
-    for (const { delayMs, task } of machine.timers) history.violate('timerLeft', `${name}: ${delayMs} ms for ${String(task).slice(0, 80)}`);
+    if (tookMs > Math.min(graceMs + 3_000, AMPLE_MS))
+      history.violate('closesInTime', `${name} took ${tookMs} ms of ${graceMs}`);
+    for (const { delayMs, task } of machine.timers)
+      history.violate('timerLeft', `${name}: ${delayMs} ms for ${String(task).slice(0, 80)}`);
   }
 }

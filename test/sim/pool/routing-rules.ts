@@ -48,7 +48,12 @@ export function checkAttempts(history: History, call: Call): void {
 /** workers.md: "Calls with a higher `priority` go first". */
 export function checkPriority(history: History, call: Call): void {
   const waitedUntil = call.runs[0]?.startedAt ?? call.endedAt;
-  if (call.kind === 'all' || waitedUntil - call.at < 2 * TRAVEL_MS || history.faultsFor(call, call.at, waitedUntil).some(isSilent)) return;
+  if (
+    call.kind === 'all' ||
+    waitedUntil - call.at < 2 * TRAVEL_MS ||
+    history.faultsFor(call, call.at, waitedUntil).some(isSilent)
+  )
+    return;
   const calls = [...history.calls.values()].filter(({ process }) => process === call.process);
   // A call can have had its turn, and wait on its connection behind a large request.
   if (calls.some(({ requestBytes }) => requestBytes !== undefined)) return;
@@ -56,11 +61,17 @@ export function checkPriority(history: History, call: Call): void {
     const ranAt = other.runs[0]?.startedAt ?? NEVER;
     const isLower = (other.priority ?? 0) < (call.priority ?? 0);
     const isBetween = ranAt > call.at + TRAVEL_MS && ranAt < waitedUntil - TRAVEL_MS;
-    return isLower && isBetween && isSameMethod(call, other) && sharesWorkers(history, [call, other], [call.at, waitedUntil]);
+    return (
+      isLower && isBetween && isSameMethod(call, other) && sharesWorkers(history, [call, other], [call.at, waitedUntil])
+    );
   });
   // One call can get ahead while this one is on its way to a worker that refuses it.
   if (overtakers.length >= 2)
-    history.violate('priority', `waited while calls of a lower priority began: ${overtakers.map(({ id }) => id)}`, call);
+    history.violate(
+      'priority',
+      `waited while calls of a lower priority began: ${overtakers.map(({ id }) => id)}`,
+      call,
+    );
 }
 
 /** The longest time from a call's turn in the queue to its handler: for a new connection and interceptors. */
@@ -72,10 +83,15 @@ function isSameMethod(one: Call, other: Call): boolean {
 }
 
 /** Whether a call that waited between two times could have had the slot in which the other call began. */
-export function sharesWorkers(history: History, [call, other]: readonly [Call, Call], wait: readonly [number, number]): boolean {
+export function sharesWorkers(
+  history: History,
+  [call, other]: readonly [Call, Call],
+  wait: readonly [number, number],
+): boolean {
   const [run] = other.runs;
   if (run === undefined || serviceOf(call) !== serviceOf(other)) return false;
-  if (!call.broadcasts && !other.broadcasts && call.nodeId === other.nodeId && call.ownerOf === other.ownerOf) return true;
+  if (!call.broadcasts && !other.broadcasts && call.nodeId === other.nodeId && call.ownerOf === other.ownerOf)
+    return true;
   // internals/routing.md: "trusted before avoided ones". A call with an address has no other worker, so it also goes to an avoided one.
   const mayBeAvoided =
     run.process.readOnlyUntil > 0 ||
@@ -100,16 +116,23 @@ function checkEjectionAmong(history: History, calls: readonly Call[], [fault, an
   // internals/routing.md: "An avoided worker gets calls when no other one matches."
   const others = history.processes.filter((process) => process !== fault.process && hasAlwaysServed(process));
   // internals/routing.md: "A call with an address is retried only at its worker".
-  const hasChoice = (call: Call): boolean => !hasAddress(call) && !call.broadcasts && others.some((other) => isCandidate(call, other));
+  const hasChoice = (call: Call): boolean =>
+    !hasAddress(call) && !call.broadcasts && others.some((other) => isCandidate(call, other));
   // internals/routing.md: an "affinity key that keeps failing" may not count.
-  const failed = calls.flatMap(({ runs }) => runs).filter(({ call, wasSick }) => wasSick && call.affinity === undefined && hasChoice(call));
+  const failed = calls
+    .flatMap(({ runs }) => runs)
+    .filter(({ call, wasSick }) => wasSick && call.affinity === undefined && hasChoice(call));
   for (const { call } of failed) {
     const times = failed.filter((run) => isSameMethod(run.call, call)).map(({ startedAt }) => startedAt);
     // The fifth failure in a row ejects the worker. Calls that are on their way by then still arrive.
     const ejectedAt = (times.sort((a, b) => a - b)[4] ?? NEVER) + TRAVEL_MS;
     const count = times.filter((at) => at > ejectedAt).length;
     if (count > MAX_TRIALS)
-      return history.violate('avoidsSickWorker', `${fault.process.name} failed ${count} more calls after its first five`, call);
+      return history.violate(
+        'avoidsSickWorker',
+        `${fault.process.name} failed ${count} more calls after its first five`,
+        call,
+      );
   }
 }
 

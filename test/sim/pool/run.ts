@@ -59,7 +59,14 @@ async function runHere(job: number, take: (result: SeedResult) => void): Promise
     const history = await play(plan, { errors: process, log: isTraced ? (line) => trace.push(line) : undefined });
     const calls = [...history.calls.values()].filter(({ kind }) => kind !== 'probe');
     const succeeded = calls.filter(({ error, endedAt }) => error === undefined && Number.isFinite(endedAt)).length;
-    take({ seed, calls: calls.length, succeeded, faults: history.faults.length, violations: [...history.violations], trace });
+    take({
+      seed,
+      calls: calls.length,
+      succeeded,
+      faults: history.faults.length,
+      violations: [...history.violations],
+      trace,
+    });
   }
 }
 
@@ -73,7 +80,8 @@ async function runInProcess(job: number, take: (result: SeedResult) => void): Pr
 async function printShrunk(rule: Rule): Promise<void> {
   const fails = async (plan: Plan): Promise<boolean> => (await play(plan, { errors: process })).violations.has(rule);
   const original = randomPlan(firstSeed);
-  if (!(await fails(original))) return console.log(`Seed ${firstSeed} does not break ${rule}, so there is nothing to shrink`);
+  if (!(await fails(original)))
+    return console.log(`Seed ${firstSeed} does not break ${rule}, so there is nothing to shrink`);
   const plan = await shrink(original, fails);
   console.log(JSON.stringify(plan));
   await play(plan, { errors: process, log: console.log });

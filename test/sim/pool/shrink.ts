@@ -24,7 +24,9 @@ export async function shrink(original: Plan, fails: (plan: Plan) => Promise<bool
 
 function optionalFields({ network, nodes, faults, calls }: Plan): Set<string> {
   const entries = [network, ...nodes, ...faults, ...calls].flatMap((part) => Object.entries(part));
-  return new Set(entries.filter(([field, value]) => value !== undefined && !REQUIRED.has(field)).map(([field]) => field));
+  return new Set(
+    entries.filter(([field, value]) => value !== undefined && !REQUIRED.has(field)).map(([field]) => field),
+  );
 }
 
 function withoutField(plan: Plan, field: string): Plan {

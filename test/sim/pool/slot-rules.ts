@@ -10,13 +10,18 @@ import { hasAlwaysServed } from './routing-rules.ts';
 export function checkSlots(history: History, { process, call }: Run): void {
   const { name, capacity, resizedAt, plan } = process;
   const runs = [...process.runs].filter((run) => !feedsDestroyedStream(run));
-  if (runs.length > (plan.maxServerCalls ?? runs.length)) history.violate('maxServerCalls', `${runs.length} handlers at ${name}`, call);
+  if (runs.length > (plan.maxServerCalls ?? runs.length))
+    history.violate('maxServerCalls', `${runs.length} handlers at ${name}`, call);
   const ofService = runs.filter((run) => run.call.kind !== 'all');
   if (call.kind === 'all' || typeof capacity !== 'number' || ofService.length <= capacity) return;
   // The call may have got its slot under the old capacity, and waited for its request or an interceptor since.
   if (resizedAt !== NEVER && (history.now < resizedAt + 1_000 || history.faults.length > 0)) return;
   const working = ofService.filter((run) => run.endedAt === NEVER);
-  history.violate(working.length > capacity ? 'capacity' : 'capacityInFinally', `${ofService.length} handlers at ${name}`, call);
+  history.violate(
+    working.length > capacity ? 'capacity' : 'capacityInFinally',
+    `${ofService.length} handlers at ${name}`,
+    call,
+  );
 }
 
 /** The handler has returned a Node.js stream. The generator behind that is no handler, and outlives its `destroy()`. */
@@ -73,7 +78,8 @@ function checkFreeWorkers(history: History, call: Call, workers: readonly Proces
   const { ejectedWorkers } = call.process.pool!.workers.stats();
   for (const worker of workers) {
     // workers.md: "It avoids a worker at which most calls of a method" fail.
-    if (!hasAddress(call) && ejectedWorkers.includes(worker.name) && [...history.calls.values()].some(canFailAtWorker)) worker.busyAt = now;
+    if (!hasAddress(call) && ejectedWorkers.includes(worker.name) && [...history.calls.values()].some(canFailAtWorker))
+      worker.busyAt = now;
     if (now - Math.max(waitsSince, worker.readyAt, worker.spareUntil, worker.busyAt) <= limitMs) continue;
     // microservices.md: "Calls wait for an owner that is full, suspect or unreachable", whichever other worker is free.
     if (!mayGoTo(call, worker, [now - limitMs, now])) continue;

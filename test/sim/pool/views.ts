@@ -25,7 +25,9 @@ export function currentView(history: History, { pool, views }: Process): View {
     .nodes()
     .filter((node) => node.tags.role === 'worker' && (isPresent(node) || node.isLocal))
     .sort((a, b) => (a.nodeId < b.nodeId ? -1 : 1));
-  const text = workers.map(({ nodeId, state, services, tags }) => `${nodeId} ${state} [${services}] ${tags.notServing ?? ''}`).join('; ');
+  const text = workers
+    .map(({ nodeId, state, services, tags }) => `${nodeId} ${state} [${services}] ${tags.notServing ?? ''}`)
+    .join('; ');
   if (views.at(-1)?.text !== text) views.push({ at: history.now, workers, text });
   return views.at(-1)!;
 }

@@ -7,7 +7,15 @@ import { createInterceptors } from './contract.ts';
 import { PlannedHandlers } from './handlers.ts';
 import { type Fault, History, NEVER, Process } from './history.ts';
 import { Machine } from './machine.ts';
-import { AMPLE_MS, type HardKind, type Plan, type PlannedFault, type PlannedNode, SERVICES, withoutUndefined } from './plan.ts';
+import {
+  AMPLE_MS,
+  type HardKind,
+  type Plan,
+  type PlannedFault,
+  type PlannedNode,
+  SERVICES,
+  withoutUndefined,
+} from './plan.ts';
 import { followView } from './views.ts';
 
 /** Starts, stops and breaks the processes of a plan, on a test network. */
@@ -45,7 +53,8 @@ export class World {
     this.#applyCuts();
     try {
       if (!plan.isOutside) process.node = await this.#join(process, loadMs);
-      process.pool = process.node ?? createPool({ ...this.#commonOptions(process), ...workersOptions(history, process) });
+      process.pool =
+        process.node ?? createPool({ ...this.#commonOptions(process), ...workersOptions(history, process) });
     } catch (error) {
       // A node that is cut off cannot reach its seed.
       if (!history.faults.some((fault) => fault.kind === 'cut' && fault.process.name === name))
@@ -77,7 +86,12 @@ export class World {
     const process = this.find(fault.node);
     if (process === undefined) return;
     // A fault of the host would hit both processes of an overlap.
-    if (this.history.processes.some((old) => old.name === process.name && old.closingAt !== NEVER && old.closedAt === NEVER)) return;
+    if (
+      this.history.processes.some(
+        (old) => old.name === process.name && old.closingAt !== NEVER && old.closedAt === NEVER,
+      )
+    )
+      return;
     this.history.trace(`FAULT ${fault.kind} ${process.name}`);
     await this.#apply(fault, process);
     if (fault.restartMs === undefined) return;

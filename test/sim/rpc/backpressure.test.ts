@@ -29,7 +29,10 @@ for (const clientAuth of ['none', 'require'] as const) {
       const ready = sleep(1_000);
       serve(CALL, () => ready.then(() => MEGABYTE));
       serve(DOWNLOAD, () => ready.then(() => [MEGABYTE, MEGABYTE]));
-      const calls = [...times(20, () => client.unary(CALL, EMPTY)), ...times(10, () => expectItems(client.stream(DOWNLOAD, EMPTY), 2))];
+      const calls = [
+        ...times(20, () => client.unary(CALL, EMPTY)),
+        ...times(10, () => expectItems(client.stream(DOWNLOAD, EMPTY), 2)),
+      ];
       assert.deepEqual(await outcomes(calls), { ok: 30 });
     });
   });
@@ -80,7 +83,9 @@ describe('a server above maxBufferedBytes', () => {
         last = last.then(() => expectItems(chunks, 2));
         return last.then(() => EMPTY);
       });
-      const calls = times(clients, connect).flatMap((client) => times(20 / clients, () => client.unary(UPLOAD, [MEGABYTE, MEGABYTE])));
+      const calls = times(clients, connect).flatMap((client) =>
+        times(20 / clients, () => client.unary(UPLOAD, [MEGABYTE, MEGABYTE])),
+      );
       assert.deepEqual(await outcomes(calls), { ok: 20 });
     });
   }
@@ -88,7 +93,8 @@ describe('a server above maxBufferedBytes', () => {
   it('continues a download that is read while others of its connection pause', async () => {
     const { serve, client, network } = await start();
     serve(DOWNLOAD, () => times(4, () => MEGABYTE));
-    for (const stream of times(8, () => client.stream(DOWNLOAD, EMPTY))) await network.run(expectItems(stream, 4), 10_000);
+    for (const stream of times(8, () => client.stream(DOWNLOAD, EMPTY)))
+      await network.run(expectItems(stream, 4), 10_000);
   });
 
   it('closes a client that never ends the oldest message, and then serves the others', async () => {
@@ -126,7 +132,14 @@ describe('a server above maxBufferedBytes', () => {
       assert.deepEqual(await outcomes(calls), { ok: calls.length });
       await network.advance(100);
       assert.deepEqual(
-        [memory.bytes, memory.inputBytes, memory.keptBytes, memory.outputBytes, memory.beginning.size, memory.continuing.size],
+        [
+          memory.bytes,
+          memory.inputBytes,
+          memory.keptBytes,
+          memory.outputBytes,
+          memory.beginning.size,
+          memory.continuing.size,
+        ],
         [0, 0, 0, 0, 0, 0],
       );
     });
@@ -169,7 +182,10 @@ describe('the memory of a server stays bounded', () => {
   it('with small requests that become large when they are decoded behind a slow interceptor', async () => {
     const slow: Interceptor = (next) => (call) => sleep(100).then(() => next(call));
     const { serve, client, outcomes, sleep, peak } = await start({ interceptors: [slow] });
-    const method = { ...CALL, request: { ...CALL.request, decode: (reader: ByteReader) => reader.take(3_000_000) } } as AnyMethod;
+    const method = {
+      ...CALL,
+      request: { ...CALL.request, decode: (reader: ByteReader) => reader.take(3_000_000) },
+    } as AnyMethod;
     serve(method, () => sleep(1_000).then(() => EMPTY));
     const { ok, ...refusals } = await outcomes(times(40, () => client.unary(CALL, EMPTY)));
     assert.equal(ok, 3);
@@ -184,7 +200,10 @@ describe('the memory of a server stays bounded', () => {
     ['requests of handlers that ignore their signal', { method: CALL, request: new Uint8Array(12_000), bytes: 12_000 }],
     ['metadata', { method: CALL, request: EMPTY, metadata: { note: 'x'.repeat(8_000) }, bytes: 16_000 }],
     ['calls that have nothing but their handlers', { method: CALL, request: EMPTY, bytes: 4_096 }],
-    ['requests in an interceptor', { method: CALL, request: new Uint8Array(12_000), interceptors: [stuck], bytes: 12_000 }],
+    [
+      'requests in an interceptor',
+      { method: CALL, request: new Uint8Array(12_000), interceptors: [stuck], bytes: 12_000 },
+    ],
   ] as const;
   for (const [what, { method, request, bytes, ...more }] of cases) {
     it(`with ${what}, also after their connections have closed`, async () => {
@@ -193,11 +212,15 @@ describe('the memory of a server stays bounded', () => {
         begun++;
         return next(call);
       };
-      const { serve, connect, network } = await start({ interceptors: [count, ...('interceptors' in more ? more.interceptors : [])] });
+      const { serve, connect, network } = await start({
+        interceptors: [count, ...('interceptors' in more ? more.interceptors : [])],
+      });
       serve(method as AnyMethod, () => NEVER);
       for (let round = 0; round < 15; round++) {
         const client = connect();
-        void Promise.allSettled(times(100, () => client.unary(method as AnyMethod, request, 'metadata' in more ? more : {})));
+        void Promise.allSettled(
+          times(100, () => client.unary(method as AnyMethod, request, 'metadata' in more ? more : {})),
+        );
         await network.advance(100);
         await client.close();
         await network.advance(100);
@@ -229,9 +252,14 @@ describe('the memory of a server stays bounded', () => {
     const calls = Promise.allSettled(times(10, () => client.unary(CALL, EMPTY)));
     await network.advance(500);
     memory.outputBytes += 2 ** 30 - 3_500_000;
-    const failures = (await network.run(calls)).flatMap((result) => (result.status === 'rejected' ? [result.reason] : []));
+    const failures = (await network.run(calls)).flatMap((result) =>
+      result.status === 'rejected' ? [result.reason] : [],
+    );
     assert.ok(failures.length >= 6 && failures.length < 10, `${failures.length} failed`);
-    assert.match(failures[0].message, /T.call ran, but its response was dropped: \d+ bytes of responses are unread \(maxBufferedBytes\)/);
+    assert.match(
+      failures[0].message,
+      /T.call ran, but its response was dropped: \d+ bytes of responses are unread \(maxBufferedBytes\)/,
+    );
   });
 });
 
@@ -249,7 +277,10 @@ describe('a client with more calls than maxCalls', () => {
         return EMPTY;
       });
       const client = connect();
-      assert.deepEqual(await outcomes(times(200, (index) => client.unary(CALL, Uint8Array.of(index), { idempotent }))), { ok: 200 });
+      assert.deepEqual(
+        await outcomes(times(200, (index) => client.unary(CALL, Uint8Array.of(index), { idempotent }))),
+        { ok: 200 },
+      );
       assert.deepEqual([most, order], [10, times(200, (index) => index)]);
     });
   }
@@ -315,7 +346,14 @@ async function start(options: Partial<ServerOptions> = {}) {
   const identity = { cert: 'cert', key: 'key', ca: 'ca' };
   const tuning = { callCreditBytes: 65_536, connectionCreditBytes: 262_144 };
   const listen = async (): Promise<Server> => {
-    const server = new Server({ ...identity, clientAuth: 'none', health: true, tuning, ...options, runtime: network.host('server') });
+    const server = new Server({
+      ...identity,
+      clientAuth: 'none',
+      health: true,
+      tuning,
+      ...options,
+      runtime: network.host('server'),
+    });
     await network.run(server.listen('server:1'));
     return server;
   };

@@ -23,7 +23,9 @@ describe('a client without a certificate', () => {
 
   it('that keeps reading gets all responses of slow handlers in time', async () => {
     const { client, serve, outcomes, network } = await start('none');
-    serve(CALL, () => waitFor(undefined, { clock: network.clock, ms: 2_000 }).then(() => MEGABYTE.subarray(0, 200_000)));
+    serve(CALL, () =>
+      waitFor(undefined, { clock: network.clock, ms: 2_000 }).then(() => MEGABYTE.subarray(0, 200_000)),
+    );
     const calls: Promise<unknown>[] = [];
     for (let i = 0; i < 600; i++) {
       calls.push(client.unary(CALL, EMPTY, { timeoutMs: 8_000 }));
@@ -40,7 +42,10 @@ describe('a client with a certificate', () => {
     const lengths: number[] = [];
     serve(CALL, ({ length }: Uint8Array) => lengths.push(length) && EMPTY);
     await outcomes(times(101, (index) => client.unary(CALL, MEGABYTE.subarray(0, index < 100 ? 300_000 : 20_000))));
-    assert.ok(lengths.length === 101 && lengths.indexOf(20_000) < 20, `it was call ${lengths.indexOf(20_000)} of ${lengths.length}`);
+    assert.ok(
+      lengths.length === 101 && lengths.indexOf(20_000) < 20,
+      `it was call ${lengths.indexOf(20_000)} of ${lengths.length}`,
+    );
   });
 
   it('makes many uploads at once', async () => {
@@ -57,7 +62,8 @@ describe('a call with an array of requests that a closing server has not accepte
   for (const method of [UPLOAD, rawMethod('T.chat', 'bidirectional')]) {
     it(`goes to the next server (${method.kind})`, async () => {
       const { client, server, network, listen, outcomes } = await start('none');
-      const call = method === UPLOAD ? client.unary(method, [EMPTY, EMPTY]) : client.stream(method, [EMPTY, EMPTY]).next();
+      const call =
+        method === UPLOAD ? client.unary(method, [EMPTY, EMPTY]) : client.stream(method, [EMPTY, EMPTY]).next();
       call.catch(() => undefined);
       await network.run(server.close());
       const items: unknown[] = [];
@@ -80,7 +86,12 @@ async function start(clientAuth: 'none' | 'require') {
   const network = new TestNetwork({ latencyMs: 5 });
   const identity = { cert: 'cert', key: 'key', ca: 'ca' };
   const listen = async (prepare?: (server: Server) => void): Promise<Server> => {
-    const server = new Server({ ...identity, clientAuth, runtime: network.host('server'), tuning: { maxBufferedBytes: 2 ** 26 } });
+    const server = new Server({
+      ...identity,
+      clientAuth,
+      runtime: network.host('server'),
+      tuning: { maxBufferedBytes: 2 ** 26 },
+    });
     prepare?.(server);
     await network.run(server.listen('server:1'));
     return server;

@@ -40,7 +40,10 @@ describe('the memory of a client without a certificate', () => {
   ] as const) {
     it(`does not include a larger buffer for each of many ${what}`, async () => {
       const { send, serve, network } = await start();
-      const method = { ...rawMethod('T.keep'), request: { encode: (value, writer) => writeBytes(writer, value), decode } } as AnyMethod;
+      const method = {
+        ...rawMethod('T.keep'),
+        request: { encode: (value, writer) => writeBytes(writer, value), decode },
+      } as AnyMethod;
       const kept: Uint8Array[] = [];
       serve(method, (request: Uint8Array) => new Promise(() => kept.push(request)));
       const request = Buffer.alloc(bytes, 7);
@@ -179,7 +182,8 @@ describe('streams that have ended and are never read to their end', () => {
     serve(method, () => new Array(10).fill(Buffer.alloc(10_000)));
     const first = client.stream(method, EMPTY);
     await network.run(first.next());
-    for (let stream = 0; stream < 60; stream++) await network.run(client.stream(method, EMPTY, { timeoutMs: 1_000 }).next());
+    for (let stream = 0; stream < 60; stream++)
+      await network.run(client.stream(method, EMPTY, { timeoutMs: 1_000 }).next());
     for (let item = 1; item < 10; item++) assert.equal((await network.run(first.next())).value.length, 10_000);
     assert.equal((await network.run(first.next())).done, true);
   });
@@ -274,7 +278,10 @@ const NEVER = new Promise<never>(() => undefined);
 const SHARE = 67_108_864;
 
 /** A method whose requests take so much to decode. */
-function costing({ bytes = 0, ns = 0, onDecoded = (): void => undefined }, kind: AnyMethod['kind'] = 'unary'): AnyMethod {
+function costing(
+  { bytes = 0, ns = 0, onDecoded = (): void => undefined },
+  kind: AnyMethod['kind'] = 'unary',
+): AnyMethod {
   const method = rawMethod('T.costly', kind);
   const decode = (reader: ByteReader): void => {
     reader.take(bytes, ns);
@@ -294,7 +301,9 @@ async function start(options: Partial<ServerOptions> = {}, clientOptions: Client
   const send = (count: number, method: AnyMethod, request: (index: number) => unknown): Set<string> => {
     const failures = new Set<string>();
     const call = (input: unknown): Promise<unknown> =>
-      method.kind === 'serverStreaming' ? client.stream(method, input).next() : client.unary(method, input, { timeoutMs: 0 });
+      method.kind === 'serverStreaming'
+        ? client.stream(method, input).next()
+        : client.unary(method, input, { timeoutMs: 0 });
     for (let i = 0; i < count; i++) call(request(i)).catch(({ code }) => failures.add(code));
     return failures;
   };

@@ -51,7 +51,9 @@ describe('streams that hold all credit of their connection', () => {
   for (const seed of [1, 2, 3]) {
     it(`let all readers finish, whatever the sizes and pauses (seed ${seed})`, async () => {
       const dice = new Dice(seed);
-      const { network, connect } = await started({ tuning: { callCreditBytes: 65_536, connectionCreditBytes: 131_072 } });
+      const { network, connect } = await started({
+        tuning: { callCreditBytes: 65_536, connectionCreditBytes: 131_072 },
+      });
       const client = connect('client');
       const read = async (): Promise<void> => {
         const pause = (): Promise<void> => new Promise((resolve) => network.clock.schedule(dice.below(50), resolve));
@@ -85,7 +87,10 @@ describe('streams that handlers pass on for strangers', () => {
     });
 
     it(`take limited memory if they are short and end unread (${relays} in between)`, async () => {
-      const { network, connect, made } = await started({ relays, tuning: { callCreditBytes: 65_536, connectionCreditBytes: 65_536 } });
+      const { network, connect, made } = await started({
+        relays,
+        tuning: { callCreditBytes: 65_536, connectionCreditBytes: 65_536 },
+      });
       const stranger = connect('stranger');
       for (let i = 0; i < 200; i++) {
         stranger.stream(feed, order(20, 10_000));
@@ -168,13 +173,18 @@ async function started({ relays = 0, tuning = {} }: Setup = {}) {
     const inner = new Client(`hop${hop + 1}:1`, { runtime: network.host(`hop${hop}`) });
     const server = await listen(hop);
     for (const method of [feed, chat]) {
-      const handle = (input: never, context: CallContext): AsyncIterable<Uint8Array> => inner.stream(method, input, context.callOptions());
+      const handle = (input: never, context: CallContext): AsyncIterable<Uint8Array> =>
+        inner.stream(method, input, context.callOptions());
       server.registerMethod({ kind: method.kind, method, handle } as never);
     }
   }
   const last = await listen(relays);
   last.registerMethod({ kind: 'unary', method: echo, handle: (request: Uint8Array) => request });
-  last.registerMethod({ kind: 'bidirectional', method: chat, handle: (requests: AsyncIterable<Uint8Array>) => requests });
+  last.registerMethod({
+    kind: 'bidirectional',
+    method: chat,
+    handle: (requests: AsyncIterable<Uint8Array>) => requests,
+  });
   last.registerMethod({
     kind: 'serverStreaming',
     method: feed,
@@ -185,7 +195,11 @@ async function started({ relays = 0, tuning = {} }: Setup = {}) {
       }
     },
   });
-  return { network, made, connect: (host: string) => new Client('hop0:1', { runtime: network.host(host), tuning: credits }) };
+  return {
+    network,
+    made,
+    connect: (host: string) => new Client('hop0:1', { runtime: network.host(host), tuning: credits }),
+  };
 }
 
 function order(count: number, itemBytes: number): Buffer {

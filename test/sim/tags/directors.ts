@@ -50,17 +50,27 @@ class Balancing {
   constructor(options: BalancingOptions) {
     this.#options = options;
     this.#random = seededRandom(options.seed);
-    this.#workers = options.capacities.map((capacity, index) => ({ nodeId: `w${index}`, capacity, inFlight: 0, working: 0, waiting: [] }));
+    this.#workers = options.capacities.map((capacity, index) => ({
+      nodeId: `w${index}`,
+      capacity,
+      inFlight: 0,
+      working: 0,
+      waiting: [],
+    }));
   }
 
   run(): BalancingResult {
     const { rates, reportEveryMs, forMs } = this.#options;
     for (const rate of rates) {
       const source = new ReportedNodes(this.#workers.map(({ nodeId }) => nodeId));
-      const registry = new WorkerRegistry(source, createStrategy('leastConnections', seededRandom(randomInteger(this.#random, 1_000_000))));
+      const registry = new WorkerRegistry(
+        source,
+        createStrategy('leastConnections', seededRandom(randomInteger(this.#random, 1_000_000))),
+      );
       this.#arrive(registry, 1000 / rate);
       this.#ask(source);
-      if (reportEveryMs > 0) for (const worker of this.#workers) this.#report(worker, source, reportEveryMs * this.#random.next());
+      if (reportEveryMs > 0)
+        for (const worker of this.#workers) this.#report(worker, source, reportEveryMs * this.#random.next());
     }
     this.#queue.after(WARM_UP_MS, () => this.#look());
     while (this.#queue.step(forMs));
@@ -151,7 +161,14 @@ class ReportedNodes implements NodeSource {
   #balancer: LoadBalancer | undefined;
 
   constructor(nodeIds: readonly string[]) {
-    const common = { epoch: 1, incarnation: 0, state: 'alive', address: 'w:1', gossipAddress: 'w:2', tags: { role: 'worker' } } as const;
+    const common = {
+      epoch: 1,
+      incarnation: 0,
+      state: 'alive',
+      address: 'w:1',
+      gossipAddress: 'w:2',
+      tags: { role: 'worker' },
+    } as const;
     const unheard = { hasCurrentTags: true, load: 0, loadAtMs: undefined, lastContactMs: undefined, isLocal: false };
     this.#nodes = nodeIds.map((nodeId) => ({ nodeId, ...common, ...unheard }));
   }

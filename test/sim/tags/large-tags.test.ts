@@ -78,18 +78,24 @@ simulate('of many changes of large tags in a short time the last one wins everyw
   assertToldWithTags(simulation, 'node-4');
 });
 
-simulate('if only one node hears an owner of large tags before it crashes, the others get them from that node', 5, (seed) => {
-  const simulation = new ClusterSimulation({ seed });
-  simulation.addNodes(12, { tags: { role: 'worker' } });
-  simulation.run(10_000);
-  const others = simulation.running().flatMap(({ nodeId }) => (nodeId === 'node-5' || nodeId === 'node-6' ? [] : [nodeId]));
-  simulation.network.addRule({ from: ['node-5'], to: others, loss: 1 });
-  simulation.node('node-5').setTags(large('kept'));
-  const has = (nodeId: string): boolean => tagsAt(simulation.node(nodeId), 'node-5')?.version === 'kept';
-  simulation.runUntil(() => has('node-6'), { withinMs: 10_000, what: 'another node that has them' });
-  simulation.crash('node-5');
-  simulation.runUntil(() => others.every(has), { withinMs: 5000, what: 'the tags, through that one' });
-});
+simulate(
+  'if only one node hears an owner of large tags before it crashes, the others get them from that node',
+  5,
+  (seed) => {
+    const simulation = new ClusterSimulation({ seed });
+    simulation.addNodes(12, { tags: { role: 'worker' } });
+    simulation.run(10_000);
+    const others = simulation
+      .running()
+      .flatMap(({ nodeId }) => (nodeId === 'node-5' || nodeId === 'node-6' ? [] : [nodeId]));
+    simulation.network.addRule({ from: ['node-5'], to: others, loss: 1 });
+    simulation.node('node-5').setTags(large('kept'));
+    const has = (nodeId: string): boolean => tagsAt(simulation.node(nodeId), 'node-5')?.version === 'kept';
+    simulation.runUntil(() => has('node-6'), { withinMs: 10_000, what: 'another node that has them' });
+    simulation.crash('node-5');
+    simulation.runUntil(() => others.every(has), { withinMs: 5000, what: 'the tags, through that one' });
+  },
+);
 
 simulate('a restart in between leaves no tags of the former life behind', 5, (seed) => {
   const simulation = new ClusterSimulation({ seed, network: { loss: 0.1 } });
@@ -99,7 +105,11 @@ simulate('a restart in between leaves no tags of the former life behind', 5, (se
   simulation.run(seed * 40);
   simulation.restart('node-3', { hasNewAddress: seed % 2 === 0 });
   simulation.node('node-3').setTags(large('third'));
-  simulation.runUntil(() => simulation.isConverged(), { withinMs: 90_000, everyMs: 50, what: 'the tags of the new life' });
+  simulation.runUntil(() => simulation.isConverged(), {
+    withinMs: 90_000,
+    everyMs: 50,
+    what: 'the tags of the new life',
+  });
   for (const node of simulation.running()) assert.deepEqual(tagsAt(node, 'node-3'), large('third'));
 });
 
@@ -114,7 +124,11 @@ simulate('changes on both sides of a partition are known to all after it', 1, (s
   simulation.node('node-11').setTags(large('right side'));
   simulation.run(60_000);
   simulation.network.heal();
-  simulation.runUntil(() => simulation.isConverged(), { withinMs: 120_000, everyMs: 100, what: 'one view after the partition' });
+  simulation.runUntil(() => simulation.isConverged(), {
+    withinMs: 120_000,
+    everyMs: 100,
+    what: 'one view after the partition',
+  });
   for (const node of simulation.running()) {
     assert.deepEqual(tagsAt(node, 'node-2'), large('left side'));
     assert.deepEqual(tagsAt(node, 'node-11'), large('right side'));

@@ -7,7 +7,8 @@ import { changeOften, changeTags, followedLoads, tagsOf } from './tag-figures.ts
 
 const size = integerOption('--nodes') ?? 1000;
 const seeds = integerOption('--seeds') ?? 1;
-const isAsked = (name: string): boolean => process.argv.includes(name) || !['tags', 'balance'].some((each) => process.argv.includes(each));
+const isAsked = (name: string): boolean =>
+  process.argv.includes(name) || !['tags', 'balance'].some((each) => process.argv.includes(each));
 if (isAsked('tags')) tagChanges();
 if (isAsked('balance')) balancing();
 
@@ -21,7 +22,11 @@ function tagChanges(): void {
     simulation.run(3000);
     const changes = Array.from({ length: 100 }, (_, turn) => tagsOf(String(turn), bytes));
     const last = changeOften(simulation, 'node-8', changes);
-    report(`${bytes} bytes of tags, the last of 100 changes in 1 s, known to all ${size}`, seconds(last.knownMs), '1.50 s');
+    report(
+      `${bytes} bytes of tags, the last of 100 changes in 1 s, known to all ${size}`,
+      seconds(last.knownMs),
+      '1.50 s',
+    );
     simulation.run(3000);
   }
   for (const count of [10, 50, 256]) {
@@ -38,8 +43,11 @@ function balancing(): void {
   const common = { rates: [450, 270, 180], capacities: [8, 8, 8, 8, 8, 4, 4, 4, 4, 4], workMs: 50, forMs: 60_000 };
   for (const directorsMake of ['calls', 'assignments'] as const) {
     for (const reportEveryMs of [0, 1000, 2000]) {
-      const runs = Array.from({ length: seeds }, (_, index) => balance({ ...common, seed: index + 1, directorsMake, reportEveryMs }));
-      const mean = (value: (run: BalancingResult) => number): number => runs.reduce((sum, run) => sum + value(run), 0) / runs.length;
+      const runs = Array.from({ length: seeds }, (_, index) =>
+        balance({ ...common, seed: index + 1, directorsMake, reportEveryMs }),
+      );
+      const mean = (value: (run: BalancingResult) => number): number =>
+        runs.reduce((sum, run) => sum + value(run), 0) / runs.length;
       const found = `latency p50 ${mean((run) => run.latencyP50Ms).toFixed(0)} ms, p99 ${mean((run) => run.latencyP99Ms).toFixed(0)} ms, imbalance p99 ${mean((run) => run.imbalanceP99).toFixed(2)}`;
       report(`three directors that make ${directorsMake}, reports every ${reportEveryMs} ms`, found, 'none');
     }

@@ -31,7 +31,14 @@ describe('a value that describes itself', () => {
   });
 
   it('arrives as it was sent, whatever it is', () => {
-    const anything = fc.anything({ withBigInt: true, withDate: true, withMap: true, withSet: true, withNullPrototype: false, maxDepth: 5 });
+    const anything = fc.anything({
+      withBigInt: true,
+      withDate: true,
+      withMap: true,
+      withSet: true,
+      withNullPrototype: false,
+      maxDepth: 5,
+    });
     fc.assert(fc.property(anything, (value) => assert.deepStrictEqual(roundTrip(value), value)));
   });
 
@@ -52,9 +59,17 @@ describe('a value that describes itself', () => {
 
   for (const [what, value, message] of [
     ['a function', { run: [() => 1] }, 'A.b: request.run[0]: expected plain data, got a function'],
-    ['a promise that was not awaited', Promise.resolve(1), 'A.b: request: expected plain data, got an instance of Promise'],
+    [
+      'a promise that was not awaited',
+      Promise.resolve(1),
+      'A.b: request: expected plain data, got an instance of Promise',
+    ],
     ['an invalid date', [new Date(Number.NaN)], 'A.b: request[0]: expected plain data, got an invalid Date'],
-    ['a bigint without end', 1n << 600_000n, 'A.b: request: expected a bigint of at most 65536 bytes, got a longer one'],
+    [
+      'a bigint without end',
+      1n << 600_000n,
+      'A.b: request: expected a bigint of at most 65536 bytes, got a longer one',
+    ],
     ['an object that contains itself', itself(), /expected at most 64 levels of nesting/],
   ] as const) {
     it(`is not ${what}`, () => {
@@ -72,7 +87,8 @@ describe('a value that describes itself', () => {
     assert.deepStrictEqual(roundTrip(rows), rows);
   });
 
-  const withKeys = (count: number, prefix = 'k'): object => Object.fromEntries(Array.from({ length: count }, (_, i) => [prefix + i, null]));
+  const withKeys = (count: number, prefix = 'k'): object =>
+    Object.fromEntries(Array.from({ length: count }, (_, i) => [prefix + i, null]));
   for (const [what, kinds, create] of [
     ['repeat a long key', 'json', () => Array(10_000).fill({ ['k'.repeat(16_000)]: 1 })],
     ['repeat many keys', 'json', () => Array(1_000).fill(withKeys(1_000))],

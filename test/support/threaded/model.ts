@@ -19,10 +19,18 @@ export default function load(cells: Int32Array): ServiceRegistration {
     describe(context) {
       context.setResponseMetadata({ model: 'small' });
       const { method, metadata, peer } = context;
-      return { method, metadata: { ...metadata }, name: peer.certificate?.commonName, remainingMs: context.remainingMs() };
+      return {
+        method,
+        metadata: { ...metadata },
+        name: peer.certificate?.commonName,
+        remainingMs: context.remainingMs(),
+      };
     },
     priority: (context) => context.callOptions().priority,
-    refuse: () => Promise.reject(model.error({ reason: 'too long' }, { code: 'OUT_OF_RANGE', retryAfterMs: 7, metadata: { a: 'b' } })),
+    refuse: () =>
+      Promise.reject(
+        model.error({ reason: 'too long' }, { code: 'OUT_OF_RANGE', retryAfterMs: 7, metadata: { a: 'b' } }),
+      ),
     throw: () => Promise.reject(new Error('a secret')),
     exit: () => process.exit(3),
     crash: () => new Promise(() => void Promise.reject(new Error('out of luck'))),

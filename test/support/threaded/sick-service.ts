@@ -17,7 +17,8 @@ export function sickService(book: string): ServiceRegistration {
     const text = String(Buffer.from(request));
     appendFileSync(book, `${text}\n`);
     for (const step of text.split(' ')) {
-      if (step === 'block') while (!existsSync(`${book}.open`)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+      if (step === 'block')
+        while (!existsSync(`${book}.open`)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
       if (step === 'spin') for (;;);
       if (step === 'hang') await new Promise(() => undefined);
       if (step === 'exit') process.exit(3);
@@ -43,7 +44,9 @@ export function sickService(book: string): ServiceRegistration {
     for await (const request of echo(requests)) all.push(request);
     return Buffer.concat(all);
   };
-  const batch = batched({ maxItems: 4, maxWaitMs: 0 }, (requests: readonly Uint8Array[]) => Promise.all(requests.map(act)));
+  const batch = batched({ maxItems: 4, maxWaitMs: 0 }, (requests: readonly Uint8Array[]) =>
+    Promise.all(requests.map(act)),
+  );
   const methods = [
     { kind: 'unary', method: RUN, handle: act },
     { kind: 'unary', method: BATCH, handle: batch },

@@ -5,7 +5,8 @@ import { BenchResult, figureLines, readLimits } from '../../../src/cli/bench-res
 
 describe('the figures of a benchmark', () => {
   const result = new BenchResult();
-  for (let ms = 1; ms <= 1_000; ms++) result.note(ms, ms % 100 === 0 ? new RpcError('NOT_FOUND', `number ${ms}`) : undefined);
+  for (let ms = 1; ms <= 1_000; ms++)
+    result.note(ms, ms % 100 === 0 ? new RpcError('NOT_FOUND', `number ${ms}`) : undefined);
   const figures = result.figures(2);
 
   it('have percentiles exact to 1 %', () => {
@@ -40,7 +41,8 @@ describe('the figures of a benchmark', () => {
   });
 
   for (const text of ['', 'p99', 'p99>50', 'p98>50ms', 'failed>1', 'rate<5ms', 'constructor>1'])
-    it(`refuse the limit ${JSON.stringify(text)}`, () => assert.throws(() => readLimits(text), { code: 'INVALID_ARGUMENT' }));
+    it(`refuse the limit ${JSON.stringify(text)}`, () =>
+      assert.throws(() => readLimits(text), { code: 'INVALID_ARGUMENT' }));
 
   it('are zero without calls', () => {
     assert.deepEqual(new BenchResult().figures(1), {

@@ -20,11 +20,18 @@ describe('the list of nodes', () => {
       'gateway-1   alive    gateway-1:1     12   here',
       'gpu-2       failed   gpu-2:1          0   8.8 s ago   role=worker kind=gpu',
     ]);
-    assert.equal(summaryText(status('gateway-1', nodes)), '1 alive, 0 suspect, 1 failed, 0 left; quorum, as gateway-1 sees it');
+    assert.equal(
+      summaryText(status('gateway-1', nodes)),
+      '1 alive, 0 suspect, 1 failed, 0 left; quorum, as gateway-1 sees it',
+    );
   });
 
   it('has a column for services if a node has one', () => {
-    const serving = [node('a', 'alive', { services: ['Mail', 'Pay\n'] }), node('b', 'alive', { services: [] }), node('c', 'alive')];
+    const serving = [
+      node('a', 'alive', { services: ['Mail', 'Pay\n'] }),
+      node('b', 'alive', { services: [] }),
+      node('c', 'alive'),
+    ];
     assert.deepEqual(tableLines(nodeRows(serving, 'a')), [
       'NODE   STATE   ADDRESS   LOAD   SEEN        SERVICES    TAGS',
       'a      alive   a:1          0   here        Mail,Pay\ufffd',
@@ -51,7 +58,10 @@ describe('the list of nodes', () => {
 
 describe('a check of all nodes', () => {
   const all = [node('a', 'alive'), node('b', 'alive')];
-  const checked = (nodeId: string, changes: Partial<CheckedNode> & { readonly seen?: Partial<ClusterStatus> } = {}): CheckedNode => ({
+  const checked = (
+    nodeId: string,
+    changes: Partial<CheckedNode> & { readonly seen?: Partial<ClusterStatus> } = {},
+  ): CheckedNode => ({
     nodeId,
     status: status(nodeId, all, changes.seen),
     clockAheadMs: 0,
@@ -85,20 +95,36 @@ describe('a check of all nodes', () => {
       { seen: { certificateExpiresMs: NOW + 3 * DAY_MS, expiringAuthority: 'CN=root' } },
       'the authority "CN=root" of the certificate of b expires in 3 days',
     ],
-    ['a certificate that expires soon', { seen: { certificateExpiresMs: NOW + 3 * DAY_MS } }, 'the certificate of b expires in 3 days'],
+    [
+      'a certificate that expires soon',
+      { seen: { certificateExpiresMs: NOW + 3 * DAY_MS } },
+      'the certificate of b expires in 3 days',
+    ],
   ] as const) {
     it(`finds ${what}`, () => assert.deepEqual(problemsIn([checked('a'), checked('b', second)], NOW), [problem]));
   }
 
   it('reports a short-lived certificate only in the last quarter of its time', () => {
     const problems = (days: number): readonly string[] =>
-      problemsIn([checked('a', { seen: { certificateExpiresMs: NOW + days * DAY_MS, certificateLifeMs: 12 * DAY_MS } })], NOW);
+      problemsIn(
+        [checked('a', { seen: { certificateExpiresMs: NOW + days * DAY_MS, certificateLifeMs: 12 * DAY_MS } })],
+        NOW,
+      );
     assert.deepEqual([problems(4), problems(2)], [[], ['the certificate of a expires in 2 days']]);
   });
 });
 
 function node(nodeId: string, state: NodeStatus['state'], more: Partial<NodeStatus> = {}): NodeStatus {
-  return { nodeId, state, address: `${nodeId}:1`, gossipAddress: `${nodeId}:2`, tags: {}, load: 0, seenMsAgo: 0, ...more };
+  return {
+    nodeId,
+    state,
+    address: `${nodeId}:1`,
+    gossipAddress: `${nodeId}:2`,
+    tags: {},
+    load: 0,
+    seenMsAgo: 0,
+    ...more,
+  };
 }
 
 function status(seenBy: string, nodes: readonly NodeStatus[], more: Partial<ClusterStatus> = {}): ClusterStatus {
@@ -106,5 +132,13 @@ function status(seenBy: string, nodes: readonly NodeStatus[], more: Partial<Clus
 }
 
 function security(generation: number): SecurityStatus {
-  return { generation, phase: 'settled', keyIds: [1], keyAgeMs: 0, isConfigured: false, expelled: [], refusedDatagrams: {} };
+  return {
+    generation,
+    phase: 'settled',
+    keyIds: [1],
+    keyAgeMs: 0,
+    isConfigured: false,
+    expelled: [],
+    refusedDatagrams: {},
+  };
 }

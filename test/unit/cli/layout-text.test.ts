@@ -8,7 +8,8 @@ describe('a method as text', () => {
     signatureText('A.b', kind, methodText(layout && { request: '{}', shapes: [], ...layout }));
 
   it('names fields and types as a definition does', () => {
-    const request = '{at:date,note?:nullable(string),-gone?:bytes,tags:list(choice(string,int32)),pair:tuple(string,optional(number))}';
+    const request =
+      '{at:date,note?:nullable(string),-gone?:bytes,tags:list(choice(string,int32)),pair:tuple(string,optional(number))}';
     assert.equal(
       signature({ request, response: 'map(string,set(bytes))' }),
       'A.b({ at: Date, note?: string | null, tags: (string | int32)[], pair: [string, number?] }): Map<string, Set<Uint8Array>>',
@@ -16,7 +17,10 @@ describe('a method as text', () => {
   });
 
   it('spells out the objects that a layout refers to, but a type within itself only once', () => {
-    assert.equal(signature({ response: '#0', shapes: ['{value:string,next?:#0}'] }), 'A.b(): { value: string, next?: … }');
+    assert.equal(
+      signature({ response: '#0', shapes: ['{value:string,next?:#0}'] }),
+      'A.b(): { value: string, next?: … }',
+    );
   });
 
   it('stays short, even if each object has the next one twice', () => {
@@ -35,5 +39,6 @@ describe('a method as text', () => {
     );
   });
 
-  it('takes and returns bytes without a layout', () => assert.equal(signature(undefined), 'A.b(Uint8Array): Uint8Array'));
+  it('takes and returns bytes without a layout', () =>
+    assert.equal(signature(undefined), 'A.b(Uint8Array): Uint8Array'));
 });

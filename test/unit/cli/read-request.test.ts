@@ -62,7 +62,11 @@ describe('the arguments of rpcnet call', () => {
 describe('a file for a field of rpcnet call', () => {
   it('is text or bytes, as the field is', () => {
     const request = readRequest(['age=1'], layout, { ...sources, files: ['name=a=b.txt', 'photo=a.png'] });
-    assert.deepEqual(request, { age: 1, name: 'content of a=b.txt', photo: Buffer.from('content of a.png').toString('base64') });
+    assert.deepEqual(request, {
+      age: 1,
+      name: 'content of a=b.txt',
+      photo: Buffer.from('content of a.png').toString('base64'),
+    });
   });
 
   it('is one item of a list, unless it has JSON', () => {
@@ -77,12 +81,17 @@ describe('a file for a field of rpcnet call', () => {
 
   it('is pointed out when a text looks like the name of one', () => {
     const warnings: string[] = [];
-    assert.deepEqual(readRequest(['name=@b.txt'], layout, { ...sources, warn: (text) => warnings.push(text) }), { name: '@b.txt' });
+    assert.deepEqual(readRequest(['name=@b.txt'], layout, { ...sources, warn: (text) => warnings.push(text) }), {
+      name: '@b.txt',
+    });
     assert.deepEqual(warnings, ['@b.txt is sent as that text; for the content of the file, write --file name=b.txt']);
   });
 
   it('cannot be added to JSON', () => {
-    assert.throws(() => readRequest(['{}'], layout, { ...sources, files: ['name=a.txt'] }), /--file cannot add to JSON/);
+    assert.throws(
+      () => readRequest(['{}'], layout, { ...sources, files: ['name=a.txt'] }),
+      /--file cannot add to JSON/,
+    );
   });
 });
 

@@ -66,7 +66,10 @@ describe('the answer to an operator', () => {
     const { cluster } = at(nodes, 0);
     const real = cluster.nodes();
     const tags = { role: 'worker', text: '\u0001'.repeat(16_000) };
-    const all = [...Array.from({ length: 100 }, (_, i) => ({ ...(real[1] as NodeInfo), nodeId: `large${i}`, tags })), ...real];
+    const all = [
+      ...Array.from({ length: 100 }, (_, i) => ({ ...(real[1] as NodeInfo), nodeId: `large${i}`, tags })),
+      ...real,
+    ];
     cluster.nodes = () => all;
     cluster.events = (() => [{ kind: 'snapshot', nodes: all }].values()) as never;
     const client = strangerAs(network, 'operator', 'n0:1000');
@@ -92,7 +95,10 @@ describe('the services in a view', () => {
     at(nodes, 1).server.registerRaw('Mail.send', (request) => request);
     await network.advance(2_000);
     const view = await network.run(strangerAs(network, 'operator', 'n0:1000').unary(viewMethod, '', asOperator));
-    assert.deepEqual(Object.fromEntries(view.nodes.map(({ nodeId, services }) => [nodeId, services])), { n0: undefined, n1: ['Mail'] });
+    assert.deepEqual(Object.fromEntries(view.nodes.map(({ nodeId, services }) => [nodeId, services])), {
+      n0: undefined,
+      n1: ['Mail'],
+    });
   });
 
   it('may be missing, and as long as a tag', () => {
@@ -109,7 +115,11 @@ describe('the services in a view', () => {
     const { network, nodes } = await startNodes(1);
     const { cluster } = at(nodes, 0);
     const services = ['\u0001'.repeat(2_500)];
-    const all = Array.from({ length: 400 }, (_, i) => ({ ...(cluster.nodes()[0] as NodeInfo), nodeId: `large${i}`, services }));
+    const all = Array.from({ length: 400 }, (_, i) => ({
+      ...(cluster.nodes()[0] as NodeInfo),
+      nodeId: `large${i}`,
+      services,
+    }));
     cluster.nodes = () => all;
     const view = await network.run(strangerAs(network, 'operator', 'n0:1000').unary(viewMethod, '', asOperator));
     assert.deepEqual([view.nodes[0]?.services, view.nodes[399]?.services], [services, ['…']]);
@@ -122,7 +132,10 @@ describe('a node that asks another one for an operator', () => {
     const client = strangerAs(network, 'operator', 'n0:1000');
     for (const { name } of [viewMethod, reportMethod, settingsMethod, tapMethod]) {
       at(nodes, 1).server.registerRaw(name, () => Buffer.from('no JSON'));
-      assert.equal(String(await network.run(client.callRaw(name, Buffer.from('{"nodeId":"n1"}'), asOperator))), 'no JSON');
+      assert.equal(
+        String(await network.run(client.callRaw(name, Buffer.from('{"nodeId":"n1"}'), asOperator))),
+        'no JSON',
+      );
     }
   });
 });
@@ -141,23 +154,68 @@ describe('an answer that no correct node gives', () => {
     ['a made-up bound', reportMethod, withBuckets([{ upToMs: 1.1, count: 1 }]), /bound of a bucket/],
     ['a bucket without a bound', reportMethod, withBuckets([{ count: 1 }]), /bound of a bucket/],
     ['too many buckets', reportMethod, withBuckets(many(1_208, () => ({ upToMs: 1 }))), /at most 1207 durations/],
-    ['too many times of first items', reportMethod, withService({ clientFirstItemsMs: many(101, () => 1) }), /at most 100 clientFirst/],
+    [
+      'too many times of first items',
+      reportMethod,
+      withService({ clientFirstItemsMs: many(101, () => 1) }),
+      /at most 100 clientFirst/,
+    ],
     ['a capacity that is no number', reportMethod, withService({ capacity: '4' }), /capacity to be a number/],
-    ['a long method name', reportMethod, { ...REPORT, methods: [{ name: long, durations: [] }] }, /name to have at most/],
+    [
+      'a long method name',
+      reportMethod,
+      { ...REPORT, methods: [{ name: long, durations: [] }] },
+      /name to have at most/,
+    ],
     ['a long name of a callee', reportMethod, { ...REPORT, made: [{ to: long, method: '' }] }, /to to have at most/],
-    ['too many callees', reportMethod, { ...REPORT, made: many(1_002, (i) => ({ to: `n${i}`, method: '' })) }, /at most 1001 nodes/],
+    [
+      'too many callees',
+      reportMethod,
+      { ...REPORT, made: many(1_002, (i) => ({ to: `n${i}`, method: '' })) },
+      /at most 1001 nodes/,
+    ],
     ['too many calls made', reportMethod, { ...REPORT, made: many(20_001, () => 0) }, /at most 20000 made/],
     ['a long name of the node', viewMethod, { ...STATUS, seenBy: long }, /seenBy to have at most/],
-    ['a generation that is no number', viewMethod, { ...STATUS, security: { phase: '', generation: { toString: 1 } } }, /generation/],
-    ['too many events', viewMethod, { ...STATUS, events: many(1_001, () => ({ kind: '', text: '' })) }, /at most 1000 events/],
+    [
+      'a generation that is no number',
+      viewMethod,
+      { ...STATUS, security: { phase: '', generation: { toString: 1 } } },
+      /generation/,
+    ],
+    [
+      'too many events',
+      viewMethod,
+      { ...STATUS, events: many(1_001, () => ({ kind: '', text: '' })) },
+      /at most 1000 events/,
+    ],
     ['a made-up state', viewMethod, withNode({ state: 'constructor' }), /state to be one of/],
     ['a load that is no number', viewMethod, withNode({ load: { toString: 1 } }), /load to be a number/],
     ['too many tags', viewMethod, withNode({ tags: withKeys(257) }), /at most 256 tags/],
-    ['too many calls', tapMethod, { calls: many(1_001, () => ({ code: '', method: '', from: '' })) }, /at most 1000 calls/],
+    [
+      'too many calls',
+      tapMethod,
+      { calls: many(1_001, () => ({ code: '', method: '', from: '' })) },
+      /at most 1000 calls/,
+    ],
     ['a wide object in a report', reportMethod, { ...REPORT, more: withKeys(17) }, /object with more than 16 keys/],
-    ['too many keys in a report', reportMethod, { ...REPORT, more: Array(13_000).fill(withKeys(16)) }, /more than 200000 keys/],
-    ['too many keys in a view', viewMethod, { ...STATUS, more: Array(2_001).fill(withKeys(100)) }, /more than 200000 keys/],
-    ['too many keys in an event', watchMethod, { kind: '', more: Array(2_001).fill(withKeys(100)) }, /more than 200000 keys/],
+    [
+      'too many keys in a report',
+      reportMethod,
+      { ...REPORT, more: Array(13_000).fill(withKeys(16)) },
+      /more than 200000 keys/,
+    ],
+    [
+      'too many keys in a view',
+      viewMethod,
+      { ...STATUS, more: Array(2_001).fill(withKeys(100)) },
+      /more than 200000 keys/,
+    ],
+    [
+      'too many keys in an event',
+      watchMethod,
+      { kind: '', more: Array(2_001).fill(withKeys(100)) },
+      /more than 200000 keys/,
+    ],
     ['a wide object among calls', tapMethod, { calls: [], more: withKeys(17) }, /object with more than 16 keys/],
     ['too many settings', settingsMethod, withKeys(2_001), /more than 2000 keys/],
     ['a snapshot without nodes in it', watchMethod, { kind: 'snapshot', nodes: [null] }, /expected an object/],
@@ -248,7 +306,9 @@ describe('an operator with a certificate of any node', () => {
 
   it('sees the settings of another node, without keys and tokens', async () => {
     const { network } = await startNodes(2, { joinToken: 'a-secret-of-some-length', gossipKey: Buffer.alloc(32, 7) });
-    const text = JSON.stringify(await network.run(strangerAs(network, 'operator', 'n0:1000').unary(settingsMethod, 'n1', asOperator)));
+    const text = JSON.stringify(
+      await network.run(strangerAs(network, 'operator', 'n0:1000').unary(settingsMethod, 'n1', asOperator)),
+    );
     assert.match(text, /"maxConnections":10000.*"probeIntervalMs":1000/);
     assert.doesNotMatch(text, /a-secret|"key"|gossipKey|7,7/);
   });
@@ -287,7 +347,10 @@ describe('an operator with a certificate of any node', () => {
     const events = client.stream(watchMethod, undefined, { metadata: { [NODE_ID_KEY]: 'n2' } });
     assert.equal((await network.run(events.next())).value?.kind, 'snapshot');
     await network.run(at(nodes, 1).cluster.security.expel('n2', 'sold'));
-    await assert.rejects(network.run(events.next()), { code: 'PERMISSION_DENIED', message: /"n2" was expelled from the cluster: sold/ });
+    await assert.rejects(network.run(events.next()), {
+      code: 'PERMISSION_DENIED',
+      message: /"n2" was expelled from the cluster: sold/,
+    });
     await client.close();
   });
 
@@ -296,7 +359,9 @@ describe('an operator with a certificate of any node', () => {
     const { cluster } = at(nodes, 0);
     const watches = ['evil', 'accomplice'].flatMap((name) => {
       const client = strangerAs(network, name, 'n0:1000');
-      return Array.from({ length: 8 }, () => client.stream(watchMethod, undefined, { metadata: { [NODE_ID_KEY]: name } }));
+      return Array.from({ length: 8 }, () =>
+        client.stream(watchMethod, undefined, { metadata: { [NODE_ID_KEY]: name } }),
+      );
     });
     await network.run(Promise.all(watches.map((events) => events.next())));
     await network.run(cluster.security.expel('evil'));
@@ -317,13 +382,20 @@ describe('an operator with a certificate of any node', () => {
         .slice(7),
       ['fulfilled', 'rejected'],
     );
-    at(nodes, 2).server.registerMethod({ kind: 'unary', method: viewMethod, handle: () => new Promise(() => undefined) });
+    at(nodes, 2).server.registerMethod({
+      kind: 'unary',
+      method: viewMethod,
+      handle: () => new Promise(() => undefined),
+    });
     const stuck = Array.from({ length: 9 }, () => evil.unary(viewMethod, 'n2', asEvil).catch(String));
     await network.advance(100);
     const client = strangerAs(network, 'operator', 'n0:1000');
     assert.equal((await network.run(client.unary(viewMethod, '', asOperator))).seenBy, 'n0');
     assert.equal((await network.run(client.unary(viewMethod, 'n1', asOperator))).seenBy, 'n1');
-    assert.match(String((await network.run(Promise.all(stuck)))[0]), /n0 could not ask "n2": .*(timed out|deadline|within)/i);
+    assert.match(
+      String((await network.run(Promise.all(stuck)))[0]),
+      /n0 could not ask "n2": .*(timed out|deadline|within)/i,
+    );
     await Promise.all([client.close(), evil.close()]);
   });
 
@@ -339,7 +411,8 @@ describe('an operator with a certificate of any node', () => {
   it('expels and readmits nodes and replaces the key', async () => {
     const { network, nodes } = await startNodes(3);
     const client = strangerAs(network, 'operator', 'n0:1000');
-    const act = (action: Parameters<typeof actMethod.request.encode>[0]): Promise<unknown> => network.run(client.unary(actMethod, action));
+    const act = (action: Parameters<typeof actMethod.request.encode>[0]): Promise<unknown> =>
+      network.run(client.unary(actMethod, action));
     assert.deepEqual(await act({ kind: 'expel', nodeId: 'n2', reason: 'sold' }), { confirmed: 1, unreached: [] });
     assert.deepEqual(at(nodes, 1).cluster.security.status().expelled, [{ nodeId: 'n2', reason: 'sold' }]);
     await act({ kind: 'readmit', nodeId: 'n2' });
@@ -383,8 +456,12 @@ describe('an operator who may not take part in the cluster', () => {
       await assert.rejects(network.run(client.unary(viewMethod, '', asOperator)), { code: 'PERMISSION_DENIED' });
       await assert.rejects(network.run(client.unary(tapMethod, TAP, asOperator)), { code: 'PERMISSION_DENIED' });
       await assert.rejects(network.run(client.unary(settingsMethod, '', asOperator)), { code: 'PERMISSION_DENIED' });
-      await assert.rejects(network.run(client.stream(watchMethod, undefined, asOperator).next()), { code: 'PERMISSION_DENIED' });
-      await assert.rejects(network.run(client.unary(actMethod, { kind: 'rotateKey' }, asOperator)), { code: 'PERMISSION_DENIED' });
+      await assert.rejects(network.run(client.stream(watchMethod, undefined, asOperator).next()), {
+        code: 'PERMISSION_DENIED',
+      });
+      await assert.rejects(network.run(client.unary(actMethod, { kind: 'rotateKey' }, asOperator)), {
+        code: 'PERMISSION_DENIED',
+      });
       await client.close();
     }
   });

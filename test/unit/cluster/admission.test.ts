@@ -17,11 +17,22 @@ describe('nodes of two clusters', () => {
     const a = await network.node('a', { clusterName: 'one' });
     const client = strangerAs(network, 'b', 'a:1000');
     const { keyIds } = a.cluster.security.status();
-    const expulsion = { nodeId: 'x', version: 9, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const expulsion = {
+      nodeId: 'x',
+      version: 9,
+      isExpelled: true,
+      reason: '',
+      fingerprints: [],
+      shared: [],
+      isVouchedFor: true,
+    };
     const security = { keys: { ...createKeyring(''), generation: 7 }, keyAgeMs: 0, expulsions: [expulsion] };
     const refusal = { code: 'FAILED_PRECONDITION', message: /cluster names differ/ };
     const message = { clusterName: 'two', sender: strangerRecord('b'), page: 0, pages: 1, digest: [], records: [] };
-    await assert.rejects(network.run(client.unary(securityMethod, { message: 'two', security }, callerNamed('b'))), refusal);
+    await assert.rejects(
+      network.run(client.unary(securityMethod, { message: 'two', security }, callerNamed('b'))),
+      refusal,
+    );
     await assert.rejects(network.run(client.unary(syncMethod, { message, security }, callerNamed('b'))), refusal);
     await assert.rejects(network.node('b', { clusterName: 'two', seeds: ['a:1000'] }), {
       code: 'FAILED_PRECONDITION',
@@ -63,7 +74,10 @@ describe('nodes of two clusters', () => {
     await ear.close();
 
     function sameKeys(): KeysAndExpulsions {
-      return { ...NOTHING_TO_SHARE, keys: hashedKeyring(configuredKeyring(gossipKey(secret), undefined), `${self.epoch} c`) };
+      return {
+        ...NOTHING_TO_SHARE,
+        keys: hashedKeyring(configuredKeyring(gossipKey(secret), undefined), `${self.epoch} c`),
+      };
     }
   });
 });
@@ -82,12 +96,18 @@ describe('who may take part', () => {
     });
     const client = strangerAs(network, 'c', 'a:1000');
     const message = { clusterName: 'default', sender: strangerRecord('b'), page: 0, pages: 1, digest: [], records: [] };
-    await assert.rejects(network.run(client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('b'))), {
-      code: 'PERMISSION_DENIED',
-    });
-    await assert.rejects(network.run(client.unary(securityMethod, { message: 'default', security: NOTHING_TO_SHARE })), {
-      code: 'PERMISSION_DENIED',
-    });
+    await assert.rejects(
+      network.run(client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, callerNamed('b'))),
+      {
+        code: 'PERMISSION_DENIED',
+      },
+    );
+    await assert.rejects(
+      network.run(client.unary(securityMethod, { message: 'default', security: NOTHING_TO_SHARE })),
+      {
+        code: 'PERMISSION_DENIED',
+      },
+    );
     await client.close();
     await network.advance(500);
     assert.deepEqual(aliveAt(a), ['a', 'b']);
@@ -106,7 +126,10 @@ describe('who may take part', () => {
     const denied = { code: 'PERMISSION_DENIED', message: /node id is missing/ };
     await assert.rejects(network.run(client.unary(securityMethod, question, nameless)), denied);
     await assert.rejects(network.run(client.unary(pingMethod, undefined, nameless)), denied);
-    await assert.rejects(network.run(client.unary(securityMethod, question, named)), { code: 'PERMISSION_DENIED', message: /expelled/ });
+    await assert.rejects(network.run(client.unary(securityMethod, question, named)), {
+      code: 'PERMISSION_DENIED',
+      message: /expelled/,
+    });
     await client.close();
   });
 
@@ -137,7 +160,9 @@ describe('who may take part', () => {
     await network.node('a', { authorize: ({ nodeId }) => nodeId !== 'b' });
     const client = strangerAs(network, 'x', 'a:1000');
     for (const metadata of [{}, {}, { [NODE_ID_KEY]: 'b' }, { [NODE_ID_KEY]: 'b' }, {}]) {
-      await assert.rejects(network.run(client.unary(pingMethod, undefined, { metadata })), { code: 'PERMISSION_DENIED' });
+      await assert.rejects(network.run(client.unary(pingMethod, undefined, { metadata })), {
+        code: 'PERMISSION_DENIED',
+      });
     }
     await client.close();
     const refused = network.logs.filter((line) => /refused a peer/.test(line));
@@ -154,8 +179,11 @@ describe('who may take part', () => {
 
   it('can use any of several join tokens, so that they can be replaced node by node', async () => {
     const network = new TestCluster();
-    const start = (nodeId: string, joinToken: string | readonly string[], seeds?: readonly string[]): Promise<TestNode> =>
-      network.node(nodeId, { joinToken, ...(seeds && { seeds }) }, { clientAuth: 'none' });
+    const start = (
+      nodeId: string,
+      joinToken: string | readonly string[],
+      seeds?: readonly string[],
+    ): Promise<TestNode> => network.node(nodeId, { joinToken, ...(seeds && { seeds }) }, { clientAuth: 'none' });
     await start('a', ['old', 'new']);
     await start('b', ['new', 'old'], ['a:1000']);
     const c = await start('c', 'old', ['a:1000']);
@@ -165,7 +193,10 @@ describe('who may take part', () => {
     await network.advance(2_000);
     assert.deepEqual(aliveAt(c), ['a', 'b', 'c', 'd']);
     const refused = network.logs.filter((line) => /refused a peer/.test(line));
-    assert.ok(refused.length > 0 && refused.every((line) => /needs .* or the join token/.test(line)), refused.join('\n'));
+    assert.ok(
+      refused.length > 0 && refused.every((line) => /needs .* or the join token/.test(line)),
+      refused.join('\n'),
+    );
     await assert.rejects(start('g', []), { code: 'INVALID_ARGUMENT', message: /joinToken/ });
     await assert.rejects(start('h', ['x', '']), { code: 'INVALID_ARGUMENT' });
   });

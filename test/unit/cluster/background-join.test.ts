@@ -30,7 +30,9 @@ describe('a node that does not wait for its join', () => {
     const warnings = network.logs.filter((line) => line.includes('could not join'));
     assert.equal(warnings.length, 1, warnings.join('\n'));
     assert.match(warnings[0] ?? '', /entry:1000: entry has no record/);
-    const ready = assert.rejects(a.cluster.ready({ minNodes: 2, timeoutMs: 100 }), { message: /entry:1000: entry has no record/ });
+    const ready = assert.rejects(a.cluster.ready({ minNodes: 2, timeoutMs: 100 }), {
+      message: /entry:1000: entry has no record/,
+    });
     await network.advance(200);
     await ready;
   });

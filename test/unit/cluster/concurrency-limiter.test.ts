@@ -51,7 +51,11 @@ describe('a concurrency limiter', () => {
     const turns: (() => void)[] = [];
     const runtime = new TestNetwork().host('here');
     const clock: Clock = { ...runtime.clock, afterInput: (task) => void turns.push(task) };
-    const limiter = new ConcurrencyLimiter({ runtime: { ...runtime, scheduler: new Scheduler(clock) }, what: 'tests', capacity: 3 });
+    const limiter = new ConcurrencyLimiter({
+      runtime: { ...runtime, scheduler: new Scheduler(clock) },
+      what: 'tests',
+      capacity: 3,
+    });
     const order: number[] = [];
     for (const i of [1, 2, 3]) void limiter.serve(() => order.push(i));
     for (const served of [1, 2, 3]) {
@@ -73,7 +77,10 @@ describe('the pause before a busy node is asked again', () => {
   });
 
   it('is bounded, whatever the node says', () => {
-    assert.equal(busyPauseMs(new RpcError('RESOURCE_EXHAUSTED', 'full', { retryAfterMs: 3_600_000 }), { next: () => 0 }), 10_000);
+    assert.equal(
+      busyPauseMs(new RpcError('RESOURCE_EXHAUSTED', 'full', { retryAfterMs: 3_600_000 }), { next: () => 0 }),
+      10_000,
+    );
   });
 
   it('is none after another error', () => {

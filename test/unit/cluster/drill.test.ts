@@ -18,7 +18,10 @@ describe('a drill', () => {
       await network.run(drill);
       assert.ok(performance.now() - startedAt >= 39);
       const lines = network.logs.filter((line) => line.includes('DRILL'));
-      assert.match(lines.join('\n'), new RegExp(`^a .*warn.*DRILL: this process plays ${options.kind}.*\n.*DRILL: over`, 'i'));
+      assert.match(
+        lines.join('\n'),
+        new RegExp(`^a .*warn.*DRILL: this process plays ${options.kind}.*\n.*DRILL: over`, 'i'),
+      );
     });
   }
 
@@ -31,6 +34,7 @@ describe('a drill', () => {
       { kind: 'dead', forMs: 1, delayMs: 1 },
       { kind: 'slow', forMs: 1 },
     ];
-    for (const options of wrong) await assert.rejects(cluster.drill(options as DrillOptions), { code: 'INVALID_ARGUMENT' });
+    for (const options of wrong)
+      await assert.rejects(cluster.drill(options as DrillOptions), { code: 'INVALID_ARGUMENT' });
   });
 });

@@ -194,14 +194,16 @@ describe('with a time to collect', () => {
     const { hub } = create();
     let heard = 0;
     hub.subscribe(() => heard++, { coalesceMs: 60_000 });
-    for (let version = 1; version <= 10_000; version++) hub.emit({ kind: 'nodeJoined', node: nodeInfo(`n${version}`, 'alive') }, version);
+    for (let version = 1; version <= 10_000; version++)
+      hub.emit({ kind: 'nodeJoined', node: nodeInfo(`n${version}`, 'alive') }, version);
     assert.equal(heard, 10_000);
   });
 
   it('a snapshot after lost events leaves out what was being collected', async () => {
     const { hub, clock, view } = create();
     const events = hub.events({ capacity: 1, coalesceMs: 100 });
-    for (const nodeId of ['a', 'b', 'c']) hub.emit({ kind: 'nodeJoined', node: nodeInfo(nodeId, 'alive') }, ++view.version);
+    for (const nodeId of ['a', 'b', 'c'])
+      hub.emit({ kind: 'nodeJoined', node: nodeInfo(nodeId, 'alive') }, ++view.version);
     clock.advance(100);
     hub.emit({ kind: 'nodeSuspect', node: nodeInfo('a', 'suspect'), phi: undefined }, ++view.version);
     view.nodes = [nodeInfo('a', 'suspect')];

@@ -70,7 +70,9 @@ describe('the events of a cluster', () => {
     await network.advance(2000);
     assert.equal(collected.length, 1);
     const [event] = collected;
-    assert.ok(event?.kind === 'nodeTagsUpdated' && event.previousTags.zone === 'eu' && event.node.tags.zone === 'africa');
+    assert.ok(
+      event?.kind === 'nodeTagsUpdated' && event.previousTags.zone === 'eu' && event.node.tags.zone === 'africa',
+    );
     assert.equal(event.version, atOnce.at(-1)?.version);
   });
 

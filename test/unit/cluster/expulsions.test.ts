@@ -12,9 +12,15 @@ import {
   mergeExpulsions,
   nextVersion,
 } from '../../../src/cluster/security/expulsions.ts';
-import { NOTHING_TO_SHARE, readKeysAndExpulsions, writeKeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import {
+  NOTHING_TO_SHARE,
+  readKeysAndExpulsions,
+  writeKeysAndExpulsions,
+} from '../../../src/cluster/security/keys-and-expulsions.ts';
 
-const fingerprints = fc.uniqueArray(fc.constantFrom('F1', 'F2', 'F3', 'F4', 'F5', 'F6'), { maxLength: 4 }).map((list) => list.sort());
+const fingerprints = fc
+  .uniqueArray(fc.constantFrom('F1', 'F2', 'F3', 'F4', 'F5', 'F6'), { maxLength: 4 })
+  .map((list) => list.sort());
 const expulsion: fc.Arbitrary<Expulsion> = fc.record(
   {
     nodeId: fc.constantFrom('a', 'b', 'c'),
@@ -27,7 +33,9 @@ const expulsion: fc.Arbitrary<Expulsion> = fc.record(
   },
   { noNullPrototype: true },
 );
-const list = fc.uniqueArray(expulsion, { maxLength: 3, selector: ({ nodeId }) => nodeId }).map((items) => mergeExpulsions([], items));
+const list = fc
+  .uniqueArray(expulsion, { maxLength: 3, selector: ({ nodeId }) => nodeId })
+  .map((items) => mergeExpulsions([], items));
 
 describe('two lists of expelled nodes', () => {
   it('come to the same one in whatever order, grouping and number they meet', () => {
@@ -49,7 +57,10 @@ describe('two lists of expelled nodes', () => {
   });
 
   it('do not take a voucher for a readmission as one for the expulsion of the same version', () => {
-    const [tied] = mergeExpulsions([entry('a', { isExpelled: false, isVouchedFor: true })], [entry('a', { isVouchedFor: false })]);
+    const [tied] = mergeExpulsions(
+      [entry('a', { isExpelled: false, isVouchedFor: true })],
+      [entry('a', { isVouchedFor: false })],
+    );
     assert.deepEqual([tied?.isExpelled, tied?.isVouchedFor], [true, false]);
   });
 
@@ -91,7 +102,10 @@ describe('two lists of expelled nodes', () => {
 });
 
 describe('an expelled node', () => {
-  const held = [entry('a', { fingerprints: ['F1', 'F2'], shared: ['F2'] }), entry('b', { isExpelled: false, fingerprints: ['F3'] })];
+  const held = [
+    entry('a', { fingerprints: ['F1', 'F2'], shared: ['F2'] }),
+    entry('b', { isExpelled: false, fingerprints: ['F3'] }),
+  ];
   it('is found by its name and by its certificate, but not by one that others show too', () => {
     assert.equal(find('a', 'F9')?.nodeId, 'a');
     assert.equal(find('other', 'F1')?.nodeId, 'a');
@@ -125,5 +139,14 @@ describe('a book of certificates', () => {
 });
 
 function entry(nodeId: string, fields: Partial<Expulsion>): Expulsion {
-  return { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: false, ...fields };
+  return {
+    nodeId,
+    version: 1,
+    isExpelled: true,
+    reason: '',
+    fingerprints: [],
+    shared: [],
+    isVouchedFor: false,
+    ...fields,
+  };
 }

@@ -66,7 +66,13 @@ function sessionOf(packet: Uint8Array): Uint8Array {
 function forge(real: Uint8Array, counter: bigint): Buffer {
   const header = Buffer.from(real.subarray(0, 18));
   header.writeBigUInt64LE(counter, 10);
-  const key = hkdfSync('sha256', SECRET, 'default', Buffer.concat([Buffer.from('rpcnet gossip 1'), sessionOf(real)]), 32);
+  const key = hkdfSync(
+    'sha256',
+    SECRET,
+    'default',
+    Buffer.concat([Buffer.from('rpcnet gossip 1'), sessionOf(real)]),
+    32,
+  );
   const cipher = createCipheriv('aes-256-gcm', Buffer.from(key), Buffer.concat([Buffer.alloc(4), header.subarray(10)]));
   cipher.setAAD(Buffer.concat([header, Buffer.from('default')]));
   return Buffer.concat([header, cipher.final(), cipher.getAuthTag()]);

@@ -187,7 +187,9 @@ describe('a replay window', () => {
   it('agrees with a plain set of what was seen', () => {
     fc.assert(
       fc.property(
-        fc.array(fc.oneof(fc.integer({ min: 0, max: 3_000 }), fc.integer({ min: 0, max: 200_000 })), { maxLength: 400 }),
+        fc.array(fc.oneof(fc.integer({ min: 0, max: 3_000 }), fc.integer({ min: 0, max: 200_000 })), {
+          maxLength: 400,
+        }),
         (counters) => {
           const window = new ReplayWindow();
           const seen = new Set<number>();

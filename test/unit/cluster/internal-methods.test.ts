@@ -15,7 +15,9 @@ describe('a gossip key on its way to another node', () => {
 
   it('is refused under an id that is not its own', () => {
     const { id, secret } = createGossipKey();
-    assert.throws(() => readBack({ id: (id + 1) % 256, secret }), { message: new RegExp(`has id ${id}, not ${(id + 1) % 256}`) });
+    assert.throws(() => readBack({ id: (id + 1) % 256, secret }), {
+      message: new RegExp(`has id ${id}, not ${(id + 1) % 256}`),
+    });
   });
 });
 

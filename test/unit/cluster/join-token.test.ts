@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { ClusterMembership } from '../../../src/cluster/cluster-membership.ts';
-import { joinMethod, pingMethod, proveMethod, securityMethod, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
+import {
+  joinMethod,
+  pingMethod,
+  proveMethod,
+  securityMethod,
+  syncMethod,
+} from '../../../src/cluster/links/internal-calls.ts';
 import type { ClusterOptions } from '../../../src/cluster/options.ts';
 import { JOIN_PROOF_KEY } from '../../../src/cluster/security/join-tokens.ts';
 import { type ClusterPeer, NODE_ID_KEY } from '../../../src/cluster/security/peer-guard.ts';
@@ -18,15 +24,21 @@ const joinToken = 'open sesame';
 describe('a server without the join token', () => {
   it('gets nothing as a seed that it could use at a node', async () => {
     const network = new TestCluster();
-    const authorize = ({ nodeId, certificate }: ClusterPeer): boolean => certificate === undefined || certificate.commonName === nodeId;
+    const authorize = ({ nodeId, certificate }: ClusterPeer): boolean =>
+      certificate === undefined || certificate.commonName === nodeId;
     await network.node('a', { joinToken, authorize }, { clientAuth: 'none' });
     const calls = await startImpostor(network, 'seed');
-    await assert.rejects(network.node('b', { joinToken, authorize, seeds: ['seed:1000'], joinTimeoutMs: 2_000 }), /seed:1000/);
+    await assert.rejects(
+      network.node('b', { joinToken, authorize, seeds: ['seed:1000'], joinTimeoutMs: 2_000 }),
+      /seed:1000/,
+    );
     assert.doesNotMatch(JSON.stringify(calls), /sesame/);
     const metadata = { ...(calls[0] ?? assert.fail('no call')).metadata, [NODE_ID_KEY]: 'b' };
     await using client = new Client('a:1000', { runtime: network.host('seed') });
     for (const method of [pingMethod, proveMethod])
-      await assert.rejects(network.run(client.unary<undefined, unknown>(method, undefined, { metadata })), { code: 'PERMISSION_DENIED' });
+      await assert.rejects(network.run(client.unary<undefined, unknown>(method, undefined, { metadata })), {
+        code: 'PERMISSION_DENIED',
+      });
   });
 
   it('is not taken for the node that proved the token at its address a moment ago', async () => {
@@ -78,21 +90,36 @@ describe('nodes whose certificates name no node', () => {
     const a = await startNameless(network, 'a', { joinToken: ['old', 'new'] });
     await startNameless(network, 'b', { joinToken: ['new', 'old'], seeds: ['a:1000'] });
     assert.deepEqual(await network.run(a.cluster.security.rotateKey()), { confirmed: 1, unreached: [] });
-    await assert.rejects(startNameless(network, 'c', { seeds: ['a:1000'] }), { code: 'PERMISSION_DENIED', message: /join token/ });
+    await assert.rejects(startNameless(network, 'c', { seeds: ['a:1000'] }), {
+      code: 'PERMISSION_DENIED',
+      message: /join token/,
+    });
   });
 });
 
 type NodeOptions = ClusterOptions & Pick<ServerOptions, 'clientAuth'>;
 
-function startNameless(network: TestCluster, nodeId: string, { clientAuth = 'request', ...options }: NodeOptions): Promise<TestNode> {
+function startNameless(
+  network: TestCluster,
+  nodeId: string,
+  { clientAuth = 'request', ...options }: NodeOptions,
+): Promise<TestNode> {
   const runtime = network.host(nodeId, { commonName: nodeId, subjectNames: [] });
   return network.node(nodeId, { joinToken, ...options }, { runtime, clientAuth });
 }
 
 /** Answers `prove` with the proof that it got, and returns its calls. */
-async function startImpostor(network: TestCluster, host: string): Promise<readonly { name: string; metadata: Metadata }[]> {
+async function startImpostor(
+  network: TestCluster,
+  host: string,
+): Promise<readonly { name: string; metadata: Metadata }[]> {
   const calls: { name: string; metadata: Metadata }[] = [];
-  const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host(host, { commonName: 'shop', subjectNames: [] }) });
+  const server = new Server({
+    cert: 'cert',
+    key: 'key',
+    ca: 'ca',
+    runtime: network.host(host, { commonName: 'shop', subjectNames: [] }),
+  });
   for (const method of [joinMethod, securityMethod, syncMethod, pingMethod, proveMethod]) {
     const handle = (_: never, { metadata }: CallContext): unknown => {
       calls.push({ name: method.name, metadata });

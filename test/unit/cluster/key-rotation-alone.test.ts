@@ -104,7 +104,10 @@ function make(answer?: (told: KeysAndExpulsions) => KeysAndExpulsions): {
     cipher,
     members: () => members,
     push: async () => {
-      if (!answer) return new Promise<KeysAndExpulsions>((_, reject) => clock.schedule(5_000, () => reject(new Error('no answer'))));
+      if (!answer)
+        return new Promise<KeysAndExpulsions>((_, reject) =>
+          clock.schedule(5_000, () => reject(new Error('no answer'))),
+        );
       const theirs = answer(trust.snapshot());
       trust.adopt(theirs, 'other');
       return theirs;

@@ -16,7 +16,11 @@ import {
   PHASES,
   validKeys,
 } from '../../../src/cluster/security/keyring.ts';
-import { NOTHING_TO_SHARE, readKeysAndExpulsions, writeKeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
+import {
+  NOTHING_TO_SHARE,
+  readKeysAndExpulsions,
+  writeKeysAndExpulsions,
+} from '../../../src/cluster/security/keys-and-expulsions.ts';
 
 const key = fc.integer({ min: 0, max: 3 }).map((byte) => gossipKey(new Uint8Array(32).fill(byte)));
 const state: fc.Arbitrary<Keyring> = fc
@@ -89,7 +93,11 @@ describe('a rotation', () => {
 
 describe('configured keys', () => {
   it('go together when each opens what the other seals', () => {
-    const [a, b, c] = [1, 2, 3].map((byte) => gossipKey(new Uint8Array(32).fill(byte))) as [GossipKey, GossipKey, GossipKey];
+    const [a, b, c] = [1, 2, 3].map((byte) => gossipKey(new Uint8Array(32).fill(byte))) as [
+      GossipKey,
+      GossipKey,
+      GossipKey,
+    ];
     const pairs = [
       [configuredKeyring(a, undefined), configuredKeyring(a, b), true],
       [configuredKeyring(a, b), configuredKeyring(b, a), true],

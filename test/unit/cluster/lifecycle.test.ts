@@ -30,9 +30,12 @@ describe('a server that closes while its node is joining', () => {
   it('cancels the join, and the node does not appear in the cluster later', async () => {
     const network = new TestCluster();
     const server = await serverOf(network);
-    const joining = assert.rejects(ClusterMembership.start(server, network.host('b').datagrams, { nodeId: 'b', seeds: ['a:1000'] }), {
-      code: 'CANCELLED',
-    });
+    const joining = assert.rejects(
+      ClusterMembership.start(server, network.host('b').datagrams, { nodeId: 'b', seeds: ['a:1000'] }),
+      {
+        code: 'CANCELLED',
+      },
+    );
     await network.advance(200);
     await network.run(server.close({ graceMs: 0 }));
     await network.run(joining);
@@ -51,10 +54,13 @@ describe('a server that closes before its node has started', () => {
       const network = new TestCluster();
       const server = await serverOf(network);
       const datagrams = network.host('b').datagrams;
-      const starting = assert.rejects(ClusterMembership.start(server, datagrams, { nodeId: 'b', seeds, gossipAddress: 'b:2000' }), {
-        code: 'CANCELLED',
-        message: /was closed before/,
-      });
+      const starting = assert.rejects(
+        ClusterMembership.start(server, datagrams, { nodeId: 'b', seeds, gossipAddress: 'b:2000' }),
+        {
+          code: 'CANCELLED',
+          message: /was closed before/,
+        },
+      );
       const closing = server.close({ graceMs: 0 });
       await network.run(starting);
       await network.run(closing);
@@ -216,7 +222,10 @@ describe('a gossip address that others are told', () => {
     const network = new TestCluster();
     const message =
       /gossipAdvertiseAddress to be an address that leads to the gossip socket.*set gossipAddress to port 7946 too, got "out:7946"/;
-    await assert.rejects(network.node('a', { gossipAdvertiseAddress: 'out:7946' }), { code: 'INVALID_ARGUMENT', message });
+    await assert.rejects(network.node('a', { gossipAdvertiseAddress: 'out:7946' }), {
+      code: 'INVALID_ARGUMENT',
+      message,
+    });
     await network.node('b', { gossipAddress: 'b:7000', gossipAdvertiseAddress: 'out:7946' });
   });
 });

@@ -26,9 +26,20 @@ describe('nodes without a live seed find each other again', () => {
       await network.run(at(all, 0).cluster.leave());
       const calls = nodes.map((told) => {
         const records = told.cluster.nodes().flatMap((node) => (node.isLocal ? [] : lie(node)));
-        const message = { clusterName: 'default', sender: strangerRecord('bad'), page: 0, pages: 1, digest: undefined, records };
+        const message = {
+          clusterName: 'default',
+          sender: strangerRecord('bad'),
+          page: 0,
+          pages: 1,
+          digest: undefined,
+          records,
+        };
         const security = { ...NOTHING_TO_SHARE, keys: { ...createKeyring(''), generation: 5 } };
-        return strangerAs(network, 'bad', `${told.nodeId}:1000`).unary(syncMethod, { message, security }, callerKnowing('bad', told));
+        return strangerAs(network, 'bad', `${told.nodeId}:1000`).unary(
+          syncMethod,
+          { message, security },
+          callerKnowing('bad', told),
+        );
       });
       await network.run(Promise.all(calls));
       await network.advance(30_000);
@@ -58,7 +69,11 @@ describe('a node that really left', () => {
     const clock = new FakeClock();
     const calledAtMs: number[] = [];
     const startMs = clock.now();
-    const peers = new LostPeers({ clock, node: () => undefined, exchange: () => calledAtMs.push(clock.now() - startMs) });
+    const peers = new LostPeers({
+      clock,
+      node: () => undefined,
+      exchange: () => calledAtMs.push(clock.now() - startMs),
+    });
     peers.start();
     peers.note({ nodeId: 'a', address: 'a:1', epoch: 1 });
     clock.advance(600_000);

@@ -12,7 +12,11 @@ const TABLE: readonly { readonly known: Known; readonly steps: readonly Step[]; 
   { known: 'absent', steps: ['join', 'tag', 'restart', 'tag'], net: ['nodeJoined'] },
   { known: 'absent', steps: ['join', 'suspect', 'fail'], net: ['nodeJoined', 'nodeFailed'] },
   { known: 'absent', steps: ['join', 'leave', 'join'], net: ['nodeJoined'] },
-  { known: 'absent', steps: ['join', 'suspect', 'recover', 'leave', 'reap'], net: ['nodeJoined', 'nodeLeft', 'nodeReaped'] },
+  {
+    known: 'absent',
+    steps: ['join', 'suspect', 'recover', 'leave', 'reap'],
+    net: ['nodeJoined', 'nodeLeft', 'nodeReaped'],
+  },
   { known: 'alive', steps: ['suspect', 'recover'], net: [] },
   { known: 'alive', steps: ['suspect', 'fail', 'recover'], net: [] },
   { known: 'alive', steps: ['suspect', 'fail'], net: ['nodeFailed'] },
@@ -62,22 +66,29 @@ describe('the net result of events', () => {
   });
 
   test('leads every subscriber to where all events would have, with fewer of them, by legal steps, in the order of versions', () => {
-    const node = fc.record({ known: fc.constantFrom(...KNOWN), picks: fc.array(fc.nat({ max: 99 }), { maxLength: 12 }) });
+    const node = fc.record({
+      known: fc.constantFrom(...KNOWN),
+      picks: fc.array(fc.nat({ max: 99 }), { maxLength: 12 }),
+    });
     fc.assert(
-      fc.property(fc.array(node, { minLength: 1, maxLength: 3 }), fc.infiniteStream(fc.nat({ max: 2 })), (nodes, turns) => {
-        const histories = nodes.map(({ known, picks }, i) => play(known, walk(known, picks), `n${i}`));
-        const all = interleave(
-          histories.map((history) => history.events),
-          turns,
-        );
-        const net = netEvents(all);
-        assert.ok(net.length <= all.length);
-        assert.deepEqual(
-          [...net].sort((a, b) => a.version - b.version),
-          net,
-        );
-        for (const [i, { known }] of nodes.entries()) checkNode(known, about(all, `n${i}`), about(net, `n${i}`));
-      }),
+      fc.property(
+        fc.array(node, { minLength: 1, maxLength: 3 }),
+        fc.infiniteStream(fc.nat({ max: 2 })),
+        (nodes, turns) => {
+          const histories = nodes.map(({ known, picks }, i) => play(known, walk(known, picks), `n${i}`));
+          const all = interleave(
+            histories.map((history) => history.events),
+            turns,
+          );
+          const net = netEvents(all);
+          assert.ok(net.length <= all.length);
+          assert.deepEqual(
+            [...net].sort((a, b) => a.version - b.version),
+            net,
+          );
+          for (const [i, { known }] of nodes.entries()) checkNode(known, about(all, `n${i}`), about(net, `n${i}`));
+        },
+      ),
     );
   });
 });
@@ -147,7 +158,10 @@ function changesBy(step: Step, i: number, previous: NodeInfo): Partial<NodeInfo>
   return { incarnation: previous.incarnation + 1 };
 }
 
-function eventOf(step: Step, change: { readonly node: NodeInfo; readonly previous: NodeInfo; readonly version: number }): ClusterEvent {
+function eventOf(
+  step: Step,
+  change: { readonly node: NodeInfo; readonly previous: NodeInfo; readonly version: number },
+): ClusterEvent {
   const { node, previous, version } = change;
   switch (step) {
     case 'join':
@@ -155,7 +169,12 @@ function eventOf(step: Step, change: { readonly node: NodeInfo; readonly previou
     case 'suspect':
       return { kind: 'nodeSuspect', node, phi: undefined, version };
     case 'recover':
-      return { kind: 'nodeRecovered', node, previousState: previous.state === 'failed' ? 'failed' : 'suspect', version };
+      return {
+        kind: 'nodeRecovered',
+        node,
+        previousState: previous.state === 'failed' ? 'failed' : 'suspect',
+        version,
+      };
     case 'fail':
       return { kind: 'nodeFailed', node, version };
     case 'leave':
@@ -191,7 +210,10 @@ function checkNode(known: Known, all: readonly ClusterEvent[], net: readonly Clu
     let state = known;
     for (const event of events) {
       const step = STEP_OF[event.kind];
-      assert.ok(step !== undefined && isLegal(state, step), `${event.kind} of a node that is ${state}: ${kinds(net).join()}`);
+      assert.ok(
+        step !== undefined && isLegal(state, step),
+        `${event.kind} of a node that is ${state}: ${kinds(net).join()}`,
+      );
       state = stateAfter(state, step);
     }
     return state;

@@ -36,7 +36,8 @@ describe('a node with a certificate of its own', () => {
     );
     assert.equal(gateway.cluster.node('worker')?.address, 'thief:1000', 'the lie was believed');
     const workers = new ClusterClient(new WorkerRegistry(gateway.cluster));
-    const call = (): Promise<Uint8Array> => workers.callWorker('W.who', Buffer.from('a secret'), undefined, { timeoutMs: 2_000 });
+    const call = (): Promise<Uint8Array> =>
+      workers.callWorker('W.who', Buffer.from('a secret'), undefined, { timeoutMs: 2_000 });
     // It may fail or wait, as long as it does not go to the thief.
     await network.run(call().catch(() => undefined));
     await network.advance(40_000);
@@ -49,7 +50,9 @@ describe('a node with a certificate of its own', () => {
     const { network } = await startNamed();
     const garbage = { ...rawMethod(syncMethod.name), idempotent: true };
     const ask = (name: string, subjectNames: readonly string[]): Promise<unknown> => {
-      const client = new Client('gateway:1000', { runtime: network.host('stranger', { commonName: name, subjectNames }) });
+      const client = new Client('gateway:1000', {
+        runtime: network.host('stranger', { commonName: name, subjectNames }),
+      });
       return network.run(client.unary(garbage, Buffer.from('?'), callerNamed(name)).finally(() => client.close()));
     };
     await assert.rejects(ask('thief', ['URI:rpcnet:node:thief']), { code: 'INVALID_ARGUMENT' });
@@ -77,9 +80,12 @@ describe('a node with a certificate of its own', () => {
 
   it('does not let a client fill its log by trying name after name', async () => {
     const { network } = await startNamed();
-    const client = new Client('gateway:1000', { runtime: network.host('stranger', { commonName: 'alice', subjectNames: [] }) });
+    const client = new Client('gateway:1000', {
+      runtime: network.host('stranger', { commonName: 'alice', subjectNames: [] }),
+    });
     const question = { message: 'default', security: NOTHING_TO_SHARE };
-    for (let i = 0; i < 300; i++) await assert.rejects(network.run(client.unary(securityMethod, question, callerNamed(`name-${i}`))));
+    for (let i = 0; i < 300; i++)
+      await assert.rejects(network.run(client.unary(securityMethod, question, callerNamed(`name-${i}`))));
     assert.equal(network.logs.length, 10);
   });
 
@@ -88,7 +94,11 @@ describe('a node with a certificate of its own', () => {
     const client = new Client('gateway:1000', { runtime: hostOf(network, 'thief', 'thief') });
     const lie = { nodeId: 'nobody', version: 1, isExpelled: true, reason: 'a lie', shared: [], isVouchedFor: true };
     const security = { ...NOTHING_TO_SHARE, expulsions: [{ ...lie, fingerprints: ['memory:late'] }] };
-    await network.run(client.unary(securityMethod, { message: 'default', security }, callerNamed('thief')).finally(() => client.close()));
+    await network.run(
+      client
+        .unary(securityMethod, { message: 'default', security }, callerNamed('thief'))
+        .finally(() => client.close()),
+    );
     const late = await network.worker('late', ['gateway:1000'], { runtime: hostOf(network, 'late', 'late') });
     await network.advance(1_000);
     assert.deepEqual(aliveAt(late), ['gateway', 'late', 'worker']);

@@ -72,7 +72,9 @@ describe('a stream whose items come in', () => {
       async function* ticks(): AsyncGenerator<Uint8Array> {
         for (;;) yield await network.after(100, EMPTY);
       }
-      worker.server.registerMethod({ kind, method, handle: ticks } as Parameters<typeof worker.server.registerMethod>[0]);
+      worker.server.registerMethod({ kind, method, handle: ticks } as Parameters<
+        typeof worker.server.registerMethod
+      >[0]);
       const caller = new ClusterClient(new WorkerRegistry(director.cluster)).channel('label=w0');
       const stream = kind === 'serverStreaming' ? caller.stream(method, EMPTY) : caller.stream(method, []);
       const silentMs: number[] = [];
@@ -89,14 +91,20 @@ describe('a stream whose items come in', () => {
 const EMPTY = Buffer.alloc(0);
 
 /** The contacts of a node that knows one other, `n`, in its life `epoch`, and what they told the engine. */
-function create(epoch: number): { contacts: NodeContacts; told: string[]; clock: FakeClock; setEpoch(epoch: number): void } {
+function create(epoch: number): {
+  contacts: NodeContacts;
+  told: string[];
+  clock: FakeClock;
+  setEpoch(epoch: number): void;
+} {
   const told: string[] = [];
   const clock = new FakeClock();
   let present = epoch;
   const swim = {
     node: (nodeId: string) => (nodeId === 'n' ? ({ nodeId, epoch: present } as NodeInfo) : undefined),
     noteContact: (nodeId: string) => void told.push(`contact ${nodeId}`),
-    setConnected: (nodeId: string, isConnected: boolean) => void told.push(`${isConnected ? 'connected' : 'disconnected'} ${nodeId}`),
+    setConnected: (nodeId: string, isConnected: boolean) =>
+      void told.push(`${isConnected ? 'connected' : 'disconnected'} ${nodeId}`),
   };
   const setEpoch = (next: number): void => {
     present = next;

@@ -2,7 +2,13 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import type { Transport } from '../../../src/base/interfaces/transport.ts';
-import { joinMethod, pingMethod, securityMethod, syncMethod, tagsMethod } from '../../../src/cluster/links/internal-calls.ts';
+import {
+  joinMethod,
+  pingMethod,
+  securityMethod,
+  syncMethod,
+  tagsMethod,
+} from '../../../src/cluster/links/internal-calls.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { NODE_ID_KEY, TARGET_EPOCHS_KEY } from '../../../src/cluster/security/peer-guard.ts';
@@ -31,7 +37,8 @@ describe('a newcomer to a cluster whose view does not fit one answer', () => {
     const newcomer = await network.node('newcomer', { seeds: ['seed:1000'] });
     assert.ok(newcomer.cluster.nodes().length < count, 'the join alone brings not all');
     const joinedAt = network.clock.now();
-    while (newcomer.cluster.nodes().length < count + 2 && network.clock.now() < joinedAt + 10_000) await network.advance(10);
+    while (newcomer.cluster.nodes().length < count + 2 && network.clock.now() < joinedAt + 10_000)
+      await network.advance(10);
     return network.clock.now() - joinedAt;
   };
 
@@ -60,10 +67,14 @@ describe('a node that is asked by very many at once', () => {
     await network.node('seed', { tags: { text: 'x'.repeat(5000) } });
     const question = { clusterName: 'default', wanted: [] };
     const named = callerNamed('stranger');
-    const outcomes = await ask(network, 40, (stranger, i) => stranger.unary(tagsMethod, question, callerNamed(`m${i}`)));
+    const outcomes = await ask(network, 40, (stranger, i) =>
+      stranger.unary(tagsMethod, question, callerNamed(`m${i}`)),
+    );
     assert.equal(outcomes.filter((outcome) => outcome === 'served').length, 16);
     for (const outcome of outcomes) if (outcome !== 'served') assertBusy(outcome);
-    const [refused] = await ask(network, 1, (stranger) => stranger.unary(tagsMethod, { ...question, clusterName: 'another' }, named));
+    const [refused] = await ask(network, 1, (stranger) =>
+      stranger.unary(tagsMethod, { ...question, clusterName: 'another' }, named),
+    );
     assert.ok(refused !== 'served' && refused?.code === 'FAILED_PRECONDITION', String(refused));
   });
 
@@ -94,7 +105,11 @@ describe('a newcomer whose seed is slow', () => {
     };
     // A handshake takes longer than an attempt may.
     network.setConditions({ latencyMs: 1_700 });
-    const newcomer = await network.node('newcomer', { seeds: ['seed:1000'], waitForJoin: false }, { transport: counting });
+    const newcomer = await network.node(
+      'newcomer',
+      { seeds: ['seed:1000'], waitForJoin: false },
+      { transport: counting },
+    );
     await network.advance(6_500);
     network.setConditions({ latencyMs: 1 });
     await network.run(newcomer.cluster.ready({ minNodes: 2 }));
@@ -104,7 +119,11 @@ describe('a newcomer whose seed is slow', () => {
   it('has joined when a member exchanges views with it, though no answer to its own join came', async () => {
     const network = new TestCluster();
     const seed = await network.node('seed');
-    seed.server.registerMethod({ kind: 'unary', method: joinMethod, handle: () => new Promise<never>(() => undefined) });
+    seed.server.registerMethod({
+      kind: 'unary',
+      method: joinMethod,
+      handle: () => new Promise<never>(() => undefined),
+    });
     const joining = network.node('newcomer', { seeds: ['seed:1000'] });
     await network.advance(6_000);
     const sender = seed.cluster.node('seed') as NodeInfo;
@@ -139,14 +158,18 @@ describe('a node that the other side is too busy for', () => {
       handle: () => {
         asked.push(network.clock.now());
         if (asked.length <= 2) throw new RpcError('RESOURCE_EXHAUSTED', 'full', { retryAfterMs: 300 });
-        return { message: { sender: member('a'), records: [], wanted: [], hasMore: false }, security: NOTHING_TO_SHARE };
+        return {
+          message: { sender: member('a'), records: [], wanted: [], hasMore: false },
+          security: NOTHING_TO_SHARE,
+        };
       },
     });
     await network.node('b', { seeds: ['a:1000'], tuning: { syncIntervalMs: 20_000 } });
     await network.advance(19_990);
     const [first = 0, second = 0, third = 0] = asked;
     assert.equal(asked.length, 3);
-    for (const pauseMs of [second - first, third - second]) assert.ok(pauseMs >= 300 && pauseMs <= 620, `${pauseMs} ms`);
+    for (const pauseMs of [second - first, third - second])
+      assert.ok(pauseMs >= 300 && pauseMs <= 620, `${pauseMs} ms`);
   });
 });
 
@@ -228,5 +251,9 @@ function join(client: Client, self: MemberRecord): Promise<unknown> {
 /** The node exchanges views with the one that the client calls. */
 function sync(client: Client, sender: MemberRecord, metadata = {}): Promise<unknown> {
   const message = { clusterName: 'default', sender, page: 0, pages: 1, digest: [], records: [] };
-  return client.unary(syncMethod, { message, security: NOTHING_TO_SHARE }, { metadata: { [NODE_ID_KEY]: sender.nodeId, ...metadata } });
+  return client.unary(
+    syncMethod,
+    { message, security: NOTHING_TO_SHARE },
+    { metadata: { [NODE_ID_KEY]: sender.nodeId, ...metadata } },
+  );
 }

@@ -11,7 +11,8 @@ describe('options of a cluster that do not fit its membership', () => {
 
   test('are accepted when they do', () => {
     checkOptionsTogether({ ...defaults, joinTimeoutMs: 501, partition: { threshold: 0.99, graceMs: 4000 } });
-    for (const profile of ['lan', 'wan', 'local'] as const) checkOptionsTogether({ ...defaults, swim: resolveSwimSettings({ profile }) });
+    for (const profile of ['lan', 'wan', 'local'] as const)
+      checkOptionsTogether({ ...defaults, swim: resolveSwimSettings({ profile }) });
   });
 
   for (const [options, message] of [
@@ -23,7 +24,10 @@ describe('options of a cluster that do not fit its membership', () => {
       { partition: { ...partition, threshold: 1 } },
       'Expected tuning.partitionThreshold to be below 1: every failure would be a partition, got 1',
     ],
-    [{ partition: { ...partition, threshold: -1 } }, 'Expected tuning.partitionThreshold to be a number of at least 0, got -1'],
+    [
+      { partition: { ...partition, threshold: -1 } },
+      'Expected tuning.partitionThreshold to be a number of at least 0, got -1',
+    ],
     [
       { partition: { ...partition, graceMs: 3999 } },
       'Expected tuning.partitionGraceMs to be at least 4000 (the shortest suspicion), because the nodes behind a partition fail one after the other: raise it or lower suspicionMult, got 3999',

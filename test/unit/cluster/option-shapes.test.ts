@@ -22,7 +22,10 @@ const WRONG: readonly (readonly [unknown, string])[] = [
   [{ gossipKey: SECRET }, 'Expected gossipKey to be 32 random bytes as a Uint8Array'],
   [{ gossipKey: [SECRET] }, 'Expected gossipKey to be 32 random bytes as a Uint8Array'],
   [{ gossipKey: [] }, 'Expected gossipKey to be one key or a list of two, got "0 keys"'],
-  [{ joinToken: ['new', 5] }, 'Expected joinToken to be a string that is not empty, or a list of such. The value is not shown'],
+  [
+    { joinToken: ['new', 5] },
+    'Expected joinToken to be a string that is not empty, or a list of such. The value is not shown',
+  ],
   [{ joinToken: ['new', ''] }, 'Expected joinToken to be a string that is not empty'],
   [{ tls: { keyPath: 'key.pem' } }, 'Unknown option `tls.keyPath`. Known options: ca, cert, key, serverName'],
   [{ tls: { key: [SECRET] } }, 'Expected tls.key to be PEM text or its bytes. The value is not shown'],
@@ -82,7 +85,10 @@ test('a listener that is no function, and unknown options of subscribe, events a
     code: 'INVALID_ARGUMENT',
     message: unknownName,
   });
-  await assert.rejects(cluster.ready(3 as unknown as { minNodes: number }), /Expected the options to be an object, got 3/);
+  await assert.rejects(
+    cluster.ready(3 as unknown as { minNodes: number }),
+    /Expected the options to be an object, got 3/,
+  );
 });
 
 test('tags that are no object, and balancers and listeners of loads that are none, are refused at once', async () => {
@@ -104,7 +110,8 @@ test('a process that wants a name again and again is logged as an error once in 
   const network = new TestCluster();
   await network.node('a');
   const rival = await network.node('b', { nodeId: 'a', seeds: ['a:1000'], waitForJoin: false });
-  const told = (): number => network.logs.filter((line) => line.includes('refused a node with the name of a live one')).length;
+  const told = (): number =>
+    network.logs.filter((line) => line.includes('refused a node with the name of a live one')).length;
   await network.advance(60_000);
   assert.equal(told(), 1);
   await network.advance(600_000);

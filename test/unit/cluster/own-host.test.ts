@@ -25,7 +25,11 @@ describe('the address at which others reach this machine', () => {
     { what: 'is a loopback address if all seeds are here', seeds: ['127.0.1.1:1'], expected: '127.0.0.1' },
     { what: 'is for other machines if any seed is on one', seeds: ['127.0.1.1:1', '10.0.0.1:1'], expected: '10.0.0.7' },
     { what: 'is the one for other networks without seeds', seeds: [], expected: '192.168.1.7' },
-    { what: 'is the one for other networks when no seed can be reached', seeds: ['10.9.9.9:1'], expected: '192.168.1.7' },
+    {
+      what: 'is the one for other networks when no seed can be reached',
+      seeds: ['10.9.9.9:1'],
+      expected: '192.168.1.7',
+    },
     { what: 'is no IPv6 address if the server takes only IPv4', seeds: ['[fd00::1]:1'], expected: '192.168.1.7' },
   ])
     it(what, async () => assert.equal(await ownHost(seeds), expected));
@@ -54,7 +58,10 @@ describe('the address that a node on every address advertises', () => {
     }));
 
   it('is not guessed on a machine without routes', () =>
-    assert.rejects(advertised('::', [], {}), { code: 'INVALID_ARGUMENT', message: /no route.*listen on one of its addresses/ }));
+    assert.rejects(advertised('::', [], {}), {
+      code: 'INVALID_ARGUMENT',
+      message: /no route.*listen on one of its addresses/,
+    }));
 });
 
 describe('a name that leads to loopback', () => {
@@ -67,9 +74,17 @@ describe('a name that leads to loopback', () => {
     it(`${isOwn ? 'is' : 'is not'} for other machines if it is ${name} at ${ip}`, async () => {
       const runtime = new TestNetwork().host('a');
       const names = { addresses: async () => [ip], services: async () => [] };
-      const network = { ...runtime.datagrams, names, hostName: 'gpu', hostSeenFrom: async (to: string) => WAYS[to] ?? '127.0.0.1' };
+      const network = {
+        ...runtime.datagrams,
+        names,
+        hostName: 'gpu',
+        hostSeenFrom: async (to: string) => WAYS[to] ?? '127.0.0.1',
+      };
       assert.deepEqual(
-        [await findOwnHost(expectSeeds([`${name}:1`]), { network, runtime, isIpv4: false }), await findListenAddress(`${name}:1`, network)],
+        [
+          await findOwnHost(expectSeeds([`${name}:1`]), { network, runtime, isIpv4: false }),
+          await findListenAddress(`${name}:1`, network),
+        ],
         isOwn ? ['192.168.1.7', '0.0.0.0:1'] : ['127.0.0.1', `${name}:1`],
       );
     });

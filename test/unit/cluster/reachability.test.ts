@@ -18,7 +18,11 @@ describe('a node that others cannot reach', () => {
       expected: /^a .*set advertiseAddress.* address=nowhere:1000 from=seed/,
     },
     { what: 'for gossip', options: wrongGossip, expected: /^a .*gossipAdvertiseAddress.* gossipAddress=nowhere:2000/ },
-    { what: 'at all', options: { advertiseAddress: 'nowhere:1000', ...wrongGossip }, expected: /^a .* address=nowhere:1000/ },
+    {
+      what: 'at all',
+      options: { advertiseAddress: 'nowhere:1000', ...wrongGossip },
+      expected: /^a .* address=nowhere:1000/,
+    },
   ])
     it(`${what} logs its address and what to do, once`, async () => {
       const network = new TestCluster();

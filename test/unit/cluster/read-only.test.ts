@@ -25,7 +25,10 @@ describe('a node with readOnlyWithoutQuorum', () => {
       [false, false, false, true, true],
     );
     const client = new Client('n3:1000', { runtime: network.host('neighbour') });
-    await assert.rejects(network.run(client.callRaw('T.write', EMPTY)), { code: 'UNAVAILABLE', details: { reason: 'readOnly' } });
+    await assert.rejects(network.run(client.callRaw('T.write', EMPTY)), {
+      code: 'UNAVAILABLE',
+      details: { reason: 'readOnly' },
+    });
     assert.equal(String(await network.run(client.callRaw('T.read', EMPTY))), 'n3');
 
     const whenHealed: boolean[] = [];
@@ -94,7 +97,11 @@ describe('a seed with readOnlyWithoutQuorum that starts alone', () => {
     network.names.set('peers', ['10.0.0.1', '10.0.0.2']);
     network.names.set('self', ['10.0.0.1', 'fd00::1']);
     const options = { seeds, readOnlyWithoutQuorum: true, ...more };
-    return { network, first: await network.node('10.0.0.1', options), startSecond: () => network.node('10.0.0.2', options) };
+    return {
+      network,
+      first: await network.node('10.0.0.1', options),
+      startSecond: () => network.node('10.0.0.2', options),
+    };
   };
 
   for (const seeds of [['10.0.0.1:1000', '10.0.0.2:1000'], ['peers:1000']])
@@ -130,7 +137,8 @@ describe('a cluster client whose worker is read-only', () => {
   it('sends calls to another, also such that are not idempotent', async () => {
     const { network, client, workers } = await callers();
     workers[0]?.server.setReadOnly('it is being tested');
-    for (let i = 0; i < 12; i++) assert.equal(String(await network.run(client.callWorker('W.who', EMPTY, 'role=worker'))), 'w1');
+    for (let i = 0; i < 12; i++)
+      assert.equal(String(await network.run(client.callWorker('W.who', EMPTY, 'role=worker'))), 'w1');
     workers[0]?.server.setReadOnly(undefined);
     await network.advance(2_000);
     assert.deepEqual(await whoAnswers(network, client), ['w0', 'w1'], 'and soon to both, when it takes them again');

@@ -54,6 +54,9 @@ describe('a cluster that is waited for', () => {
     const network = new TestCluster();
     const a = await network.node('a');
     await assert.rejects(a.cluster.ready({ minNodes: 0 }), { code: 'INVALID_ARGUMENT', message: /minNodes/ });
-    await assert.rejects(a.cluster.ready({ minNodes: 2, timeoutMs: 0.5 }), { code: 'INVALID_ARGUMENT', message: /timeoutMs/ });
+    await assert.rejects(a.cluster.ready({ minNodes: 2, timeoutMs: 0.5 }), {
+      code: 'INVALID_ARGUMENT',
+      message: /timeoutMs/,
+    });
   });
 });

@@ -33,7 +33,10 @@ describe('a server at the address of a seed that `authorize` does not accept', (
     const received = await startImpostor(network);
     const gossipKey = [Buffer.alloc(32, 7), Buffer.alloc(32, 8)];
     for (const nodeId of ['n1', 'n2'])
-      await assert.rejects(network.node(nodeId, { authorize, gossipKey, seeds: ['seed:1000'], joinTimeoutMs: 2_000 }), /seed:1000/);
+      await assert.rejects(
+        network.node(nodeId, { authorize, gossipKey, seeds: ['seed:1000'], joinTimeoutMs: 2_000 }),
+        /seed:1000/,
+      );
     const sent = received.flatMap(({ keys }) => [keys?.key.secret ?? [], keys?.previous?.secret ?? []]);
     assert.equal(new Set([...gossipKey, ...sent].map((secret) => Buffer.from(secret).toString('hex'))).size, 6);
   });
@@ -42,7 +45,13 @@ describe('a server at the address of a seed that `authorize` does not accept', (
     const network = new TestCluster();
     const runtime = network.host('n1');
     const client = { ca: 'ca', whenDisconnected: 'fail' } as const;
-    const pool = new ConnectionPool({ transport: runtime.transport, runtime, client: () => client, expectPeer: () => {}, idleMs: 10_000 });
+    const pool = new ConnectionPool({
+      transport: runtime.transport,
+      runtime,
+      client: () => client,
+      expectPeer: () => {},
+      idleMs: 10_000,
+    });
     const seed = { address: 'seed:1000' };
     const start = async (commonName: string): Promise<void> => {
       const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('seed', { commonName }) });
@@ -65,12 +74,18 @@ describe('a server at the address of a seed that `authorize` does not accept', (
 /** Returns what it is sent. */
 async function startImpostor(network: TestCluster): Promise<readonly KeysAndExpulsions[]> {
   const received: KeysAndExpulsions[] = [];
-  const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('seed', { commonName: 'shop' }) });
+  const server = new Server({
+    cert: 'cert',
+    key: 'key',
+    ca: 'ca',
+    runtime: network.host('seed', { commonName: 'shop' }),
+  });
   const handle = ({ security }: { readonly security: KeysAndExpulsions }): never => {
     received.push(security);
     throw new Error('no answer');
   };
-  for (const method of [joinMethod, securityMethod, syncMethod]) server.registerMethod({ kind: 'unary', method, handle });
+  for (const method of [joinMethod, securityMethod, syncMethod])
+    server.registerMethod({ kind: 'unary', method, handle });
   await network.run(server.listen('seed:1000'));
   return received;
 }

@@ -18,7 +18,11 @@ describe('joining through seeds', () => {
   });
 
   it('fails with UNAVAILABLE naming every seed with its own reason when none could be reached in time', async () => {
-    const { joiner, rpc, names } = create({ 'a:1': silent, 'b:1': new RpcError('UNAVAILABLE', 'refused') }, ['a:1', 'b:1', 'c:1']);
+    const { joiner, rpc, names } = create({ 'a:1': silent, 'b:1': new RpcError('UNAVAILABLE', 'refused') }, [
+      'a:1',
+      'b:1',
+      'c:1',
+    ]);
     names.set('c', []);
     const joined = assert.rejects(joiner.firstJoin(1_000), {
       code: 'UNAVAILABLE',
@@ -235,7 +239,12 @@ describe('a seed given by name', () => {
     }
     assert.deepEqual(asked, ['10.0.0.1:1', '10.0.0.2:1']);
     assert.equal(names.questions, 4);
-    assert.deepEqual(failures, [['seed:1: no name server'], ["seed:1: seed has no record: set one in the network's names"], [], []]);
+    assert.deepEqual(failures, [
+      ['seed:1: no name server'],
+      ["seed:1: seed has no record: set one in the network's names"],
+      [],
+      [],
+    ]);
   });
 
   it('is a success when one of its nodes takes this one in, whatever the others say', async () => {
@@ -336,7 +345,9 @@ describe('a seed given by its service', () => {
   const record = { host: '10.0.0.1', port: 1, priority: 0, weight: 0 };
 
   it('asks the targets with their ports, and those of the next priority only when no earlier one is reached', async () => {
-    const { joiner, asked, names } = create({ '10.0.0.1:1': silent, '10.0.0.2:7': silent }, ['srv:_rpcnet._tcp.example']);
+    const { joiner, asked, names } = create({ '10.0.0.1:1': silent, '10.0.0.2:7': silent }, [
+      'srv:_rpcnet._tcp.example',
+    ]);
     names.setService('_rpcnet._tcp.example', [
       { ...record, host: '10.0.0.4', port: 9, priority: 30 },
       record,

@@ -23,12 +23,16 @@ describe('SRV records of one priority', () => {
 
   it('are all there, each once, whatever their weights', () => {
     fc.assert(
-      fc.property(fc.array(fc.integer({ min: 0, max: 65_535 }), { maxLength: 12 }), fc.integer({ min: 1 }), (weights, seed) => {
-        const records = weights.map((weight, i) => record(`h${i}`, weight));
-        const ordered = orderByWeight(records, seededRandom(seed));
-        assert.deepEqual(new Set(ordered), new Set(records));
-        assert.equal(ordered.length, records.length);
-      }),
+      fc.property(
+        fc.array(fc.integer({ min: 0, max: 65_535 }), { maxLength: 12 }),
+        fc.integer({ min: 1 }),
+        (weights, seed) => {
+          const records = weights.map((weight, i) => record(`h${i}`, weight));
+          const ordered = orderByWeight(records, seededRandom(seed));
+          assert.deepEqual(new Set(ordered), new Set(records));
+          assert.equal(ordered.length, records.length);
+        },
+      ),
     );
   });
 });
@@ -62,7 +66,10 @@ describe('what a seed stands for', () => {
       { ...record('b', 1), port: 7, priority: 20 },
       { ...record('a', 1), port: 6, priority: 10 },
     ];
-    const names = { addresses: (host: string) => Promise.resolve([`${host}-ip`]), services: () => Promise.resolve(records) };
+    const names = {
+      addresses: (host: string) => Promise.resolve([`${host}-ip`]),
+      services: () => Promise.resolve(records),
+    };
     const { tiers } = await new SeedResolver({ clock: new FakeClock(), random, names }).find(seed('srv:_a._tcp.b'));
     assert.deepEqual(
       tiers.map((tier) => tier.map(({ label }) => label)),

@@ -14,7 +14,17 @@ describe('a seed', () => {
     it(`${text} is a ${expected.kind}`, () => assert.deepEqual(parseSeed(text), { ...expected, text }));
   }
 
-  for (const text of ['', 'nonsense', 'host:0', 'host:70000', 'srv:', 'srv:_rpcnet._tcp.example.org:61000', 'srv:a b', 7, undefined]) {
+  for (const text of [
+    '',
+    'nonsense',
+    'host:0',
+    'host:70000',
+    'srv:',
+    'srv:_rpcnet._tcp.example.org:61000',
+    'srv:a b',
+    7,
+    undefined,
+  ]) {
     it(`is not ${JSON.stringify(text)}, and what is expected is said`, () => {
       const message = /Expected each seed to be host:port .* or srv:name/;
       assert.throws(() => expectSeeds([text as string]), { code: 'INVALID_ARGUMENT', message });

@@ -2,7 +2,13 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteWriter } from '../../../src/base/util/byte-writer.ts';
 import { GossipCipher } from '../../../src/cluster/security/gossip-cipher.ts';
-import { advance, beginRotation, createKeyring, gossipKey, type Keyring } from '../../../src/cluster/security/keyring.ts';
+import {
+  advance,
+  beginRotation,
+  createKeyring,
+  gossipKey,
+  type Keyring,
+} from '../../../src/cluster/security/keyring.ts';
 import { NOTHING_TO_SHARE, writeKeysAndExpulsions } from '../../../src/cluster/security/keys-and-expulsions.ts';
 import { TrustStore } from '../../../src/cluster/security/trust-store.ts';
 import { FakeClock } from '../../../src/testing/fake-clock.ts';
@@ -24,7 +30,15 @@ describe('keys of another side of the cluster', () => {
     const node = make();
     node.trust.ensureKeys();
     const keys = advance(advance(beginRotation(createKeyring(''), '')));
-    const expulsion = { nodeId: 'bad', version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const expulsion = {
+      nodeId: 'bad',
+      version: 1,
+      isExpelled: true,
+      reason: '',
+      fingerprints: [],
+      shared: [],
+      isVouchedFor: true,
+    };
     node.trust.adopt({ ...NOTHING_TO_SHARE, keys, expulsions: [expulsion] }, 'other');
     assert.deepEqual(node.told, ['bad expelled', 'foreign']);
   });
@@ -74,11 +88,22 @@ describe('a counter', () => {
     const node = make();
     node.trust.ensureKeys();
     const theirs = { ...createKeyring(''), generation: 2 ** 48 };
-    const expulsion = { nodeId: 'x', version: 2 ** 48, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const expulsion = {
+      nodeId: 'x',
+      version: 2 ** 48,
+      isExpelled: true,
+      reason: '',
+      fingerprints: [],
+      shared: [],
+      isVouchedFor: true,
+    };
     node.trust.adopt({ keys: theirs, keyAgeMs: 0, expulsions: [expulsion] }, 'other');
     assert.notEqual(node.trust.keys, theirs);
     assert.deepEqual(node.trust.expulsions, []);
-    node.trust.adopt({ keys: { ...theirs, generation: 10_000 }, keyAgeMs: 0, expulsions: [{ ...expulsion, version: 10_000 }] }, 'other');
+    node.trust.adopt(
+      { keys: { ...theirs, generation: 10_000 }, keyAgeMs: 0, expulsions: [{ ...expulsion, version: 10_000 }] },
+      'other',
+    );
     assert.equal(node.trust.keys?.generation, 10_000);
     node.trust.beginRotation();
     node.trust.readmit('x');
@@ -93,7 +118,10 @@ describe('a counter', () => {
     const expulsion = { nodeId: 'x', isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
     const now = victim.clock.wallNow();
     for (const count of [10_000, 20_000, now, now + 10_000, now + 20_000])
-      victim.trust.adopt({ keys: { ...keys, generation: count }, keyAgeMs: 0, expulsions: [{ ...expulsion, version: count }] }, 'liar');
+      victim.trust.adopt(
+        { keys: { ...keys, generation: count }, keyAgeMs: 0, expulsions: [{ ...expulsion, version: count }] },
+        'liar',
+      );
     victim.trust.expel('liar', '');
     victim.trust.beginRotation();
     other.clock.advance(1);
@@ -123,13 +151,22 @@ describe('an expulsion', () => {
     const entry = { version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
     const madeUp = Array.from({ length: 256 }, (_, index) => ({ ...entry, nodeId: `a${index}`, version: 1_000 }));
     trust.adoptFromSeed({ ...NOTHING_TO_SHARE, expulsions: madeUp }, 'bad');
-    for (const from of ['one', 'two']) trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [{ ...entry, nodeId: 'bad' }] }, from);
+    for (const from of ['one', 'two'])
+      trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [{ ...entry, nodeId: 'bad' }] }, from);
     assert.equal(trust.isExpelled('bad'), true);
   });
 
   it('of all operators is not followed, also when the first seed tells of it', () => {
     const { trust } = make();
-    const entry = { nodeId: '*', version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const entry = {
+      nodeId: '*',
+      version: 1,
+      isExpelled: true,
+      reason: '',
+      fingerprints: [],
+      shared: [],
+      isVouchedFor: true,
+    };
     trust.adoptFromSeed({ ...NOTHING_TO_SHARE, expulsions: [entry] }, 'bad');
     assert.equal(trust.isExpelled('*'), false);
   });
@@ -137,7 +174,15 @@ describe('an expulsion', () => {
   it('that two nodes vouch for is followed when one member has sent made-up ones for days', () => {
     const { trust, clock } = make();
     const tell = (from: string, nodeId: string): void => {
-      const expulsion = { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+      const expulsion = {
+        nodeId,
+        version: 1,
+        isExpelled: true,
+        reason: '',
+        fingerprints: [],
+        shared: [],
+        isVouchedFor: true,
+      };
       trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [expulsion] }, from);
     };
     for (let i = 0; i < 300; i++) {
@@ -167,7 +212,15 @@ describe('an expulsion', () => {
 
   it('of this node notifies too', () => {
     const node = make();
-    const expulsion = { nodeId: 'me', version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const expulsion = {
+      nodeId: 'me',
+      version: 1,
+      isExpelled: true,
+      reason: '',
+      fingerprints: [],
+      shared: [],
+      isVouchedFor: true,
+    };
     node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [expulsion] }, 'a');
     assert.deepEqual(node.told, ['me doubted'], 'one node could make it up');
     node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [expulsion] }, 'b');
@@ -179,7 +232,8 @@ describe('an expulsion', () => {
     const expulsions = ['a', 'b', 'c', 'd'].map((nodeId) => {
       return { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
     });
-    const hear = (from: string, ...told: typeof expulsions): void => node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: told }, from);
+    const hear = (from: string, ...told: typeof expulsions): void =>
+      node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: told }, from);
     node.clock.advance(600_000);
     hear('x', ...expulsions);
     assert.deepEqual(node.told.splice(0), ['a expelled', 'b expelled', 'c,d doubted']);
@@ -233,9 +287,22 @@ describe('an expulsion', () => {
 
   it('that was dropped from a full list notifies as a readmission', () => {
     const node = make();
-    const old = { nodeId: 'old', version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: false };
+    const old = {
+      nodeId: 'old',
+      version: 1,
+      isExpelled: true,
+      reason: '',
+      fingerprints: [],
+      shared: [],
+      isVouchedFor: false,
+    };
     node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [old] }, 'other');
-    const newer = Array.from({ length: 256 }, (_, i) => ({ nodeId: `n${i}`, version: i + 2, isExpelled: true, reason: '' }));
+    const newer = Array.from({ length: 256 }, (_, i) => ({
+      nodeId: `n${i}`,
+      version: i + 2,
+      isExpelled: true,
+      reason: '',
+    }));
     node.trust.adoptFromSeed(
       {
         ...NOTHING_TO_SHARE,
@@ -249,7 +316,15 @@ describe('an expulsion', () => {
 
   it('of a seed is not undone by a readmission that the seed told of itself', () => {
     const [newcomer, other] = [make(), make()];
-    const planted = { nodeId: 'seed', version: 99, isExpelled: false, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const planted = {
+      nodeId: 'seed',
+      version: 99,
+      isExpelled: false,
+      reason: '',
+      fingerprints: [],
+      shared: [],
+      isVouchedFor: true,
+    };
     newcomer.trust.adoptFromSeed({ ...NOTHING_TO_SHARE, expulsions: [planted] }, 'seed');
     other.trust.expel('seed', '');
     other.trust.adopt(newcomer.trust.snapshot(), 'newcomer');

@@ -37,7 +37,8 @@ function make(): { clock: FakeClock; watch: UnreadableWatch; asked: string[]; lo
     ['gone', 'left'],
   ] as const;
   const nodes = states.map(
-    ([nodeId, state]) => ({ nodeId, state, isLocal: nodeId === 'me', address: `${nodeId}:1`, gossipAddress: `${nodeId}:2` }) as NodeInfo,
+    ([nodeId, state]) =>
+      ({ nodeId, state, isLocal: nodeId === 'me', address: `${nodeId}:1`, gossipAddress: `${nodeId}:2` }) as NodeInfo,
   );
   const watch = new UnreadableWatch({
     clock,

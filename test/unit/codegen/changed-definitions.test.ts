@@ -50,13 +50,17 @@ async function exchange(caller, worker, { draw, report }) {
     received = request;
     return response;
   };
-  const { network, client } = await startPair(Object.values(worker.methods).map((method) => ({ kind: 'unary', method, handle })));
+  const { network, client } = await startPair(
+    Object.values(worker.methods).map((method) => ({ kind: 'unary', method, handle })),
+  );
   for (const { name, type } of caller.definition.parts) {
     const theirs = worker.definition.parts.find((part) => part.name === name)?.type;
     for (let round = 0; theirs && round < 10; round++) {
       const request = draw.value(type);
       [received, response] = [undefined, draw.value(theirs)];
-      const [{ value, reason }] = await network.run(Promise.allSettled([client.unary(caller.methods[name], { p: request })]));
+      const [{ value, reason }] = await network.run(
+        Promise.allSettled([client.unary(caller.methods[name], { p: request })]),
+      );
       if (received) assertSameMeaning([request, type], [received.p, theirs], { report, isNew: caller.isNew });
       if (reason) assert.equal(reason.code, received ? 'INTERNAL' : 'INVALID_ARGUMENT', reason.message);
       else assertSameMeaning([response, theirs], [value, type], { report, isNew: worker.isNew });
@@ -81,7 +85,11 @@ function assertSameMeaning([sent, sentAs], [got, gotAs], facts) {
     const [own, other] = [from, to].map((type) => partOf(type, sent, key));
     if (other) assertSameMeaning([item, own.type], [got[key], other.type], facts);
     // A new required property passes the check only in a union without a discriminant.
-    else assert.ok(own.optional || (facts.isNew && facts.report.includes('without their new properties')), `${key} was dropped`);
+    else
+      assert.ok(
+        own.optional || (facts.isNew && facts.report.includes('without their new properties')),
+        `${key} was dropped`,
+      );
   }
 }
 

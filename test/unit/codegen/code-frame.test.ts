@@ -33,12 +33,17 @@ test('a place at the beginning of a long line is shown from the beginning', () =
 
 test('whatever the line and the place, there is a marker and nothing that steers a terminal', () => {
   fc.assert(
-    fc.property(fc.string({ unit: 'binary', maxLength: 400 }), fc.nat(500), fc.nat(500), (sourceLine, start, length) => {
-      const { text, marker } = codeFrame({ sourceLine: sourceLine.replaceAll('\n', ''), column: start + 1, length });
-      assert.match(marker, /^[ \t]*\^+$/u);
-      assert.ok(text.length <= 142);
-      assert.doesNotMatch(text, /(?!\t)\p{Cc}/u);
-    }),
+    fc.property(
+      fc.string({ unit: 'binary', maxLength: 400 }),
+      fc.nat(500),
+      fc.nat(500),
+      (sourceLine, start, length) => {
+        const { text, marker } = codeFrame({ sourceLine: sourceLine.replaceAll('\n', ''), column: start + 1, length });
+        assert.match(marker, /^[ \t]*\^+$/u);
+        assert.ok(text.length <= 142);
+        assert.doesNotMatch(text, /(?!\t)\p{Cc}/u);
+      },
+    ),
   );
 });
 
@@ -66,5 +71,8 @@ test('with colours the text is the same', () => {
 });
 
 test('a problem with a whole file has no place and no line', () => {
-  assert.equal(formatDiagnostic({ file: 'a.rpc.ts', message: 'the file cannot be read' }), 'a.rpc.ts: error: the file cannot be read');
+  assert.equal(
+    formatDiagnostic({ file: 'a.rpc.ts', message: 'the file cannot be read' }),
+    'a.rpc.ts: error: the file cannot be read',
+  );
 });

@@ -16,7 +16,11 @@ describe('a text file', () => {
   }
 
   for (const [form, bytes, message] of [
-    ['Windows-1252', Buffer.from('size\nGröße', 'latin1'), /a\.txt has bytes that are not UTF-8 in line 2, .*save it as UTF-8/],
+    [
+      'Windows-1252',
+      Buffer.from('size\nGröße', 'latin1'),
+      /a\.txt has bytes that are not UTF-8 in line 2, .*save it as UTF-8/,
+    ],
     ['UTF-16 without a byte order mark', utf16('size'), /UTF-16 without a byte order mark/],
     ['UTF-32', utf16('\uFEFF\0s\0'), /UTF-32/],
     ['UTF-16 to which UTF-8 was appended', Buffer.concat([utf16('\uFEFFa'), Buffer.from('\n')]), /odd number of bytes/],

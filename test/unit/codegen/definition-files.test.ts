@@ -11,7 +11,11 @@ const IMPORTS: readonly (readonly [fact: string, more: string, files: Readonly<R
   ['a type comes from a file named as after compilation', "import type { A } from './b.js';", { 'b.ts': A }],
   ['a type comes from a file without extension', "import type { A } from './b';", { 'b.ts': A }],
   ['a type comes from the index of a folder', "import type { A } from './b';", { 'b/index.ts': A }],
-  ['a type comes from another folder', "import type { A } from './b/c.ts';", { 'b/c.ts': "export type { A } from '../d.ts';", 'd.ts': A }],
+  [
+    'a type comes from another folder',
+    "import type { A } from './b/c.ts';",
+    { 'b/c.ts': "export type { A } from '../d.ts';", 'd.ts': A },
+  ],
   ['a type import may stand among others', "import { type A } from './b.ts';", { 'b.ts': A }],
   [
     'a type may be renamed on its way',
@@ -28,8 +32,16 @@ const IMPORTS: readonly (readonly [fact: string, more: string, files: Readonly<R
     "import type { A } from './b.ts';",
     { 'b.ts': "import type { A } from './c.ts';\nexport type { A };", 'c.ts': A },
   ],
-  ['a file may export everything of another one', "import type { A } from './b.ts';", { 'b.ts': "export * from './c.ts';", 'c.ts': A }],
-  ['a file may export all types of another one', "import type { A } from './b.ts';", { 'b.ts': "export type * from './c.ts';", 'c.ts': A }],
+  [
+    'a file may export everything of another one',
+    "import type { A } from './b.ts';",
+    { 'b.ts': "export * from './c.ts';", 'c.ts': A },
+  ],
+  [
+    'a file may export all types of another one',
+    "import type { A } from './b.ts';",
+    { 'b.ts': "export type * from './c.ts';", 'c.ts': A },
+  ],
   [
     'files that export each other are no trap',
     "import type { A } from './b.ts';",
@@ -44,7 +56,11 @@ const IMPORTS: readonly (readonly [fact: string, more: string, files: Readonly<R
       'f.ts': A,
     },
   ],
-  ['an imported file may hold code', "import type { A } from './b.ts';", { 'b.ts': `export const x = 1;\nexport class C {}\n${A}` }],
+  [
+    'an imported file may hold code',
+    "import type { A } from './b.ts';",
+    { 'b.ts': `export const x = 1;\nexport class C {}\n${A}` },
+  ],
 ];
 
 for (const [fact, more, files] of IMPORTS) test(fact, () => assert.equal(lowered('A', more, files), 'A{a: string}'));

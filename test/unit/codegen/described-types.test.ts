@@ -13,12 +13,16 @@ import { encode } from '../../support/codec-checks.ts';
 import { generateFromText } from '../../support/generate-from-text.ts';
 import { type Version, versionOf, versionsOf } from '../../support/two-versions.ts';
 
-const returning = (type: string): string => `export type T = ${type};\nexport interface TestService extends Service { m(): Promise<T> }`;
+const returning = (type: string): string =>
+  `export type T = ${type};\nexport interface TestService extends Service { m(): Promise<T> }`;
 const codecOf = ({ methods }: Version): Codec<unknown> => methods.m?.response as Codec<unknown>;
-const send = (from: Codec<unknown>, value: unknown, to = from): unknown => to.decode(new ByteReader(encode(from, value)));
+const send = (from: Codec<unknown>, value: unknown, to = from): unknown =>
+  to.decode(new ByteReader(encode(from, value)));
 
 describe('a type without a compact layout', async () => {
-  const version = await versionOf(returning('{ text: string; note?: string } | { blob: Uint8Array } | { ids: int8[] }[] | boolean[]'));
+  const version = await versionOf(
+    returning('{ text: string; note?: string } | { blob: Uint8Array } | { ids: int8[] }[] | boolean[]'),
+  );
   const codec = codecOf(version);
   const method = version.methods.m as AnyMethod;
   const fromJson = toDynamicMethod({ method, layout: method.schema }).response;
@@ -59,7 +63,9 @@ describe('a type without a compact layout', async () => {
   });
 
   it('names all members if a value is like none of them', () => {
-    assert.throws(() => encode(codec, 5), { message: 'TestService.m: response: expected an object or an array, got the number 5' });
+    assert.throws(() => encode(codec, 5), {
+      message: 'TestService.m: response: expected an object or an array, got the number 5',
+    });
   });
 
   it('takes null in JSON for an optional property, and refuses a misspelled one', () => {
@@ -68,14 +74,16 @@ describe('a type without a compact layout', async () => {
   });
 
   it('is read from a query or a command line by the types of its properties', async () => {
-    const service = 'export interface TestService extends Service { m(part: { text: string } | { n: number }): Promise<void> }';
+    const service =
+      'export interface TestService extends Service { m(part: { text: string } | { n: number }): Promise<void> }';
     const { schema } = (await versionOf(service)).methods.m as AnyMethod;
     assert.deepEqual(readQuery([['part.text', '1']], schema as never), { part: { text: '1' } });
     assert.deepEqual(readQuery([['part.n', '1']], schema as never), { part: { n: 1 } });
   });
 
   it('is read from a query as a list of any length if all of its members are lists, as a typed array is', async () => {
-    const service = 'export interface TestService extends Service { m(u: string[] | number[], f: Float32Array): Promise<void> }';
+    const service =
+      'export interface TestService extends Service { m(u: string[] | number[], f: Float32Array): Promise<void> }';
     const { schema } = (await versionOf(service)).methods.m as AnyMethod;
     const read = (query: string): unknown => readQuery(new URLSearchParams(query), schema as never);
     assert.deepEqual(read(''), { u: [], f: [] });
@@ -125,7 +133,8 @@ describe('a union with a member that has fewer properties', async () => {
   it('leaves out an optional property that only one version has, also if a larger member has it', async () => {
     const user = (name) => returning(`{ id: string; ${name} } | { id: string; name: string; email: string }`);
     const [before, added, removed] = (await versionsOf(user(''), user('name?: string'), user(''))).map(codecOf);
-    for (const receiver of [before, removed]) assert.deepEqual(send(added, { id: 'a', name: 'Ada' }, receiver), { id: 'a' });
+    for (const receiver of [before, removed])
+      assert.deepEqual(send(added, { id: 'a', name: 'Ada' }, receiver), { id: 'a' });
   });
 
   it('leaves out what no member has, and what a sender has of another type', () => {
@@ -138,7 +147,10 @@ describe('a union with a member that has fewer properties', async () => {
 
   it('warns if Omit cannot leave a property out', () => {
     const definition = `import type { Service } from 'rpcnet';\n${returning("Omit<{ password: string; [key: string]: string }, 'password'>")}`;
-    assert.match(generateFromText({ 'test.rpc.ts': definition }).warnings[0].message, /does not keep 'password' from being sent/u);
+    assert.match(
+      generateFromText({ 'test.rpc.ts': definition }).warnings[0].message,
+      /does not keep 'password' from being sent/u,
+    );
   });
 });
 
@@ -174,9 +186,17 @@ describe('a change of a type without a compact layout', () => {
     ['{ a: 1 } | { a: 1; from: 1; to: 2 }', '{ a: 1 } | { a: 1; from: 1; to?: 2 }', ['breaking']],
     ['{ a: 1 } | { a: 1; from?: 1 } | null', '{ a: 1 } | { a: 1; from?: 1; to: 2 } | null', ['breaking']],
     ['{ a: 1 }[] | { a: 1; from: 1; to: 2 }[]', '{ a: 1 }[] | { a: 1; from: 1; to?: 2 }[]', ['breaking']],
-    ['{ b: 1 } | { c: { a: 1 } | { a: 1; from?: 1 } }', '{ b: 1 } | { c: { a: 1 } | { a: 1; from?: 1; to: 2 } }', ['breaking']],
+    [
+      '{ b: 1 } | { c: { a: 1 } | { a: 1; from?: 1 } }',
+      '{ b: 1 } | { c: { a: 1 } | { a: 1; from?: 1; to: 2 } }',
+      ['breaking'],
+    ],
     ['{ b: 1 } | { a: 1; from: 1; to: 2 } | null', '{ b: 1 } | { a: 1; from: 1; to?: 2 } | null', ['compatible']],
-    ['{ a: 2 } | { a: 1; from: 1; to: 2 } | { b: 1 }', '{ a: 2 } | { a: 1; from: 1; to?: 2 } | { b: 1 }', ['compatible']],
+    [
+      '{ a: 2 } | { a: 1; from: 1; to: 2 } | { b: 1 }',
+      '{ a: 2 } | { a: 1; from: 1; to?: 2 } | { b: 1 }',
+      ['compatible'],
+    ],
     ['{ a: 1 } | { a: 1; from: 1 }', '{ a: 1 } | { a: 1; from: 1 } | { a: 1; from: 1; to: 2 }', ['compatible']],
     ['{ a: 1 } | { a: 1; from: 1; to: 2 }', '{ a: 1; from?: 1 } | { a: 1; from: 1; to: 2 }', []],
     ['string | T[]', 'string | number | T[]', ['compatible']],
@@ -194,7 +214,10 @@ describe('a change of a type without a compact layout', () => {
   }
 
   it('is skipped in a field that was removed', async () => {
-    const versions = await versionsOf(returning('{ a?: string[] | number[]; b?: Int16Array; c?: string }'), returning('{ c?: string }'));
+    const versions = await versionsOf(
+      returning('{ a?: string[] | number[]; b?: Int16Array; c?: string }'),
+      returning('{ c?: string }'),
+    );
     const [old, current] = versions.map(codecOf) as [Codec<unknown>, Codec<unknown>];
     assert.deepEqual(send(old, { a: [1], b: Int16Array.of(1), c: 'c' }, current), { c: 'c' });
   });
@@ -222,7 +245,10 @@ describe('a typed array', async () => {
 
   it('refuses a number in JSON that it would wrap around', () => {
     const method = version.methods.m as AnyMethod;
-    assert.throws(() => encode(toDynamicMethod({ method, layout: method.schema }).response, [40_000]), /expected Int16Array or/u);
+    assert.throws(
+      () => encode(toDynamicMethod({ method, layout: method.schema }).response, [40_000]),
+      /expected Int16Array or/u,
+    );
   });
 
   it('is a value of services without the generator too', () => {

@@ -23,16 +23,31 @@ function parametersOf({ request }: MethodModel): readonly string[] {
 /** A doc comment, the type below it, and the model of the field in words. */
 const LIMITS: readonly (readonly [fact: string, doc: string, type: string, model: string])[] = [
   ['@min and @max limit a number', '@min 1 @max 10', 'number', 'limited(number, {"min":1,"max":10})'],
-  ['limits may be negative and have fractions', '@min -1.5 @max 1e3', 'number', 'limited(number, {"min":-1.5,"max":1000})'],
+  [
+    'limits may be negative and have fractions',
+    '@min -1.5 @max 1e3',
+    'number',
+    'limited(number, {"min":-1.5,"max":1000})',
+  ],
   ['limits fit sized numbers and bigints', '@min 0', 'uint64', 'limited(uint64, {"min":0})'],
   ['lengths limit text', '@minLength 1 @maxLength 20', 'string', 'limited(string, {"minLength":1,"maxLength":20})'],
   ['lengths limit bytes', '@maxLength 1024', 'Uint8Array', 'limited(bytes, {"maxLength":1024})'],
   ['lengths limit lists', '@maxLength 3', 'string[]', 'limited(list(string), {"maxLength":3})'],
-  ['lengths limit sets, maps and records', '@maxLength 3', 'Record<string, Set<string>>', 'limited(record(set(string)), {"maxLength":3})'],
+  [
+    'lengths limit sets, maps and records',
+    '@maxLength 3',
+    'Record<string, Set<string>>',
+    'limited(record(set(string)), {"maxLength":3})',
+  ],
   ['what follows a number is for people', '@max 10 - more would not fit', 'number', 'limited(number, {"max":10})'],
   ['a pattern runs to the end of its line', '@pattern ^[a-z ]+$', 'string', 'limited(string, {"pattern":"^[a-z ]+$"})'],
   ['a pattern may hold an @', '@pattern ^[^@ ]+@[a-z]+$', 'string', 'limited(string, {"pattern":"^[^@ ]+@[a-z]+$"})'],
-  ['a pattern ends before the next tag', '@pattern ^a+$ @maxLength 5', 'string', 'limited(string, {"pattern":"^a+$","maxLength":5})'],
+  [
+    'a pattern ends before the next tag',
+    '@pattern ^a+$ @maxLength 5',
+    'string',
+    'limited(string, {"pattern":"^a+$","maxLength":5})',
+  ],
   ['a pattern may stand between slashes', '@pattern /^a+$/', 'string', 'limited(string, {"pattern":"^a+$"})'],
   ['limits are for what is not null', '@min 1', 'number | null', 'nullable(limited(number, {"min":1}))'],
   ['limits are for what is not undefined', '@min 1', 'number | undefined', 'undefinable(limited(number, {"min":1}))'],
@@ -48,7 +63,9 @@ const LIMITS: readonly (readonly [fact: string, doc: string, type: string, model
 ];
 
 for (const [fact, doc, type, model] of LIMITS) {
-  test(fact, () => assert.equal(lowered('A', `export interface A {\n  /** ${doc} */\n  a: ${type};\n}`), `A{a: ${model}}`));
+  test(fact, () =>
+    assert.equal(lowered('A', `export interface A {\n  /** ${doc} */\n  a: ${type};\n}`), `A{a: ${model}}`),
+  );
 }
 
 test('an optional field keeps its limits', () => {
@@ -74,8 +91,14 @@ test('a generic alias may have limits', () => {
 });
 
 test('a method names the parameter that it limits', () => {
-  const method = methodWith('@maxLength name 20 @min count 1 @max count 5', 'm(name: string, count?: int32): Promise<void>');
-  assert.deepEqual(parametersOf(method), ['name: limited(string, {"maxLength":20})', 'count?: limited(int32, {"min":1,"max":5})']);
+  const method = methodWith(
+    '@maxLength name 20 @min count 1 @max count 5',
+    'm(name: string, count?: int32): Promise<void>',
+  );
+  assert.deepEqual(parametersOf(method), [
+    'name: limited(string, {"maxLength":20})',
+    'count?: limited(int32, {"min":1,"max":5})',
+  ]);
 });
 
 test('a limit for a stream is one for its items', () => {

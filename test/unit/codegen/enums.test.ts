@@ -28,21 +28,30 @@ describe('a name whose number changes', () => {
     });
 
   it('is breaking in a constant object', () => {
-    const types = (members) => `export const Status = { ${members} } as const; export type T = (typeof Status)[keyof typeof Status];`;
+    const types = (members) =>
+      `export const Status = { ${members} } as const; export type T = (typeof Status)[keyof typeof Status];`;
     assert.ok(compare([types('Paid: 1, Void: 2'), types('Paid: 2, Void: 1')]).changes.includes(RENUMBERED));
   });
 
   it('is breaking if another member has taken its place, or if the enum and its user are renamed', () => {
-    assert.ok(compare([`${OLD} export type T = Status.Paid;`, `${NEW} export type T = Status.Void;`]).changes.includes(RENUMBERED));
+    assert.ok(
+      compare([`${OLD} export type T = Status.Paid;`, `${NEW} export type T = Status.Void;`]).changes.includes(
+        RENUMBERED,
+      ),
+    );
     const before = 'export enum Former { Pending, Paid } export interface U { a: Former } export type T = U[];';
-    assert.ok(compare([before, `${NEW} export interface V { a: Status } export type T = V[];`]).changes.includes(RENUMBERED));
+    assert.ok(
+      compare([before, `${NEW} export interface V { a: Status } export type T = V[];`]).changes.includes(RENUMBERED),
+    );
   });
 
   it('is breaking if the enum is renamed too, or another one takes its place', () => {
     const former = OLD.replace('Status', 'Former');
     const before = `${former} export interface T { a: Former; b: Former }`;
     for (const b of ['Status', 'Former'])
-      assert.ok(compare([before, `${former} ${NEW} export interface T { a: Status; b: ${b} }`]).changes.includes(RENUMBERED));
+      assert.ok(
+        compare([before, `${former} ${NEW} export interface T { a: Status; b: ${b} }`]).changes.includes(RENUMBERED),
+      );
   });
 });
 
@@ -50,8 +59,16 @@ describe('a change of an enum', () => {
   for (const [what, after, expected] of [
     ['moves members with their numbers', 'export enum Status { Paid = 1, Open = 0 }', /^$/u],
     ['renames it', 'export enum State { Open, Paid } export type Status = State;', /^$/u],
-    ['appends a member', 'export enum Status { Open, Paid, Void }', /^compatible: .* new literal 2, which old programs reject$/u],
-    ['renames a member', 'export enum Status { Open, Settled }', /^compatible: TestService: Status\.Paid was renamed to Settled/u],
+    [
+      'appends a member',
+      'export enum Status { Open, Paid, Void }',
+      /^compatible: .* new literal 2, which old programs reject$/u,
+    ],
+    [
+      'renames a member',
+      'export enum Status { Open, Settled }',
+      /^compatible: TestService: Status\.Paid was renamed to Settled/u,
+    ],
   ])
     it(`is not breaking if it ${what}`, () => {
       const { changes, warnings } = compare([OLD, after].map((types) => `${types} export type T = Status;`));
@@ -60,14 +77,20 @@ describe('a change of an enum', () => {
     });
 
   it('is not recorded if only text travels', () => {
-    assert.doesNotMatch(run(`${OLD} export enum Text { A = 'a' } export type T = [keyof typeof Status, Text];`).locks[0].text, /enums/u);
+    assert.doesNotMatch(
+      run(`${OLD} export enum Text { A = 'a' } export type T = [keyof typeof Status, Text];`).locks[0].text,
+      /enums/u,
+    );
   });
 });
 
 function compare([before, after]) {
   const lock = run(before).locks[0].text;
   const { locks, warnings } = run(after, lock);
-  return { changes: changesBetween(lock, locks[0].text).map(changeText), warnings: warnings.map(({ message }) => message) };
+  return {
+    changes: changesBetween(lock, locks[0].text).map(changeText),
+    warnings: warnings.map(({ message }) => message),
+  };
 }
 
 function run(types, lock) {

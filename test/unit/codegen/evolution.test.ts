@@ -36,7 +36,8 @@ test('a reader takes optional fields that an older peer does not have as absent'
   assert.equal(readNumber(new ByteReader(bytes)), 3);
 });
 
-const HEAD = "import type { Service, Stream } from 'rpcnet';\nexport interface TestService extends Service { m(p: A): Promise<void> }\n";
+const HEAD =
+  "import type { Service, Stream } from 'rpcnet';\nexport interface TestService extends Service { m(p: A): Promise<void> }\n";
 
 /** The fingerprint of the first method. */
 function fingerprint(source: string): string {

@@ -8,13 +8,39 @@ import { codecsOf, fieldModel, structModel } from '../../support/emit-model.ts';
 import { scalarModel } from '../../support/model-types.ts';
 
 /** Generated code makes the names of variables and constants from them. */
-const NAMES = ['статус', '状态', '1', '2fa', '_', '$', '_ID', '_id', '', 'a b', 'STATE', 'i', 'key', 'item', 'count', 'value', 'reader'];
+const NAMES = [
+  'статус',
+  '状态',
+  '1',
+  '2fa',
+  '_',
+  '$',
+  '_ID',
+  '_id',
+  '',
+  'a b',
+  'STATE',
+  'i',
+  'key',
+  'item',
+  'count',
+  'value',
+  'reader',
+];
 
 const state: TypeModel = { kind: 'literals', values: ['new', 'done'] };
 const KINDS: readonly (readonly [what: string, type: TypeModel, value: unknown])[] = [
   ['literals', state, 'done'],
-  ['a pattern', { kind: 'limited', inner: scalarModel('string'), limits: { pattern: '^[a-z]+$', maxLength: 9 } }, 'abc'],
-  ['a map of sets', { kind: 'map', key: state, value: { kind: 'set', item: state } }, new Map([['done', new Set(['done'])]])],
+  [
+    'a pattern',
+    { kind: 'limited', inner: scalarModel('string'), limits: { pattern: '^[a-z]+$', maxLength: 9 } },
+    'abc',
+  ],
+  [
+    'a map of sets',
+    { kind: 'map', key: state, value: { kind: 'set', item: state } },
+    new Map([['done', new Set(['done'])]]),
+  ],
 ];
 
 for (const [what, type, value] of KINDS) {

@@ -109,7 +109,13 @@ test('a handler gets parameters one by one and the context last', async () => {
       'unary ComputeService.ping',
     ],
   );
-  assert.deepEqual(seen, [['t', data, context], ['x', undefined, context], [requests[2], context], [requests[3], context], [context]]);
+  assert.deepEqual(seen, [
+    ['t', data, context],
+    ['x', undefined, context],
+    [requests[2], context],
+    [requests[3], context],
+    [context],
+  ]);
 });
 
 test('a descriptor carries what the tags of its method say', () => {
@@ -126,7 +132,10 @@ test('a typed error is ABORTED with its details unless told otherwise', () => {
   assert.equal(error.message, 'ComputeService failed: invalidTask');
   assert.deepEqual(error.details, { kind: 'invalidTask', reason: 'empty' });
   const other = computeError.overloaded({ code: 'RESOURCE_EXHAUSTED', message: 'later', metadata: { after: '5' } });
-  assert.deepEqual([other.code, other.message, other.metadata, other.retryable], ['RESOURCE_EXHAUSTED', 'later', { after: '5' }, true]);
+  assert.deepEqual(
+    [other.code, other.message, other.metadata, other.retryable],
+    ['RESOURCE_EXHAUSTED', 'later', { after: '5' }, true],
+  );
   assert.deepEqual(computeError.overLimit({ limit: 3 }).details, { kind: 'OVER_LIMIT', limit: 3 });
   assert.deepEqual(shapeStoreError({ reason: 'x' }).details, { reason: 'x' });
 });

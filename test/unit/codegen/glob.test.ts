@@ -39,7 +39,9 @@ test('a path without wildcards is no pattern', () => {
 });
 
 test('a name with any characters matches itself, a pattern of stars, and nothing that is longer', () => {
-  const name = fc.string({ minLength: 1, unit: 'binary' }).filter((text) => !/[/*?{}]/u.test(text) && !text.startsWith('.'));
+  const name = fc
+    .string({ minLength: 1, unit: 'binary' })
+    .filter((text) => !/[/*?{}]/u.test(text) && !text.startsWith('.'));
   fc.assert(
     fc.property(name, name, (a, b) => {
       const plain = parseGlob(`d*/${a}`);

@@ -26,13 +26,19 @@ for (const definition of DEFINITIONS) {
         mkdirSync(dirname(path), { recursive: true });
         writeFileSync(path, text);
       }
-      assert.equal(text, existsSync(path) ? readFileSync(path, 'utf8') : '(no golden file)', path.slice(goldenFolder.length + 1));
+      assert.equal(
+        text,
+        existsSync(path) ? readFileSync(path, 'utf8') : '(no golden file)',
+        path.slice(goldenFolder.length + 1),
+      );
     }
   });
 }
 
 test('no golden file is left that nothing generates', () => {
-  const generated = new Set(generateGolden(DEFINITIONS).files.map(({ path }) => path.slice(goldenFolder.length + '/generated/'.length)));
+  const generated = new Set(
+    generateGolden(DEFINITIONS).files.map(({ path }) => path.slice(goldenFolder.length + '/generated/'.length)),
+  );
   const present = readdirSync(`${goldenFolder}/generated`, { recursive: true })
     .map((name) => String(name).replaceAll('\\', '/'))
     .filter((name) => name.endsWith('.ts'));

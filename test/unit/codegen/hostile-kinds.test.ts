@@ -82,7 +82,12 @@ const REFUSED: readonly (readonly [fact: string, codec: Codec<unknown>, value: u
       ['a number in a Set of strings', 'set', new Set(['a', 5]), 'set[1]: expected a string, got the number 5'],
       ['an object for a Map', 'map', {}, 'map: expected a Map, got an object'],
       ['a key of another type', 'map', new Map([[5, USER]]), 'map[0]: expected a string, got the number 5'],
-      ['a wrong value in a Map', 'map', new Map([['ada', { ...USER, name: 1 }]]), 'map.ada.name: expected a string, got the number 1'],
+      [
+        'a wrong value in a Map',
+        'map',
+        new Map([['ada', { ...USER, name: 1 }]]),
+        'map.ada.name: expected a string, got the number 1',
+      ],
       [
         'an invalid Date as key',
         'keyed',
@@ -113,7 +118,12 @@ const REFUSED: readonly (readonly [fact: string, codec: Codec<unknown>, value: u
         'choice: expected a string, a number, an object, a Uint8Array, a valid Date or an array, got a function',
       ],
       ['an invalid Date', 'choice', new Date(Number.NaN), 'choice: expected a valid Date, got an invalid Date'],
-      ['a wrong object', 'choice', { ...USER, id: -1 }, 'choice.id: expected an integer from 0 to 4294967295, got the number -1'],
+      [
+        'a wrong object',
+        'choice',
+        { ...USER, id: -1 },
+        'choice.id: expected an integer from 0 to 4294967295, got the number -1',
+      ],
       ['another literal', 'mode', 'manual', "mode: expected 'auto' or a number, got a string"],
       ['another number', 'status', 500, 'status: expected one of 200, 404, true, got the number 500'],
       ['undefined for null', 'nothing', undefined, 'nothing: expected null, got undefined'],
@@ -122,23 +132,35 @@ const REFUSED: readonly (readonly [fact: string, codec: Codec<unknown>, value: u
       ['bytes in a JSON value', 'json', new Uint8Array(1), 'json: expected a JSON value, got a Uint8Array'],
       ['a bigint in a JSON value', 'anything', [1n], 'anything[0]: expected a JSON value, got the bigint 1'],
       ['a Map in a JSON value', 'anything', new Map(), 'anything: expected a JSON value, got a Map'],
-      ['a class instance in a JSON value', 'anything', new (class Point {})(), 'anything: expected a JSON value, got an instance of Point'],
+      [
+        'a class instance in a JSON value',
+        'anything',
+        new (class Point {})(),
+        'anything: expected a JSON value, got an instance of Point',
+      ],
     ] as const
   ).map(
-    ([fact, field, value, message]) => [fact, unions, { ...UNIONS, [field]: value }, `KindService.unions: response.${message}`] as const,
+    ([fact, field, value, message]) =>
+      [fact, unions, { ...UNIONS, [field]: value }, `KindService.unions: response.${message}`] as const,
   ),
   ...(
     [
       ['a number below its minimum', 'count', 0, 'count: expected a number from 1 to 10, got 0'],
       ['a number above its maximum', 'count', 11, 'count: expected a number from 1 to 10, got 11'],
       ['text that is too long', 'name', 'abcdef', "name: expected at most 5 characters, got 'abcdef' of length 6"],
-      ['too many emoji', 'name', '😀'.repeat(6), `name: expected at most 5 characters, got '${'😀'.repeat(6)}' of length 6`],
+      [
+        'too many emoji',
+        'name',
+        '😀'.repeat(6),
+        `name: expected at most 5 characters, got '${'😀'.repeat(6)}' of length 6`,
+      ],
       ['text of another pattern', 'name', 'A', "name: expected text that matches /^[a-z/]+$/u, got 'A' of length 1"],
       ['too many items', 'list', ['a', 'b', 'c'], 'list: expected at most 2 items, got 3 items'],
       ['a bigint below its minimum', 'big', -1n, 'big: expected a bigint of at least 0, got -1'],
     ] as const
   ).map(
-    ([fact, field, value, message]) => [fact, limited, { ...LIMITED, [field]: value }, `KindService.limited: response.${message}`] as const,
+    ([fact, field, value, message]) =>
+      [fact, limited, { ...LIMITED, [field]: value }, `KindService.limited: response.${message}`] as const,
   ),
   [
     'an array that contains itself',
@@ -228,27 +250,62 @@ test('10 MB of text come back as they went', () => {
 });
 
 const MALFORMED: readonly (readonly [fact: string, codec: Codec<unknown>, hex: string, message: string])[] = [
-  ['an int8 of 128', sizes, '8002', 'KindService.sizes: response: expected an integer from -128 to 127, found one out of range'],
+  [
+    'an int8 of 128',
+    sizes,
+    '8002',
+    'KindService.sizes: response: expected an integer from -128 to 127, found one out of range',
+  ],
   [
     'a varint beyond 32 bits for an int32',
     sizes,
     '0000ffffffffff01',
     'KindService.sizes: response: expected an integer from -2147483648 to 2147483647, found one out of range',
   ],
-  ['a uint8 of 256', sizes, '0000008002', 'KindService.sizes: response: expected an integer from 0 to 255, found one out of range'],
+  [
+    'a uint8 of 256',
+    sizes,
+    '0000008002',
+    'KindService.sizes: response: expected an integer from 0 to 255, found one out of range',
+  ],
   [
     'an item twice in a Set',
     collections,
     '0201610161',
     'KindService.collections: response: 2 entries were sent, but only 1 of them differ',
   ],
-  ['a count beyond the bytes', collections, 'ffffffff7f', 'KindService.collections: response: a list claims 34359738367 items in 0 bytes'],
+  [
+    'a count beyond the bytes',
+    collections,
+    'ffffffff7f',
+    'KindService.collections: response: a list claims 34359738367 items in 0 bytes',
+  ],
   ['a member that a union has not', unions, '06', 'KindService.unions: response: choice has no variant 6'],
   ['a JSON value of an unknown kind', json, '08', 'KindService.json: response: a JSON value has no kind 8'],
-  ['a JSON value nested too deep', json, '0601'.repeat(65), 'KindService.json: response: a value is nested more than 64 levels deep'],
-  ['a JSON list beyond the bytes', json, '06ffffffff0f00', 'KindService.json: response: a list claims 4294967295 items in 1 bytes'],
-  ['a number out of its limits', limited, '160000', 'KindService.limited: response: count: expected a number from 1 to 10, got 11'],
-  ['a list longer than its limit', limited, '0203000000', 'KindService.limited: response: list: expected at most 2 items, got 3'],
+  [
+    'a JSON value nested too deep',
+    json,
+    '0601'.repeat(65),
+    'KindService.json: response: a value is nested more than 64 levels deep',
+  ],
+  [
+    'a JSON list beyond the bytes',
+    json,
+    '06ffffffff0f00',
+    'KindService.json: response: a list claims 4294967295 items in 1 bytes',
+  ],
+  [
+    'a number out of its limits',
+    limited,
+    '160000',
+    'KindService.limited: response: count: expected a number from 1 to 10, got 11',
+  ],
+  [
+    'a list longer than its limit',
+    limited,
+    '0203000000',
+    'KindService.limited: response: list: expected at most 2 items, got 3',
+  ],
   [
     'text out of its pattern',
     limited,

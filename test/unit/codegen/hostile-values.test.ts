@@ -32,8 +32,18 @@ const REFUSED: readonly (readonly [fact: string, codec: Codec<unknown>, value: u
     { data: new Uint8Array() },
     'ComputeService.processTask: request.taskId: expected a string, got undefined',
   ],
-  ['null for an object', response(computeMethods.processTask), null, 'ComputeService.processTask: response: expected an object, got null'],
-  ['an array for an object', response(shapeStoreMethods.empty), [], 'ShapeStoreService.empty: response: expected an object, got an array'],
+  [
+    'null for an object',
+    response(computeMethods.processTask),
+    null,
+    'ComputeService.processTask: response: expected an object, got null',
+  ],
+  [
+    'an array for an object',
+    response(shapeStoreMethods.empty),
+    [],
+    'ShapeStoreService.empty: response: expected an object, got an array',
+  ],
   [
     'a string for a number',
     response(shapeStoreMethods.numbers),
@@ -58,7 +68,12 @@ const REFUSED: readonly (readonly [fact: string, codec: Codec<unknown>, value: u
     1,
     'ShapeStoreService.boolean: response: expected a boolean, got the number 1',
   ],
-  ['a number for a bigint', response(shapeStoreMethods.big), 1, 'ShapeStoreService.big: response: expected a bigint, got the number 1'],
+  [
+    'a number for a bigint',
+    response(shapeStoreMethods.big),
+    1,
+    'ShapeStoreService.big: response: expected a bigint, got the number 1',
+  ],
   [
     'a bigint beyond the limit',
     response(shapeStoreMethods.big),
@@ -113,7 +128,12 @@ const REFUSED: readonly (readonly [fact: string, codec: Codec<unknown>, value: u
     cyclic,
     `ShapeStoreService.tree: response${'.children[0]'.repeat(4)}…children[0].children[0]: expected at most 64 levels of nesting, got more`,
   ],
-  ['a getter that throws', response(shapeStoreMethods.optional), thrower, 'ShapeStoreService.optional: response: cannot be encoded: boom'],
+  [
+    'a getter that throws',
+    response(shapeStoreMethods.optional),
+    thrower,
+    'ShapeStoreService.optional: response: cannot be encoded: boom',
+  ],
   [
     'a typed error without its reason',
     computeErrorCodec as Codec<unknown>,
@@ -160,7 +180,10 @@ test('fields that the type does not have are not sent', () => {
 test('a Buffer may be passed where bytes are expected', () => {
   const writer = new ByteWriter();
   shapeStoreMethods.bytes.response.encode(Buffer.from('abc'), writer);
-  assert.deepEqual(shapeStoreMethods.bytes.response.decode(new ByteReader(writer.take())), new Uint8Array([97, 98, 99]));
+  assert.deepEqual(
+    shapeStoreMethods.bytes.response.decode(new ByteReader(writer.take())),
+    new Uint8Array([97, 98, 99]),
+  );
 });
 
 test('a nesting of 64 levels travels, one more is refused on both sides', () => {
@@ -194,7 +217,12 @@ const MALFORMED: readonly (readonly [fact: string, codec: Codec<unknown>, hex: s
     '',
     'ShapeStoreService.text: response: a variable-length integer ends too soon',
   ],
-  ['text that is not UTF-8', response(shapeStoreMethods.text), '01ff', 'ShapeStoreService.text: response: a string is not UTF-8'],
+  [
+    'text that is not UTF-8',
+    response(shapeStoreMethods.text),
+    '01ff',
+    'ShapeStoreService.text: response: a string is not UTF-8',
+  ],
   [
     'long text that is not UTF-8',
     response(shapeStoreMethods.text),
@@ -207,15 +235,30 @@ const MALFORMED: readonly (readonly [fact: string, codec: Codec<unknown>, hex: s
     '06eda0bdedb880',
     'ShapeStoreService.text: response: a string is not UTF-8',
   ],
-  ['a boolean of 2', response(shapeStoreMethods.boolean), '02', 'ShapeStoreService.boolean: response: expected 0 or 1, found 2'],
+  [
+    'a boolean of 2',
+    response(shapeStoreMethods.boolean),
+    '02',
+    'ShapeStoreService.boolean: response: expected 0 or 1, found 2',
+  ],
   [
     'a literal beyond the last',
     response(shapeStoreMethods.level),
     '02',
     'ShapeStoreService.level: response: expected one of 2 literals, found a higher index',
   ],
-  ['a variant beyond the last', response(shapeStoreMethods.tree), '02', 'ShapeStoreService.tree: response: Tree has no variant 2'],
-  ['a date of NaN', response(shapeStoreMethods.date), '000000000000f87f', 'ShapeStoreService.date: response: a date is out of range'],
+  [
+    'a variant beyond the last',
+    response(shapeStoreMethods.tree),
+    '02',
+    'ShapeStoreService.tree: response: Tree has no variant 2',
+  ],
+  [
+    'a date of NaN',
+    response(shapeStoreMethods.date),
+    '000000000000f87f',
+    'ShapeStoreService.date: response: a date is out of range',
+  ],
   [
     'a count that the bytes cannot hold',
     response(shapeStoreMethods.numbers),

@@ -35,8 +35,16 @@ describe('the lock file keeps the places', () => {
       `${U} export interface R { u: Pick<U, 'a' | 'b'> }`,
       `${U} export interface R { w?: Pick<U, 'c'>; u: Pick<U, 'a' | 'b'> }`,
     ],
-    ['of a renamed type in a union that moves', `${OLD} export type R = string | A`, `${RENAMED} export type R = B | string`],
-    ['of a renamed type at the end of a tuple', `${OLD} export type R = [string, ...A[]]`, `${RENAMED} export type R = [string, ...B[]]`],
+    [
+      'of a renamed type in a union that moves',
+      `${OLD} export type R = string | A`,
+      `${RENAMED} export type R = B | string`,
+    ],
+    [
+      'of a renamed type at the end of a tuple',
+      `${OLD} export type R = [string, ...A[]]`,
+      `${RENAMED} export type R = [string, ...B[]]`,
+    ],
     ['of a union with two fields that could be its discriminant', ...DISCRIMINANTS],
   ] as const) {
     it(what, () => {
@@ -64,7 +72,12 @@ describe('what was removed from a definition', () => {
   const saved = (saves: readonly string[]): string => lockAfter(saves.map((types) => SERVICE + types));
 
   it('has its places again when it returns', () => {
-    const saves = [`${OLD} ${WITH_A}`, 'export interface R {}', 'export interface R { }', `${RENAMED.replace('B', 'A')} ${WITH_A}`];
+    const saves = [
+      `${OLD} ${WITH_A}`,
+      'export interface R {}',
+      'export interface R { }',
+      `${RENAMED.replace('B', 'A')} ${WITH_A}`,
+    ];
     assert.equal(saved(saves), lockOf(`${OLD} ${WITH_A}`));
   });
 
@@ -100,14 +113,20 @@ describe('what was removed from a definition', () => {
 
   it('moves no present field if a merge has left a history that contradicts the layout', () => {
     const lock = lockAfter([past, deployed]);
-    const merged = JSON.stringify({ ...JSON.parse(lock), history: { TestService: { R: { required: ['c', 'gone', 'a'] } } } });
+    const merged = JSON.stringify({
+      ...JSON.parse(lock),
+      history: { TestService: { R: { required: ['c', 'gone', 'a'] } } },
+    });
     assert.deepEqual(readLock(lockAfter([deployed], merged)), readLock(lock));
   });
 });
 
 function lockOf(types: string, lock?: string): string {
   const definition = `import type { Service } from 'rpcnet';\n${SERVICE}${types}`;
-  const { locks, diagnostics } = generateFromText({ 'test.rpc.ts': definition, ...(lock && { 'test.rpc.lock.json': lock }) });
+  const { locks, diagnostics } = generateFromText({
+    'test.rpc.ts': definition,
+    ...(lock && { 'test.rpc.lock.json': lock }),
+  });
   assert.deepEqual(diagnostics, []);
   return locks[0]?.text ?? '';
 }

@@ -8,7 +8,8 @@ const A = (fields: string, more = ''): string => `${SERVICE}export interface A {
 
 /** The lines of type A in a lock file. */
 function layout(lock: string | undefined, type = 'A'): unknown {
-  return (JSON.parse(lock ?? '{}') as { services: { TestService: { types: Record<string, unknown> } } }).services.TestService.types[type];
+  return (JSON.parse(lock ?? '{}') as { services: { TestService: { types: Record<string, unknown> } } }).services
+    .TestService.types[type];
 }
 
 describe('the lock file', () => {
@@ -20,7 +21,12 @@ describe('the lock file', () => {
     const { lock } = await versionOf(
       A("note?: string; id: string; level: 'low' | 'high'; tags: Map<string, B[]>", 'export interface B { x: int8 }'),
     );
-    assert.deepEqual(layout(lock), ['id: string', "level: 'low' | 'high'", 'tags: map(string, list(#B))', 'note?: string']);
+    assert.deepEqual(layout(lock), [
+      'id: string',
+      "level: 'low' | 'high'",
+      'tags: map(string, list(#B))',
+      'note?: string',
+    ]);
     assert.ok(lock.includes("\n          \"level: 'low' | 'high'\",\n"));
     assert.ok(lock.endsWith('}\n'));
   });
@@ -62,7 +68,10 @@ describe('the lock file', () => {
   });
 
   test('forgets the types that only a removed field had', async () => {
-    const [, second] = await versionsOf(A('id: string; gone?: B | null', 'export interface B { x: string }'), A('id: string'));
+    const [, second] = await versionsOf(
+      A('id: string; gone?: B | null', 'export interface B { x: string }'),
+      A('id: string'),
+    );
     assert.deepEqual(layout(second?.lock), ['id: string', '-gone?: nullable(object)']);
     assert.equal(layout(second?.lock, 'B'), undefined);
   });
@@ -70,7 +79,10 @@ describe('the lock file', () => {
   test('follows a renamed type, but not a field that took another type', async () => {
     const [, second] = await versionsOf(
       A('b: B; c: C', 'export interface B { x: string; y: string }\nexport interface C { p: string; q: string }'),
-      A('b: Renamed; c: Renamed2', 'export interface Renamed { y: string; x: string }\nexport interface Renamed2 { q: string; p: string }'),
+      A(
+        'b: Renamed; c: Renamed2',
+        'export interface Renamed { y: string; x: string }\nexport interface Renamed2 { q: string; p: string }',
+      ),
     );
     assert.deepEqual(layout(second?.lock, 'Renamed'), ['x: string', 'y: string']);
     assert.deepEqual(layout(second?.lock, 'Renamed2'), ['p: string', 'q: string']);
@@ -91,7 +103,11 @@ describe('the lock file', () => {
   for (const [what, text, message] of [
     ['is not JSON', '{', /it is not valid JSON/u],
     ['has conflict marks', '{\n<<<<<<< HEAD\n', /merge conflict markers/u],
-    ['is of a later version', '{"version":2,"services":{}}', /it has version 2, but this rpcnet-gen supports version 1/u],
+    [
+      'is of a later version',
+      '{"version":2,"services":{}}',
+      /it has version 2, but this rpcnet-gen supports version 1/u,
+    ],
     ['has no services', '{"version":1}', /services: expected an object, got nothing/u],
     ['has a field that is none', lockWith('"types":{"A":["id string"]}'), /T: A: expected ':' at character 4/u],
     ['has a list where a text belongs', lockWith('"types":{"A":[[]]}'), /T: A: expected a string, got \[\]/u],

@@ -25,8 +25,18 @@ const GENERICS: readonly (readonly [fact: string, type: string, more: string, mo
     'export interface Pair<A, B = A[]> { a: A; b: B }',
     'Pair<string, string[]>{a: string, b: list(string)}',
   ],
-  ['all arguments may be defaults', 'Box', 'export interface Box<T = string> { value: T }', 'Box<string>{value: string}'],
-  ['a constraint does not travel', 'Box<number>', 'export interface Box<T extends number> { value: T }', 'Box<number>{value: number}'],
+  [
+    'all arguments may be defaults',
+    'Box',
+    'export interface Box<T = string> { value: T }',
+    'Box<string>{value: string}',
+  ],
+  [
+    'a constraint does not travel',
+    'Box<number>',
+    'export interface Box<T extends number> { value: T }',
+    'Box<number>{value: number}',
+  ],
   [
     'a generic alias',
     'Maybe<User>',
@@ -39,7 +49,12 @@ const GENERICS: readonly (readonly [fact: string, type: string, more: string, mo
     'export type Maybe<T> = T | null;',
     'Maybe<Maybe<string>> = nullable(string)',
   ],
-  ['a generic tuple', 'Pair<string, Date>', 'export type Pair<A, B> = readonly [A, B?];', 'Pair<string, Date> = readonly [string, date?]'],
+  [
+    'a generic tuple',
+    'Pair<string, Date>',
+    'export type Pair<A, B> = readonly [A, B?];',
+    'Pair<string, Date> = readonly [string, date?]',
+  ],
   ['a generic record', 'Bag<Date>', 'export interface Bag<T> { [name: string]: T }', 'Bag<Date> = record(date)'],
   [
     'a generic object alias',
@@ -117,7 +132,12 @@ const BASES: typeof GENERICS = [
     `export interface B extends Omit<User, 'name'>, Partial<A> {}\ninterface A { a: string }\n${USER}`,
     'B{id: number, a?: string}',
   ],
-  ['a base may be an alias of an object', 'B', 'type A = { a: string };\nexport interface B extends A {}', 'B{a: string}'],
+  [
+    'a base may be an alias of an object',
+    'B',
+    'type A = { a: string };\nexport interface B extends A {}',
+    'B{a: string}',
+  ],
   [
     'a base may be an intersection',
     'B',
@@ -128,7 +148,12 @@ const BASES: typeof GENERICS = [
 
 const PARTS: typeof GENERICS = [
   ['Partial makes all fields optional', 'Partial<User>', USER, 'Partial<User>{id?: number, name?: string}'],
-  ['Partial of a field that may be undefined', 'Partial<A>', 'export interface A { a: string | undefined }', 'Partial<A>{a??: string}'],
+  [
+    'Partial of a field that may be undefined',
+    'Partial<A>',
+    'export interface A { a: string | undefined }',
+    'Partial<A>{a??: string}',
+  ],
   ['Required makes all fields required', 'Required<User>', USER, 'Required<User>{id: number, name: string}'],
   [
     'Required leaves the undefined of a required field',
@@ -143,11 +168,26 @@ const PARTS: typeof GENERICS = [
     'export interface A { a: string; b: string; c: string }',
     "Pick<A, 'c' | 'a'>{a: string, c: string}",
   ],
-  ['Pick takes names from an alias', 'Pick<User, Names>', `export type Names = 'id';\n${USER}`, "Pick<User, 'id'>{id: number}"],
+  [
+    'Pick takes names from an alias',
+    'Pick<User, Names>',
+    `export type Names = 'id';\n${USER}`,
+    "Pick<User, 'id'>{id: number}",
+  ],
   ['Omit leaves fields out', "Omit<User, 'id'>", USER, "Omit<User, 'id'>{name?: string}"],
-  ['Omit of a name that is not there changes nothing', "Omit<User, 'other'>", USER, "Omit<User, 'other'>{id: number, name?: string}"],
+  [
+    'Omit of a name that is not there changes nothing',
+    "Omit<User, 'other'>",
+    USER,
+    "Omit<User, 'other'>{id: number, name?: string}",
+  ],
   ['helpers nest', "Partial<Omit<Required<User>, 'id'>>", USER, "Partial<Omit<Required<User>, 'id'>>{name?: string}"],
-  ['helpers work on generic types', "Pick<Page<User>, 'cursor'>", PAGE + USER, "Pick<Page<User, string>, 'cursor'>{cursor: string}"],
+  [
+    'helpers work on generic types',
+    "Pick<Page<User>, 'cursor'>",
+    PAGE + USER,
+    "Pick<Page<User, string>, 'cursor'>{cursor: string}",
+  ],
   [
     'helpers work inside generic types',
     'Patch<User>',
@@ -160,7 +200,12 @@ const PARTS: typeof GENERICS = [
     `export type Patch<T> = Partial<T>;\n${USER}`,
     'Patch<User> = Partial<User>{id?: number, name?: string}',
   ],
-  ['Partial of null or an object keeps the null', 'Partial<User | null>', USER, 'nullable(Partial<User>{id?: number, name?: string})'],
+  [
+    'Partial of null or an object keeps the null',
+    'Partial<User | null>',
+    USER,
+    'nullable(Partial<User>{id?: number, name?: string})',
+  ],
   [
     'Required of a tagged union works on its members',
     'Required<U>',
@@ -176,7 +221,12 @@ const PARTS: typeof GENERICS = [
 ];
 
 const RECORDS: typeof GENERICS = [
-  ['Partial of a record lets its values be undefined', 'Partial<Record<string, number>>', '', 'record(undefinable(number))'],
+  [
+    'Partial of a record lets its values be undefined',
+    'Partial<Record<string, number>>',
+    '',
+    'record(undefinable(number))',
+  ],
   ['Required of a record does not', 'Required<Partial<Record<string, number>>>', '', 'record(number)'],
   ['Partial of a Record of literals', "Partial<Record<'a', number>>", '', "Partial<Record<'a', number>>{a?: number}"],
   [
@@ -212,7 +262,12 @@ const INTERSECTIONS: typeof GENERICS = [
     "export type U = { kind: 'a' } | { kind: 'b'; x: string };",
     'U & { at: Date }<kind a: {at: date} | b: {x: string, at: date}>',
   ],
-  ['an intersection may hold itself in a field', 'A', 'export type A = { next?: A } & { x: string };', 'A{next?: ^A, x: string}'],
+  [
+    'an intersection may hold itself in a field',
+    'A',
+    'export type A = { next?: A } & { x: string };',
+    'A{next?: ^A, x: string}',
+  ],
   [
     'a generic intersection',
     'Stamped<User>',

@@ -4,10 +4,19 @@ import { lowered } from '../../support/lower-text.ts';
 
 /** A type, and its model in words. */
 const VALUES: readonly (readonly [fact: string, type: string, model: string, more?: string])[] = [
-  ['sized numbers come from the library', '[int8, int16, int32, uint8, uint16, uint32]', '[int8, int16, int32, uint8, uint16, uint32]'],
+  [
+    'sized numbers come from the library',
+    '[int8, int16, int32, uint8, uint16, uint32]',
+    '[int8, int16, int32, uint8, uint16, uint32]',
+  ],
   ['large integers are bigints of eight bytes', '[int64, uint64, bigint]', '[int64, uint64, bigint]'],
   ['a float32 is no number', 'float32', 'float32'],
-  ['a type of the definition hides one of a global name', 'Map', 'Map{x: string}', 'export interface Map { x: string }'],
+  [
+    'a type of the definition hides one of a global name',
+    'Map',
+    'Map{x: string}',
+    'export interface Map { x: string }',
+  ],
   ['null is a type of its own', 'null', 'null'],
   ['Json is any JSON value', 'Json', 'json'],
   ['unknown is any JSON value', 'unknown', 'json'],
@@ -21,7 +30,12 @@ const VALUES: readonly (readonly [fact: string, type: string, model: string, mor
   ['literals of all kinds share a set', "'auto' | 1 | true | 5n", '"auto" | 1 | true | 5n'],
   ['true and false together are a boolean', 'true | false', 'boolean'],
   ['true and false stay literals beside others', "'auto' | true | false", '"auto" | true | false'],
-  ['literals of an alias join the set', "Low | 'high'", '"low" | "lower" | "high"', "export type Low = 'low' | 'lower';"],
+  [
+    'literals of an alias join the set',
+    "Low | 'high'",
+    '"low" | "lower" | "high"',
+    "export type Low = 'low' | 'lower';",
+  ],
   ['equal literals count once', "'a' | 'b' | 'a'", '"a" | "b"'],
   ['a string holds its literals', "string | 'a'", 'string'],
   ['a number holds its literals but no others', "number | 1 | 'auto'", 'choice(number, "auto")'],
@@ -66,7 +80,11 @@ const ABSENT: typeof VALUES = [
   ['an optional field that may be undefined is one on the wire', '{ a?: string | undefined }', '{a??: string}'],
   ['so it is through an alias', '{ a?: Maybe }', '{a??: string}', 'export type Maybe = string | undefined;'],
   ['an optional nullable field keeps its null', '{ a?: string | null }', '{a?: nullable(string)}'],
-  ['a required field that may be undefined keeps its undefined', '{ a: string | undefined }', '{a: undefinable(string)}'],
+  [
+    'a required field that may be undefined keeps its undefined',
+    '{ a: string | undefined }',
+    '{a: undefinable(string)}',
+  ],
   ['a field that is never there does not travel', "{ kind: 'a'; b?: never; c?: undefined }", '{kind: "a"}'],
   [
     'it replaces that of a base',
@@ -80,7 +98,11 @@ const ABSENT: typeof VALUES = [
 ];
 
 const UNIONS: typeof VALUES = [
-  ['primitives are told apart by typeof', 'string | number | boolean | bigint', 'choice(string, number, boolean, bigint)'],
+  [
+    'primitives are told apart by typeof',
+    'string | number | boolean | bigint',
+    'choice(string, number, boolean, bigint)',
+  ],
   [
     'classes and arrays are told apart by what they are',
     'Uint8Array | Date | string[] | Set<string> | Map<string, string>',
@@ -89,15 +111,29 @@ const UNIONS: typeof VALUES = [
   ['an object stands beside primitives', 'string | { a: number }', 'choice(string, {a: number})'],
   ['a record is an object', 'string | Record<string, string>', 'choice(string, record(string))'],
   ['sized numbers are numbers', 'int8 | string', 'choice(int8, string)'],
-  ['a union in a union is one', 'Text | number', 'choice(string, bytes, number)', 'export type Text = string | Uint8Array;'],
-  ['null of any member stands around all', 'Text | number', 'nullable(choice(string, number))', 'export type Text = string | null;'],
+  [
+    'a union in a union is one',
+    'Text | number',
+    'choice(string, bytes, number)',
+    'export type Text = string | Uint8Array;',
+  ],
+  [
+    'null of any member stands around all',
+    'Text | number',
+    'nullable(choice(string, number))',
+    'export type Text = string | null;',
+  ],
   ['equal members count once', 'string[] | Names | null', 'nullable(list(string))', 'export type Names = string[];'],
   [
     'objects with a shared literal are a tagged union',
     "{ kind: 'a'; x: string } | { kind: 'b' }",
     "{ kind: 'a'; x: string } | { kind: 'b' }<kind a: {x: string} | b: {}>",
   ],
-  ['numbers are tags, too', '{ code: 1 } | { code: 2; x: string }', '{ code: 1 } | { code: 2; x: string }<code 1: {} | 2: {x: string}>'],
+  [
+    'numbers are tags, too',
+    '{ code: 1 } | { code: 2; x: string }',
+    '{ code: 1 } | { code: 2; x: string }<code 1: {} | 2: {x: string}>',
+  ],
   [
     'booleans are tags, too',
     '{ ok: true } | { ok: false; x: string }',

@@ -13,24 +13,33 @@ const SOURCES = ['compute.rpc.ts', 'generics.rpc.ts', 'kinds.rpc.ts', 'shapes.rp
     ?.map(String),
 );
 
-const change = fc.record({ at: fc.nat(), kind: fc.constantFrom('remove', 'double', 'swap', 'replace'), other: fc.nat() });
+const change = fc.record({
+  at: fc.nat(),
+  kind: fc.constantFrom('remove', 'double', 'swap', 'replace'),
+  other: fc.nat(),
+});
 
 test('no definition makes the generator throw, and every problem has a place and a way out', () => {
   fc.assert(
-    fc.property(fc.constantFrom(...SOURCES), fc.array(change, { minLength: 1, maxLength: 4 }), (source = [], changes) => {
-      const tokens = [...source];
-      for (const { at, kind, other } of changes) mangle(tokens, { at: at % tokens.length, kind, other: other % tokens.length });
-      const files = {
-        'a.rpc.ts': tokens.join(''),
-        'common.ts': 'export type Level = 1;',
-        'reexports.ts': "export type * from './common.ts';",
-      };
-      const { diagnostics } = generateFromText(files);
-      for (const { file, line, message, hint } of diagnostics) {
-        assert.ok(line !== undefined && line > 0, `${file}: ${message}`);
-        assert.ok(hint !== undefined && hint.length > 0, message);
-      }
-    }),
+    fc.property(
+      fc.constantFrom(...SOURCES),
+      fc.array(change, { minLength: 1, maxLength: 4 }),
+      (source = [], changes) => {
+        const tokens = [...source];
+        for (const { at, kind, other } of changes)
+          mangle(tokens, { at: at % tokens.length, kind, other: other % tokens.length });
+        const files = {
+          'a.rpc.ts': tokens.join(''),
+          'common.ts': 'export type Level = 1;',
+          'reexports.ts': "export type * from './common.ts';",
+        };
+        const { diagnostics } = generateFromText(files);
+        for (const { file, line, message, hint } of diagnostics) {
+          assert.ok(line !== undefined && line > 0, `${file}: ${message}`);
+          assert.ok(hint !== undefined && hint.length > 0, message);
+        }
+      },
+    ),
     { numRuns: 200 },
   );
 });

@@ -19,7 +19,8 @@ describe('a tag as people write it', () => {
     ["@pattern '^\\d'", 'string', { pattern: '^\\d' }],
     ['@pattern ^[$ ]\\$ a$', 'string', { pattern: '^[$ ]\\$ a$' }],
   ] as const)
-    it(`${tag} is understood`, () => assert.ok(lowered(`{ /** ${tag} */ a: ${type} }`).includes(JSON.stringify(limits))));
+    it(`${tag} is understood`, () =>
+      assert.ok(lowered(`{ /** ${tag} */ a: ${type} }`).includes(JSON.stringify(limits))));
 
   for (const [tag, type, problem] of [
     ['@maxLength 10 MB', 'string', "error: '@maxLength' counts the characters or items of this type, not bytes"],
@@ -37,7 +38,8 @@ describe('a tag as people write it', () => {
       assert.deepEqual(problemsOf({ 'a.rpc.ts': taking(`{ /** ${tag} */ a: ${type} }`) }), [problem]));
 
   it('is reported in a line comment that begins with it', () => {
-    const service = 'export interface AService extends Service {\n// @idempotent @timeout 2m\n// Not @safe.\nm(): Promise<void> }';
+    const service =
+      'export interface AService extends Service {\n// @idempotent @timeout 2m\n// Not @safe.\nm(): Promise<void> }';
     assert.deepEqual(problemsOf({ 'a.rpc.ts': `${HEAD}${service}` }), [
       "warning: '@idempotent' has no effect in a // comment",
       "warning: '@timeout' has no effect in a // comment",
@@ -51,13 +53,17 @@ describe('a tag in an imported file', () => {
     [path]: `export interface A { /** ${tags} */ a: number }`,
   });
 
-  it('is ignored if it belongs to another tool', () => assert.deepEqual(problemsOf(importing('b.ts', '@minimum 0 @default 1')), []));
+  it('is ignored if it belongs to another tool', () =>
+    assert.deepEqual(problemsOf(importing('b.ts', '@minimum 0 @default 1')), []));
 
   it('is a warning if it is wrong', () => {
-    assert.deepEqual(problemsOf(importing('b.ts', '@maxLength 3')), ["warning: '@maxLength' cannot be used with this type"]);
+    assert.deepEqual(problemsOf(importing('b.ts', '@maxLength 3')), [
+      "warning: '@maxLength' cannot be used with this type",
+    ]);
   });
 
-  it('is not reported in an installed package', () => assert.deepEqual(problemsOf(importing('node_modules/b.ts', '@maxLength 3')), []));
+  it('is not reported in an installed package', () =>
+    assert.deepEqual(problemsOf(importing('node_modules/b.ts', '@maxLength 3')), []));
 });
 
 describe('a type that only a type checker can evaluate', () => {

@@ -17,7 +17,9 @@ import { valuesOf } from '../../support/model-values.ts';
 
 interface Operation {
   readonly [key: string]: unknown;
-  readonly responses: Readonly<Record<string, { readonly content: Readonly<Record<string, { readonly schema: JsonSchema }>> }>>;
+  readonly responses: Readonly<
+    Record<string, { readonly content: Readonly<Record<string, { readonly schema: JsonSchema }>> }>
+  >;
 }
 
 interface Document {
@@ -100,7 +102,12 @@ describe('the OpenAPI document of a definition', () => {
     );
     assert.deepEqual(get.parameters, [
       { name: 'name', in: 'query', required: true, schema: { type: 'string', maxLength: 40 } },
-      { name: 'near', in: 'query', required: false, content: { 'application/json': { schema: { $ref: '#/components/schemas/Person' } } } },
+      {
+        name: 'near',
+        in: 'query',
+        required: false,
+        content: { 'application/json': { schema: { $ref: '#/components/schemas/Person' } } },
+      },
     ]);
   });
 });
@@ -129,7 +136,14 @@ describe('the OpenAPI document, by the specification', () => {
   const { get } = paths['/shop/find'] ?? assert.fail();
 
   it('names components with the characters that are allowed', () => {
-    assert.deepEqual(Object.keys(components.schemas).sort(), ['Gro_e_', 'Limited', 'RpcError', 'SoldOut', 'Word', 'rpcnet.int64']);
+    assert.deepEqual(Object.keys(components.schemas).sort(), [
+      'Gro_e_',
+      'Limited',
+      'RpcError',
+      'SoldOut',
+      'Word',
+      'rpcnet.int64',
+    ]);
   });
 
   it('has scalars and lists of them in a query as they are, also with null', () => {
@@ -140,14 +154,18 @@ describe('the OpenAPI document, by the specification', () => {
   it('adds typed errors with allOf', () => {
     const { schema } = get.responses.default?.content['application/json'] ?? assert.fail();
     assert.deepEqual(Object.keys(schema), ['allOf']);
-    const misfit = (left: unknown): unknown => misfitOf({ code: 'ABORTED', message: '', details: { left } }, schema, components.schemas);
+    const misfit = (left: unknown): unknown =>
+      misfitOf({ code: 'ABORTED', message: '', details: { left } }, schema, components.schemas);
     assert.deepEqual([misfit(1), misfit('1')], [undefined, 'type "integer": "1"']);
   });
 
   it('describes a stream as text, and its items as the data of events', () => {
     const { schema, ...others } = get.responses[200]?.content['text/event-stream'] ?? assert.fail();
     assert.deepEqual(schema, { type: 'string' });
-    assert.match(JSON.stringify(others), /^\{"x-itemSchema":.*"contentSchema":\{"\$ref":"#\/components\/schemas\/Gro_e_"/u);
+    assert.match(
+      JSON.stringify(others),
+      /^\{"x-itemSchema":.*"contentSchema":\{"\$ref":"#\/components\/schemas\/Gro_e_"/u,
+    );
   });
 
   const values: Readonly<Record<string, readonly [allowed: readonly unknown[], refused: readonly unknown[]]>> = {
@@ -171,7 +189,8 @@ describe('the OpenAPI document, by the specification', () => {
   };
   for (const [name, [allowed, refused]] of Object.entries(values)) {
     it(`allows what the gateway takes for the field ${name}`, () => {
-      const fits = (value: unknown): boolean => !misfitOf({ [name]: value }, components.schemas.Limited ?? {}, components.schemas);
+      const fits = (value: unknown): boolean =>
+        !misfitOf({ [name]: value }, components.schemas.Limited ?? {}, components.schemas);
       assert.deepEqual([...allowed, ...refused].filter(fits), allowed);
     });
   }
@@ -182,8 +201,18 @@ describe('the OpenAPI document, by the specification', () => {
     fc.assert(
       fc.property(end, end, integer, (min, max, other) => {
         const pattern = new RegExp(integerPattern(min, max), 'u');
-        for (const value of [min ?? 0n, max ?? 0n, 0n, other].flatMap((one) => [one - 1n, one, one + 1n, one * 10n, one / 10n]))
-          assert.equal(pattern.test(String(value)), value >= (min ?? value) && value <= (max ?? value), `${value} and ${pattern}`);
+        for (const value of [min ?? 0n, max ?? 0n, 0n, other].flatMap((one) => [
+          one - 1n,
+          one,
+          one + 1n,
+          one * 10n,
+          one / 10n,
+        ]))
+          assert.equal(
+            pattern.test(String(value)),
+            value >= (min ?? value) && value <= (max ?? value),
+            `${value} and ${pattern}`,
+          );
       }),
     );
   });
@@ -204,14 +233,17 @@ describe('the OpenAPI document of a method with files', () => {
     assert.deepEqual(parameters, [{ name: 'width', in: 'query', required: false, schema: { type: 'number' } }]);
     assert.deepEqual((requestBody as JsonSchema).content, {
       'application/octet-stream': { schema: file },
-      'multipart/form-data': { schema: { type: 'object', properties, required: ['width', 'video'], additionalProperties: false } },
+      'multipart/form-data': {
+        schema: { type: 'object', properties, required: ['width', 'video'], additionalProperties: false },
+      },
     });
     assert.ok('/media/store' in document.paths);
   });
 
   it('gets the download and the limit of a route from the gateway', () => {
     const route = { method: 'MediaService.convert', maxFileBytes: 9, downloadType: 'video/mp4' };
-    const { responses } = (selectFromDocument(document, [['/a', route]]) as Document).paths['/a']?.post ?? assert.fail();
+    const { responses } =
+      (selectFromDocument(document, [['/a', route]]) as Document).paths['/a']?.post ?? assert.fail();
     assert.deepEqual(responses[200]?.content, { 'video/mp4': { schema: file } });
     assert.match(JSON.stringify(responses[413]), /more than 9 bytes/);
   });
@@ -230,7 +262,9 @@ describe('the JSON schema of a type', () => {
       const { response } = toDynamicMethod({ method, layout: method.schema });
       fc.assert(
         fc.property(valuesOf(type), (value) => {
-          const json = JSON.stringify(response.decode(new ByteReader(encode(method.response as Codec<unknown>, value))));
+          const json = JSON.stringify(
+            response.decode(new ByteReader(encode(method.response as Codec<unknown>, value))),
+          );
           // The document has these in prose.
           const finite = JSON.parse(json, (_, value) => (['NaN', 'Infinity', '-Infinity'].includes(value) ? 0 : value));
           assert.equal(misfitOf(finite, schema, components.schemas), undefined);
@@ -241,7 +275,11 @@ describe('the JSON schema of a type', () => {
   });
 
   it('does not fit other values', () => {
-    const schema = { type: 'object', properties: { a: { type: 'array', items: { type: 'integer', minimum: 1 } } }, required: ['a'] };
+    const schema = {
+      type: 'object',
+      properties: { a: { type: 'array', items: { type: 'integer', minimum: 1 } } },
+      required: ['a'],
+    };
     assert.equal(misfitOf({ a: [1, 0] }, schema, {}), 'minimum 1: 0');
     assert.equal(misfitOf({}, schema, {}), 'required ["a"]: {}');
   });

@@ -10,8 +10,16 @@ const CALLS: readonly (readonly [name: string, option: string, call: () => Promi
   ['generate', 'outputs', () => generate({ input: '.', outputs: 'out' } as never)],
   ['loadConfig', 'file', () => loadConfig({ file: 'rpcnet.config.json' } as never)],
   ['checkBreaking', 'since', () => checkBreaking({ input: '.', since: 'main' } as never)],
-  ['watchDefinitions', 'onerror', () => watchDefinitions({ ...watch, options: { input: '.' }, onerror: ignored } as never)],
-  ['watchDefinitions', 'options.outputs', () => watchDefinitions({ ...watch, options: { input: '.', outputs: 'out' } as never })],
+  [
+    'watchDefinitions',
+    'onerror',
+    () => watchDefinitions({ ...watch, options: { input: '.' }, onerror: ignored } as never),
+  ],
+  [
+    'watchDefinitions',
+    'options.outputs',
+    () => watchDefinitions({ ...watch, options: { input: '.', outputs: 'out' } as never }),
+  ],
 ];
 
 describe('an option that does not exist', () => {

@@ -38,7 +38,8 @@ describe('@ownerOf', () => {
     ['@ownerOf a @ownerOf b', 'a: string, b: string', /one '@ownerOf' at most/],
     ['@ownerof id', 'id: string', /unknown tag/],
   ])
-    it(`refuses ${tags} in (${parameters})`, () => assert.match(generate(tags, parameters).diagnostics[0].message, message));
+    it(`refuses ${tags} in (${parameters})`, () =>
+      assert.match(generate(tags, parameters).diagnostics[0].message, message));
 
   it('changes neither the fingerprint nor the lock file', () => {
     const [tagged, plain] = ['@ownerOf id', '']

@@ -21,7 +21,14 @@ const EXPONENTIAL = [
   String.raw`^([\uAC00-\uD7A3]{1,10}\s?)+$`,
   String.raw`^(\p{Script=Katakana}{1,20}\s?)+$`,
 ];
-const POLYNOMIAL = ['(?=.*a.*b.*c)', String.raw`\d+\b`, String.raw`\s+$`, String.raw`^\d+\d+$`, '^.*a.*b.*$', String.raw`^\d+$|\s+$`];
+const POLYNOMIAL = [
+  '(?=.*a.*b.*c)',
+  String.raw`\d+\b`,
+  String.raw`\s+$`,
+  String.raw`^\d+\d+$`,
+  '^.*a.*b.*$',
+  String.raw`^\d+$|\s+$`,
+];
 const HARMLESS = [
   '^[a-z]+$',
   'foo',
@@ -43,9 +50,12 @@ const HARMLESS = [
 ];
 
 describe('the risk of a pattern', () => {
-  for (const pattern of EXPONENTIAL) it(`is exponential for ${pattern}`, () => assert.equal(riskOfPattern(pattern), 'exponential'));
-  for (const pattern of POLYNOMIAL) it(`is polynomial for ${pattern}`, () => assert.equal(riskOfPattern(pattern), 'polynomial'));
-  for (const pattern of HARMLESS) it(`is none for ${pattern.slice(0, 40)}`, () => assert.equal(riskOfPattern(pattern), undefined));
+  for (const pattern of EXPONENTIAL)
+    it(`is exponential for ${pattern}`, () => assert.equal(riskOfPattern(pattern), 'exponential'));
+  for (const pattern of POLYNOMIAL)
+    it(`is polynomial for ${pattern}`, () => assert.equal(riskOfPattern(pattern), 'polynomial'));
+  for (const pattern of HARMLESS)
+    it(`is none for ${pattern.slice(0, 40)}`, () => assert.equal(riskOfPattern(pattern), undefined));
 });
 
 describe('the longest safe text', () => {
@@ -87,7 +97,10 @@ describe('the generator warns', () => {
   });
 
   it('of a pattern that is slow for a text of the allowed length', () => {
-    assert.match(warningsOf(String.raw`/** @maxLength 1000 @pattern \S+@\S+\.\S+ */ a: string;`)[0] ?? '', /can take very long/u);
+    assert.match(
+      warningsOf(String.raw`/** @maxLength 1000 @pattern \S+@\S+\.\S+ */ a: string;`)[0] ?? '',
+      /can take very long/u,
+    );
     assert.deepEqual(warningsOf(String.raw`/** @maxLength 254 @pattern \S+@\S+\.\S+ */ a: string;`), []);
   });
 
@@ -112,7 +125,10 @@ export interface AService extends Service {
   it('checks the length of a text before the pattern of its alias, on both sides', () => {
     for (const part of ['function writeAParameters', 'function readAParameters']) {
       const body = codec.slice(codec.indexOf(part));
-      assert.ok(body.indexOf('isLongerThan(name, 20)') > 0 && body.indexOf('isLongerThan(name, 20)') < body.indexOf('_PATTERN'), part);
+      assert.ok(
+        body.indexOf('isLongerThan(name, 20)') > 0 && body.indexOf('isLongerThan(name, 20)') < body.indexOf('_PATTERN'),
+        part,
+      );
     }
   });
 

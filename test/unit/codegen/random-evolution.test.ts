@@ -2,7 +2,12 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader } from '../../../src/base/util/byte-reader.ts';
-import { methodSchema, readLock, type ServiceMethod, type ServiceSchema } from '../../../src/codegen/evolution/lock-file.ts';
+import {
+  methodSchema,
+  readLock,
+  type ServiceMethod,
+  type ServiceSchema,
+} from '../../../src/codegen/evolution/lock-file.ts';
 import type { AnyMethod, Codec } from '../../../src/rpc/wire/method.ts';
 import { compareLayouts, verdictOf } from '../../../src/rpc/wire/type-layout/compare-layouts.ts';
 import type { MethodSchema } from '../../../src/rpc/wire/type-layout/layout.ts';
@@ -46,7 +51,10 @@ const histories = fc
     ),
     { numRuns: 50 },
   )
-  .map(([first, edits]) => [first, ...edits.map((_, step) => edits.slice(0, step + 1).reduce<readonly Field[]>(edited, first))]);
+  .map(([first, edits]) => [
+    first,
+    ...edits.map((_, step) => edits.slice(0, step + 1).reduce<readonly Field[]>(edited, first)),
+  ]);
 
 describe('two versions of a method that are judged compatible', () => {
   it('deliver each value in its own field, with or without the lock file', async () => {
@@ -57,7 +65,8 @@ describe('two versions of a method that are judged compatible', () => {
     let delivered = 0;
     for (const index of histories.keys()) {
       const ends = programs.map(({ ends }) => ends[index] as End);
-      for (const sender of ends) for (const receiver of ends) if (sender !== receiver && delivers(sender, receiver)) delivered++;
+      for (const sender of ends)
+        for (const receiver of ends) if (sender !== receiver && delivers(sender, receiver)) delivered++;
     }
     assert.ok(delivered > 200, `only ${delivered} pairs were compatible`);
   });
@@ -75,7 +84,10 @@ interface End {
   readonly schema: MethodSchema;
 }
 
-function edited(fields: readonly Field[], { kind, field }: { readonly kind: string; readonly field: Field }): readonly Field[] {
+function edited(
+  fields: readonly Field[],
+  { kind, field }: { readonly kind: string; readonly field: Field },
+): readonly Field[] {
   const known = fields.find(({ name }) => name === field.name);
   const others = fields.filter((one) => one !== known);
   if (known === undefined || kind === 'set') return [field, ...others];
@@ -86,8 +98,13 @@ function edited(fields: readonly Field[], { kind, field }: { readonly kind: stri
 async function programOf(step: number, previousLock?: string): Promise<Program> {
   const versions = histories.map((history) => history[step] ?? []);
   const text = ({ name, optional, type }: Field): string => `${name}${optional ? '?' : ''}: ${TYPES[type]?.[0]}`;
-  const lines = versions.map((fields, index) => `m${index}(): Promise<{ id: string; ${fields.map(text).join('; ')} }>;`);
-  const { methods, lock } = await versionOf(`export interface TestService extends Service { ${lines.join('\n')} }`, previousLock);
+  const lines = versions.map(
+    (fields, index) => `m${index}(): Promise<{ id: string; ${fields.map(text).join('; ')} }>;`,
+  );
+  const { methods, lock } = await versionOf(
+    `export interface TestService extends Service { ${lines.join('\n')} }`,
+    previousLock,
+  );
   const service = readLock(lock).get('TestService') as ServiceSchema;
   const ends = versions.map((fields, index) => ({
     fields,
@@ -101,7 +118,8 @@ async function programOf(step: number, previousLock?: string): Promise<Program> 
 function delivers(sender: End, receiver: End): boolean {
   const differences = compareLayouts(sender.schema, receiver.schema);
   const isSame = sender.method.fingerprint === receiver.method.fingerprint;
-  if (!isSame && differences.some((one) => verdictOf(one) === 'breaking' || one.change === 'literalRemoved')) return false;
+  if (!isSame && differences.some((one) => verdictOf(one) === 'breaking' || one.change === 'literalRemoved'))
+    return false;
   const messageOf = (fields: readonly Field[]): object => ({
     id: 'id',
     ...Object.fromEntries(fields.map(({ name, type }) => [name, TYPES[type]?.[1](name)])),

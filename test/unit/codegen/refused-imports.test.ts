@@ -15,11 +15,11 @@ refused(
   `${HEAD}export interface TestService extends Service { m(a: string, a: number): Promise<void> }\n`,
   ['2:61', "duplicate parameter 'a'", 'rename one of them'],
 );
-refused('an interface declared twice is refused', taking('A', 'export interface A { x: number }\nexport interface A { y: number }'), [
-  '4:18',
-  "duplicate declaration of 'A'",
-  'merge the declarations, or rename one of them',
-]);
+refused(
+  'an interface declared twice is refused',
+  taking('A', 'export interface A { x: number }\nexport interface A { y: number }'),
+  ['4:18', "duplicate declaration of 'A'", 'merge the declarations, or rename one of them'],
+);
 refused('a class is refused', taking('string', 'export class A {}'), [
   '3:8',
   'classes are not supported',
@@ -40,16 +40,16 @@ refused('a namespace is refused as a type', `import type * as A from './other.ts
   "'A' is a namespace, not a type",
   'name a type in it',
 ]);
-refused('a name that the imported file does not export is refused', `import type { B } from './other.ts';\n${taking('B')}`, [
-  '3:53',
-  "module './other.ts' has no exported interface or type 'B'",
-  'check the name',
-]);
-refused('an import of a missing file is refused where it is used', `import type { A } from './missing.ts';\n${taking('A')}`, [
-  '3:53',
-  "cannot find module './missing.ts'",
-  'check the path',
-]);
+refused(
+  'a name that the imported file does not export is refused',
+  `import type { B } from './other.ts';\n${taking('B')}`,
+  ['3:53', "module './other.ts' has no exported interface or type 'B'", 'check the name'],
+);
+refused(
+  'an import of a missing file is refused where it is used',
+  `import type { A } from './missing.ts';\n${taking('A')}`,
+  ['3:53', "cannot find module './missing.ts'", 'check the path'],
+);
 refused('a type that is not exported is refused', taking('A', 'interface A { x: number }'), [
   '3:11',
   "'A' is not exported, but generated code has to import it",
@@ -60,15 +60,19 @@ refused('an imported class is refused where it is used', `import type { Car } fr
   "'Car' is a class: classes are not supported",
   'declare an interface with the properties to send',
 ]);
-refused('an imported constant is refused where it is used', `import type { limit } from './other.ts';\n${taking('limit')}`, [
-  '3:53',
-  "'limit' is a value, not a type",
-  'use an interface or a type alias',
-]);
+refused(
+  'an imported constant is refused where it is used',
+  `import type { limit } from './other.ts';\n${taking('limit')}`,
+  ['3:53', "'limit' is a value, not a type", 'use an interface or a type alias'],
+);
 refused(
   'an import of a type that is not exported is refused with the way out',
   `import type { Hidden } from './other.ts';\n${taking('Hidden')}`,
-  ['3:53', "module './other.ts' has no exported interface or type 'Hidden'", "add 'export' to its declaration in './other.ts'"],
+  [
+    '3:53',
+    "module './other.ts' has no exported interface or type 'Hidden'",
+    "add 'export' to its declaration in './other.ts'",
+  ],
 );
 refused('imports in a circle are refused', `import type { Loop } from './loop.ts';\n${taking('Loop')}`, [
   '3:53',

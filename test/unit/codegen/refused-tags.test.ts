@@ -41,7 +41,11 @@ refused('a number in groups of digits is refused', taking('{ /** @max 1 000 */ a
 refused(
   'a base that would drop the limits of another is refused',
   `${taking('A')}\ninterface B { /** @maxLength 3 */ s: string | null }\ninterface C { s: string | null }\nexport interface A extends B, C {}`,
-  ['6:31', "property 's' has other limits in an earlier base", 'use the same limits in both, or remove it from one with Omit'],
+  [
+    '6:31',
+    "property 's' has other limits in an earlier base",
+    'use the same limits in both, or remove it from one with Omit',
+  ],
 );
 for (const [declared, warnings] of [
   ['B { s: string }', ["property 's' loses the '@maxLength' of its base"]],
@@ -51,7 +55,10 @@ for (const [declared, warnings] of [
   ["Omit<B, 's'> { s: string }", []],
 ] as const)
   it(`extends ${declared} ${warnings.length > 0 ? 'warns' : 'does not warn'} of a lost limit`, () => {
-    const source = taking('A', `interface B { /** @maxLength 3 */ s?: string }\nexport interface A extends ${declared}`);
+    const source = taking(
+      'A',
+      `interface B { /** @maxLength 3 */ s?: string }\nexport interface A extends ${declared}`,
+    );
     const { files, warnings: found } = generateFromText({ 'a.rpc.ts': source });
     assert.deepEqual(
       found.map(({ message }) => message),
@@ -104,7 +111,8 @@ refused('a limit on an interface is refused', taking('A', '/** @maxLength 5 */\n
   "'@maxLength' has no effect here",
   'use it on properties, type aliases, or methods with the name of a parameter',
 ]);
-const STRAY_HINT = 'use it in the last doc comment of properties, type aliases, or methods with the name of a parameter';
+const STRAY_HINT =
+  'use it in the last doc comment of properties, type aliases, or methods with the name of a parameter';
 for (const [where, type, at] of [
   ['on a member of a tuple', '[/** @maxLength 5 */ a: string]', '3:22'],
   ['on an index signature', '{ /** @maxLength 5 */ [key: string]: string }', '3:23'],
@@ -113,7 +121,11 @@ for (const [where, type, at] of [
   ['in a comment with one star', '{ /* @maxLength 5 */ a: string }', '3:22'],
   ['behind its property', '{ a: string /** @maxLength 5 */ }', '3:33'],
 ] as const) {
-  refused(`a limit ${where} is refused`, taking('A', `export type A = ${type};`), [at, "'@maxLength' has no effect here", STRAY_HINT]);
+  refused(`a limit ${where} is refused`, taking('A', `export type A = ${type};`), [
+    at,
+    "'@maxLength' has no effect here",
+    STRAY_HINT,
+  ]);
 }
 refused(
   'a limit on a parameter is refused',

@@ -40,8 +40,16 @@ refused(
     'make one of the properties between them optional, nullable or an array',
   ],
 );
-refused('an unknown namespace is refused', taking('NS.A'), ['2:53', "cannot find name 'NS.A'", 'declare it, or import it']);
-refused('an unknown name is refused', taking('Missing'), ['2:53', "cannot find name 'Missing'", 'declare it, or import it']);
+refused('an unknown namespace is refused', taking('NS.A'), [
+  '2:53',
+  "cannot find name 'NS.A'",
+  'declare it, or import it',
+]);
+refused('an unknown name is refused', taking('Missing'), [
+  '2:53',
+  "cannot find name 'Missing'",
+  'declare it, or import it',
+]);
 refused('a promise inside a message is refused', taking('Promise<string>'), [
   '2:53',
   "'Promise' is only allowed as the return type of a method",
@@ -114,9 +122,21 @@ refused('a Record with a field that every object has is refused', taking("Record
   "property name 'toString' is not supported: every object already has it",
   'choose another name',
 ]);
-refused('a Map without type arguments is refused', taking('Map'), ['2:53', "'Map' requires type arguments", 'write Map<K, V>']);
-refused('a Set without type arguments is refused', taking('Set'), ['2:53', "'Set' requires type arguments", 'write Set<T>']);
-refused('an Array without type arguments is refused', taking('Array'), ['2:53', "'Array' requires type arguments", 'write Array<T>']);
+refused('a Map without type arguments is refused', taking('Map'), [
+  '2:53',
+  "'Map' requires type arguments",
+  'write Map<K, V>',
+]);
+refused('a Set without type arguments is refused', taking('Set'), [
+  '2:53',
+  "'Set' requires type arguments",
+  'write Set<T>',
+]);
+refused('an Array without type arguments is refused', taking('Array'), [
+  '2:53',
+  "'Array' requires type arguments",
+  'write Array<T>',
+]);
 refused('unique symbol is refused', taking('unique symbol'), ['2:53', "type 'symbol' is not supported", 'use string']);
 refused('ReturnType is refused', taking('ReturnType<() => string>'), [
   '2:53',
@@ -138,7 +158,11 @@ refused('a field that is a function is refused', taking('{ f: () => void }'), [
   'functions are not supported',
   'send data, and call the function on the client or the server',
 ]);
-refused('this is refused', taking('{ self: this }'), ['2:61', "type 'this' is not supported", 'use the name of the interface']);
+refused('this is refused', taking('{ self: this }'), [
+  '2:61',
+  "type 'this' is not supported",
+  'use the name of the interface',
+]);
 refused('void inside a message is refused', taking('void[]'), [
   '2:53',
   "type 'void' is only allowed in Promise<void>",
@@ -154,14 +178,22 @@ refused('a class of the platform is refused', taking('Error'), [
   "type 'Error' is not supported",
   'declare an interface with the properties to send, or use the error type of the service',
 ]);
-refused('a regular expression is refused', taking('RegExp'), ['2:53', "type 'RegExp' is not supported", 'send its source as a string']);
+refused('a regular expression is refused', taking('RegExp'), [
+  '2:53',
+  "type 'RegExp' is not supported",
+  'send its source as a string',
+]);
 refused('Function is refused', taking('Function'), [
   '2:53',
   "type 'Function' is not supported",
   'send data, and call the function on the client or the server',
 ]);
 refused('a wrapper object is refused', taking('String'), ['2:53', "type 'String' is not supported", 'use string']);
-refused('an ArrayBuffer is refused', taking('ArrayBuffer'), ['2:53', "type 'ArrayBuffer' is not supported", 'use Uint8Array']);
+refused('an ArrayBuffer is refused', taking('ArrayBuffer'), [
+  '2:53',
+  "type 'ArrayBuffer' is not supported",
+  'use Uint8Array',
+]);
 refused(
   'a library type that is not imported is refused with the import',
   "import type { Service } from 'rpcnet';\nexport interface TestService extends Service { m(p: int32): Promise<void> }\n",

@@ -11,8 +11,10 @@ const text = fc.string();
 const int = (bits: number): fc.Arbitrary<number> => fc.integer({ min: -(2 ** (bits - 1)), max: 2 ** (bits - 1) - 1 });
 const uint = (bits: number): fc.Arbitrary<number> => fc.integer({ min: 0, max: 2 ** bits - 1 });
 /** An object with the ordinary prototype, as decoded ones have it; all keys are required unless a list says which are. */
-const object = (fields: Readonly<Record<string, fc.Arbitrary<unknown>>>, requiredKeys = Object.keys(fields)): fc.Arbitrary<unknown> =>
-  fc.record(fields, { noNullPrototype: true, requiredKeys });
+const object = (
+  fields: Readonly<Record<string, fc.Arbitrary<unknown>>>,
+  requiredKeys = Object.keys(fields),
+): fc.Arbitrary<unknown> => fc.record(fields, { noNullPrototype: true, requiredKeys });
 const date = fc.date({ noInvalidDate: true });
 const level = fc.constantFrom('low', 'high');
 
@@ -29,7 +31,8 @@ const sizes = object({
 });
 
 /** Any names, with the ordinary prototype. */
-const record = (value: fc.Arbitrary<unknown>): fc.Arbitrary<unknown> => fc.dictionary(text, value, { noNullPrototype: true });
+const record = (value: fc.Arbitrary<unknown>): fc.Arbitrary<unknown> =>
+  fc.dictionary(text, value, { noNullPrototype: true });
 const set = (item: fc.Arbitrary<unknown>): fc.Arbitrary<unknown> => fc.array(item).map((items) => new Set(items));
 const map = (key: fc.Arbitrary<unknown>, value: fc.Arbitrary<unknown>): fc.Arbitrary<unknown> =>
   fc.array(fc.tuple(key, value)).map((entries) => new Map(entries));
@@ -81,7 +84,10 @@ const event = fc.oneof(
   object({ code: fc.constant(2), at: date }),
   object({ code: fc.constantFrom(3, 4) }),
 );
-const outcome = fc.oneof(object({ ok: fc.constant(true), event }), object({ ok: fc.constant(false), reason: text }, ['ok']));
+const outcome = fc.oneof(
+  object({ ok: fc.constant(true), event }),
+  object({ ok: fc.constant(false), reason: text }, ['ok']),
+);
 const anyone = fc.constantFrom('nobody', 'somebody');
 const anything = fc.oneof(
   text,
@@ -100,10 +106,14 @@ const anything = fc.oneof(
 const user = object({ id: int(32), name: text, email: text, level }, ['id', 'name', 'level']);
 const page = (item: fc.Arbitrary<unknown>): fc.Arbitrary<unknown> =>
   fc.letrec((tie) => ({
-    page: object({ items: fc.array(item), meta: object({ first: fc.option(item, { nil: undefined }), cursor: text }), next: tie('page') }, [
-      'items',
-      'meta',
-    ]),
+    page: object(
+      {
+        items: fc.array(item),
+        meta: object({ first: fc.option(item, { nil: undefined }), cursor: text }),
+        next: tie('page'),
+      },
+      ['items', 'meta'],
+    ),
   })).page;
 const draft = fc.letrec((tie) => ({
   draft: object({ title: text, previous: tie('partial'), fixed: object({ title: text }) }, ['title']),
@@ -135,7 +145,10 @@ const ROUND_TRIPS: readonly (readonly [fact: string, codec: unknown, values: fc.
     genericStoreMethods.stamped.request,
     object({
       user: object({ id: int(32), name: text, level, at: date }),
-      result: fc.oneof(object({ ok: fc.constant(true), value: user, at: date }), object({ ok: fc.constant(false), error: text, at: date })),
+      result: fc.oneof(
+        object({ ok: fc.constant(true), value: user, at: date }),
+        object({ ok: fc.constant(false), error: text, at: date }),
+      ),
     }),
   ],
   [
@@ -177,7 +190,10 @@ for (const [fact, change, error] of BEYOND) {
 test('a parameter beyond its limit is refused', () => {
   const codec = valueStoreMethods.limited.request;
   assert.deepEqual(copy(codec, { name: 'a', count: 1 }), { name: 'a', count: 1 });
-  assert.throws(() => copy(codec, { name: 'a'.repeat(21), count: 1 }), { code: 'INVALID_ARGUMENT', message: /request\.name/u });
+  assert.throws(() => copy(codec, { name: 'a'.repeat(21), count: 1 }), {
+    code: 'INVALID_ARGUMENT',
+    message: /request\.name/u,
+  });
   assert.throws(() => copy(codec, { name: 'a', count: 0 }), { code: 'INVALID_ARGUMENT', message: /request\.count/u });
 });
 

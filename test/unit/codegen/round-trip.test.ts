@@ -60,10 +60,9 @@ const optional = fc.record(
   { requiredKeys: ['id'] },
 );
 const many = fc.record(
-  Object.fromEntries(Array.from({ length: 30 }, (_, i) => [`f${String(i).padStart(2, '0')}`, i < 28 ? number : text])) as Record<
-    string,
-    fc.Arbitrary<unknown>
-  >,
+  Object.fromEntries(
+    Array.from({ length: 30 }, (_, i) => [`f${String(i).padStart(2, '0')}`, i < 28 ? number : text]),
+  ) as Record<string, fc.Arbitrary<unknown>>,
   { requiredKeys: [] },
 );
 const { tree } = fc.letrec((tie) => ({
@@ -98,13 +97,21 @@ const CASES: readonly (readonly [name: string, codec: Codec<unknown>, values: fc
   ['a date', METHODS.date.response as Codec<unknown>, date],
   ['a bigint', METHODS.big.response as Codec<unknown>, big],
   ['bytes', METHODS.bytes.response as Codec<unknown>, bytes],
-  ['parameters', METHODS.clash.request as Codec<unknown>, fc.record({ codec: fc.record({ id: text }), text: fc.record({ text }) })],
+  [
+    'parameters',
+    METHODS.clash.request as Codec<unknown>,
+    fc.record({ codec: fc.record({ id: text }), text: fc.record({ text }) }),
+  ],
   [
     'optional parameters',
     METHODS.optionalParameters.request as Codec<unknown>,
     fc.record({ options: text, context: number, request: inner }, { requiredKeys: ['options'] }),
   ],
-  ['a typed error', shapeStoreErrorCodec as Codec<unknown>, fc.record({ reason: text, shape }, { requiredKeys: ['reason'] })],
+  [
+    'a typed error',
+    shapeStoreErrorCodec as Codec<unknown>,
+    fc.record({ reason: text, shape }, { requiredKeys: ['reason'] }),
+  ],
 ];
 
 for (const [name, codec, values] of CASES) {

@@ -17,17 +17,45 @@ const types: readonly TypeModel[] = [
   { kind: 'literals', values: [5, 5n] },
   { kind: 'limited', inner: float32, limits: { min: -0.1, max: 0.1 } },
 ];
-const [set, map, limited, choice, literals, small] = (await codecsOf(types)) as readonly [Codec<unknown>, ...Codec<unknown>[]];
+const [set, map, limited, choice, literals, small] = (await codecsOf(types)) as readonly [
+  Codec<unknown>,
+  ...Codec<unknown>[],
+];
 
 /** Two numbers that are one as a float32. */
 const ALIKE = [0.1, Math.fround(0.1)] as const;
 
-const REFUSED: readonly (readonly [fact: string, codec: Codec<unknown> | undefined, value: unknown, message: RegExp])[] = [
-  ['a Set of float32', set, new Set(ALIKE), /: response: expected entries that differ when rounded to float32, got a Set$/u],
-  ['a Map', map, new Map(ALIKE.map((key) => [key, 'a'])), /: response: expected entries that differ when rounded to float32, got a Map$/u],
-  ['a Set with limits and null', limited, new Set([null, ...ALIKE]), /: expected entries that differ when rounded to float32/u],
+const REFUSED: readonly (readonly [
+  fact: string,
+  codec: Codec<unknown> | undefined,
+  value: unknown,
+  message: RegExp,
+])[] = [
+  [
+    'a Set of float32',
+    set,
+    new Set(ALIKE),
+    /: response: expected entries that differ when rounded to float32, got a Set$/u,
+  ],
+  [
+    'a Map',
+    map,
+    new Map(ALIKE.map((key) => [key, 'a'])),
+    /: response: expected entries that differ when rounded to float32, got a Map$/u,
+  ],
+  [
+    'a Set with limits and null',
+    limited,
+    new Set([null, ...ALIKE]),
+    /: expected entries that differ when rounded to float32/u,
+  ],
   ['a Set with text', choice, new Set(['a', ...ALIKE]), /: expected entries that differ when rounded to float32/u],
-  ['a number among others that is out of range', set, new Set([1e300, 2e300]), /\[0\]: expected a number in the range of float32/u],
+  [
+    'a number among others that is out of range',
+    set,
+    new Set([1e300, 2e300]),
+    /\[0\]: expected a number in the range of float32/u,
+  ],
   ['a bigint for literals', literals, 6n, /: expected one of 5, 5n, got the bigint 6$/u],
 ];
 

@@ -50,7 +50,10 @@ test('doc comments are carried over to client and handler', () => {
 
 test('a comment that belongs to something else is not carried over', () => {
   const { files } = generateFromText({
-    'greeting.rpc.ts': DEFINITION.replace('  /**\n   * Says', '  // 1\n  /* 2 */\n  /**\n   * Says').replace(' */\nexport', ' */\nexport'),
+    'greeting.rpc.ts': DEFINITION.replace('  /**\n   * Says', '  // 1\n  /* 2 */\n  /**\n   * Says').replace(
+      ' */\nexport',
+      ' */\nexport',
+    ),
   });
   assert.match(files.find(({ path }) => path.endsWith('client.ts'))?.text ?? '', /Says hello/u);
   const detached = generateFromText({
@@ -81,6 +84,9 @@ test('relative imports end as they are told to', () => {
     ['none', ''],
   ] as const) {
     const { files } = generateFromText({ 'greeting.rpc.ts': DEFINITION }, { importExtension });
-    assert.match(files.find(({ path }) => path.endsWith('client.ts'))?.text ?? '', new RegExp(`from './codec${ending}';`, 'u'));
+    assert.match(
+      files.find(({ path }) => path.endsWith('client.ts'))?.text ?? '',
+      new RegExp(`from './codec${ending}';`, 'u'),
+    );
   }
 });

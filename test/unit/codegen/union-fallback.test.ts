@@ -19,14 +19,20 @@ test('an edit of a union is reported exactly if a value loses a property that it
     const schemas = [before, after].map((union) => ({ kind: 'unary', request: typeOf(union), types: new Map() }));
     const change = compareLayouts(...schemas, fallsBackToSmallerMember)[0]?.change;
     if (change === 'valuesRemoved') continue;
-    assert.equal(change === 'propertiesLost', loses(before, after) || loses(after, before), JSON.stringify([before, after]));
+    assert.equal(
+      change === 'propertiesLost',
+      loses(before, after) || loses(after, before),
+      JSON.stringify([before, after]),
+    );
     if (change === 'propertiesLost') reported++;
   }
   assert.ok(reported > 20, `only ${reported} edits were reported`);
 });
 
 function typeOf(union) {
-  const members = union.map((member) => `{${NAMES.filter((name) => member[name]).map((name) => `${name}${member[name]}1`)}}`);
+  const members = union.map(
+    (member) => `{${NAMES.filter((name) => member[name]).map((name) => `${name}${member[name]}1`)}}`,
+  );
   return readLayoutType(`anyOf(${members})`);
 }
 

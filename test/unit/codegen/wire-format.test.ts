@@ -22,9 +22,24 @@ const FORMAT: readonly (readonly [what: string, codec: Codec<unknown>, value: un
   ],
   ['no parameters are no bytes', request(computeMethods.ping), undefined, ''],
   ['an absent optional parameter takes no bytes', request(computeMethods.watch), { topic: 'a' }, '0161'],
-  ['an optional parameter follows its presence word', request(computeMethods.watch), { topic: 'a', since: new Date(1) }, `0161 01 ${ONE}`],
-  ['an object in an object has its length before it', request(methods.clash), { codec: { id: 'x' }, text: { text: '' } }, '020178 0100'],
-  ['a union is the index of its member and the other fields', response(methods.tree), { kind: 'leaf', value: 1 }, `00 ${ONE}`],
+  [
+    'an optional parameter follows its presence word',
+    request(computeMethods.watch),
+    { topic: 'a', since: new Date(1) },
+    `0161 01 ${ONE}`,
+  ],
+  [
+    'an object in an object has its length before it',
+    request(methods.clash),
+    { codec: { id: 'x' }, text: { text: '' } },
+    '020178 0100',
+  ],
+  [
+    'a union is the index of its member and the other fields',
+    response(methods.tree),
+    { kind: 'leaf', value: 1 },
+    `00 ${ONE}`,
+  ],
   [
     'each item of a list of objects has its length',
     response(methods.tree),
@@ -48,7 +63,17 @@ const FORMAT: readonly (readonly [what: string, codec: Codec<unknown>, value: un
   [
     'integers are varints, signed ones zigzag; the other sizes are fixed',
     response(kinds.sizes),
-    { tiny: -1, small: 1, plain: -65, tinyCount: 200, smallCount: 1, count: 4_294_967_295, rounded: 1, long: -2n, longCount: 3n },
+    {
+      tiny: -1,
+      small: 1,
+      plain: -65,
+      tinyCount: 200,
+      smallCount: 1,
+      count: 4_294_967_295,
+      rounded: 1,
+      long: -2n,
+      longCount: 3n,
+    },
     '01 02 8101 c801 01 ffffffff0f 0000803f feffffffffffffff 0300000000000000',
   ],
   [

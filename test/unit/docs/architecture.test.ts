@@ -5,7 +5,10 @@ import { test } from 'node:test';
 import { REPOSITORY, readDocument, sectionOf } from './markdown.ts';
 
 test('docs/internals/architecture.md names every entry point and command of the package', () => {
-  const { exports, bin } = JSON.parse(readDocument('package.json')) as { exports: Record<string, unknown>; bin: Record<string, string> };
+  const { exports, bin } = JSON.parse(readDocument('package.json')) as {
+    exports: Record<string, unknown>;
+    bin: Record<string, string>;
+  };
   const entries = Object.keys(exports)
     .filter((name) => name !== './package.json')
     .map((name) => name.replace(/^\./, 'rpcnet'));

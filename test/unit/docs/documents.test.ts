@@ -7,8 +7,12 @@ import { pathToFileURL } from 'node:url';
 import { anchorsIn, brokenLinks, REPOSITORY, readDocument, tableRows } from './markdown.ts';
 
 const inRoot = readdirSync(REPOSITORY).filter((name) => name.endsWith('.md'));
-const inDocs = readdirSync(join(REPOSITORY, 'docs'), { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.md'));
-const inSource = readdirSync(join(REPOSITORY, 'src'), { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.md'));
+const inDocs = readdirSync(join(REPOSITORY, 'docs'), { recursive: true, encoding: 'utf8' }).filter((name) =>
+  name.endsWith('.md'),
+);
+const inSource = readdirSync(join(REPOSITORY, 'src'), { recursive: true, encoding: 'utf8' }).filter((name) =>
+  name.endsWith('.md'),
+);
 const documents = [
   ...inRoot,
   ...inDocs.map((name) => `docs/${name}`),
@@ -49,7 +53,9 @@ describe('every document', () => {
     const readme = readDocument('README.md');
     const index = readDocument('docs/internals/README.md');
     assert.deepEqual(
-      inDocs.filter((name) => (isInternal(name) ? !index.includes(`(${basename(name)})`) : !readme.includes(`(docs/${name})`))),
+      inDocs.filter((name) =>
+        isInternal(name) ? !index.includes(`(${basename(name)})`) : !readme.includes(`(docs/${name})`),
+      ),
       [],
     );
   });
@@ -88,7 +94,10 @@ describe('the npm scripts that stand for several programs', () => {
   });
 
   test('list their programs when the name is unknown', () => {
-    const { status, stderr } = spawnSync(process.execPath, ['scripts/run.mjs', 'soak', 'slwo'], { cwd: REPOSITORY, encoding: 'utf8' });
+    const { status, stderr } = spawnSync(process.execPath, ['scripts/run.mjs', 'soak', 'slwo'], {
+      cwd: REPOSITORY,
+      encoding: 'utf8',
+    });
     assert.equal(status, 2);
     assert.match(stderr, /got "slwo":\n {2}calls .*\(default\)\n {2}slow /);
   });
@@ -99,7 +108,9 @@ describe('CONTRIBUTING.md', () => {
     const folders = readdirSync(join(REPOSITORY, 'test')).filter((name) =>
       readdirSync(join(REPOSITORY, 'test', name)).some(isTestOrFolder),
     );
-    const groups = tableRows(readDocument('CONTRIBUTING.md')).flatMap(([cell = '']) => /^`test\/(\w+)`$/.exec(cell)?.[1] ?? []);
+    const groups = tableRows(readDocument('CONTRIBUTING.md')).flatMap(
+      ([cell = '']) => /^`test\/(\w+)`$/.exec(cell)?.[1] ?? [],
+    );
     assert.deepEqual(groups.sort(), folders.filter((name) => !['support', 'golden', 'released'].includes(name)).sort());
   });
 });

@@ -17,13 +17,18 @@ describe('docs/errors.md', () => {
   test('says which codes are retryable by default', () => {
     assert.deepEqual(
       rows.map(([code, , , retryable]) => [code, retryable]),
-      Object.keys(ERROR_CODES).map((code) => [`\`${code}\``, new RpcError(code as ErrorCode, '').retryable ? 'yes' : 'no']),
+      Object.keys(ERROR_CODES).map((code) => [
+        `\`${code}\``,
+        new RpcError(code as ErrorCode, '').retryable ? 'yes' : 'no',
+      ]),
     );
   });
 
   test('says of every code what it means and who raises it', () => {
     assert.deepEqual(
-      rows.filter((row) => row.length !== 4 || row[1] === '' || !/^(local|peer|handler)(, (peer|handler))*$/.test(row[2] ?? '')),
+      rows.filter(
+        (row) => row.length !== 4 || row[1] === '' || !/^(local|peer|handler)(, (peer|handler))*$/.test(row[2] ?? ''),
+      ),
       [],
     );
   });

@@ -6,7 +6,9 @@ import { readDocument, sectionOf, tableRows } from './markdown.ts';
 describe('docs/http.md', () => {
   test('has the status of every code', () => {
     const rows = tableRows(sectionOf(readDocument('docs/http.md'), 'Errors')).slice(1);
-    const written = rows.flatMap(([codes = '', status]) => [...codes.matchAll(/`(\w+)`/g)].map(([, code]) => [code, Number(status)]));
+    const written = rows.flatMap(([codes = '', status]) =>
+      [...codes.matchAll(/`(\w+)`/g)].map(([, code]) => [code, Number(status)]),
+    );
     assert.deepEqual(Object.fromEntries(written), HTTP_STATUS);
   });
 });

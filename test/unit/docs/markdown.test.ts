@@ -44,7 +44,10 @@ describe('what the tests of documents look with', () => {
   });
 
   test('links to missing files and missing headings are broken', () => {
-    const look = { exists: (path: string) => path !== 'docs/nowhere.md', anchorsOf: () => new Set(['there', ...anchorsIn(DOCUMENT)]) };
+    const look = {
+      exists: (path: string) => path !== 'docs/nowhere.md',
+      anchorsOf: () => new Set(['there', ...anchorsIn(DOCUMENT)]),
+    };
     assert.deepEqual(brokenLinks('docs/this.md', DOCUMENT, look), ['other.md#gone', 'nowhere.md']);
   });
 });

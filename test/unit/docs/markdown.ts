@@ -33,13 +33,16 @@ export function tableRows(text: string): string[][] {
 /** The rows of `expected` (the beginning of each is enough) that a text has in none of its tables. */
 export function missingRows(text: string, expected: readonly (readonly string[])[]): string[] {
   const rows = tableRows(text).map((row) => row.map(plain));
-  const isThere = (wanted: readonly string[]): boolean => rows.some((row) => wanted.every((cell, index) => row[index] === cell));
+  const isThere = (wanted: readonly string[]): boolean =>
+    rows.some((row) => wanted.every((cell, index) => row[index] === cell));
   return expected.filter((wanted) => !isThere(wanted)).map((wanted) => wanted.join(' | '));
 }
 
 /** The fenced blocks of a text with this language. */
 export function codeBlocks(text: string, language: string): string[] {
-  return [...text.matchAll(/^```(\w*)\n([\s\S]*?)^```$/gm)].filter((match) => match[1] === language).map((match) => match[2] ?? '');
+  return [...text.matchAll(/^```(\w*)\n([\s\S]*?)^```$/gm)]
+    .filter((match) => match[1] === language)
+    .map((match) => match[2] ?? '');
 }
 
 /** A command as it is printed in a page, with the output that is printed below it. */

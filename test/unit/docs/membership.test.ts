@@ -23,7 +23,10 @@ describe('docs/internals/membership.md', () => {
   test('lists every setting of `tuning` with the defaults of each profile', () => {
     const [, ...rows] = tableRows(sectionOf(details, 'Tuning'));
     const profiles = (['lan', 'wan', 'local'] as const).map((profile) => tuningOf(profile));
-    const expected = Object.keys(profiles[0] ?? {}).map((name) => [`\`${name}\``, ...profiles.map((tuning) => String(tuning[name]))]);
+    const expected = Object.keys(profiles[0] ?? {}).map((name) => [
+      `\`${name}\``,
+      ...profiles.map((tuning) => String(tuning[name])),
+    ]);
     assert.deepEqual(rows.map((row) => row.slice(0, 4)).sort(), expected.sort());
     for (const name of Object.keys(TUNING_OPTIONS))
       assert.ok(

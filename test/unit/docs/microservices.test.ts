@@ -32,7 +32,9 @@ describe('what docs/microservices.md says', () => {
       const fail = () => Promise.reject(new RpcError('UNAVAILABLE', `Run ${++runs} failed`));
       await mesh.node('inventory', { tags: { role: 'worker' }, services: [Inventory.implement({ run: fail })] });
       const { server, workers } = await mesh.node('orders', { tags: { role: 'worker' }, workers: { maxAttempts } });
-      server.register(Orders.implement({ run: (id, context) => Inventory.client(workers.channel()).run(id, context.callOptions()) }));
+      server.register(
+        Orders.implement({ run: (id, context) => Inventory.client(workers.channel()).run(id, context.callOptions()) }),
+      );
       await mesh.failure(Orders.client(mesh.nodes.seed!.workers.channel()).run(1));
       assert.equal(runs, expected);
     });

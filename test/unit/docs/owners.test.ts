@@ -11,7 +11,11 @@ describe('the test vectors of owners in protocol.md', () => {
   it('are what callers compute', () => {
     const section = sectionOf(readDocument('docs/internals/protocol.md'), 'Test vectors of owners');
     const hex = (hash: number) => `\`${hash.toString(16).padStart(8, '0')}\``;
-    const owners = new KeyOwners(new WorkerRegistry(new FakeMembership(node('a'), node('b'), node('c'))), 'Cache', undefined);
+    const owners = new KeyOwners(
+      new WorkerRegistry(new FakeMembership(node('a'), node('b'), node('c'))),
+      'Cache',
+      undefined,
+    );
     const rows = tableRows(section).slice(1);
     assert.equal(rows.length, 4);
     for (const nodeId of 'abc') assert.ok(section.includes(hex(hashText(nodeId))));

@@ -8,7 +8,9 @@ interface LockedPackage {
   readonly optionalDependencies?: Readonly<Record<string, string>>;
 }
 
-const { packages } = JSON.parse(readDocument('package-lock.json')) as { readonly packages: Readonly<Record<string, LockedPackage>> };
+const { packages } = JSON.parse(readDocument('package-lock.json')) as {
+  readonly packages: Readonly<Record<string, LockedPackage>>;
+};
 
 test('the lock file has every optional package of every platform, or npm ci refuses it', () => {
   const optional = Object.values(packages).flatMap((locked) => Object.keys(locked.optionalDependencies ?? {}));

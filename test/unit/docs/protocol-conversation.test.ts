@@ -84,7 +84,10 @@ describe('a client made by hand after docs/internals/protocol.md', () => {
   test('gets a PONG with the bytes of its PING', async () => {
     const client = await HandmadeClient.create();
     await client.say(clientHello);
-    assert.equal(await client.say('08 00 09 00 00 00 00 00 01 02 03 04 05 06 07 08'), '08000a00000000000102030405060708');
+    assert.equal(
+      await client.say('08 00 09 00 00 00 00 00 01 02 03 04 05 06 07 08'),
+      '08000a00000000000102030405060708',
+    );
   });
 
   test('may send frames of types that nobody knows', async () => {

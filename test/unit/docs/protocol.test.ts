@@ -50,7 +50,10 @@ describe('docs/internals/protocol.md', () => {
   });
 
   test('lists every error code with its number', () => {
-    const pairs = tableRows(sectionOf(document, 'Errors')).flatMap(([a = '', b = '', c = '', d = '']) => [`${a} ${b}`, `${c} ${d}`]);
+    const pairs = tableRows(sectionOf(document, 'Errors')).flatMap(([a = '', b = '', c = '', d = '']) => [
+      `${a} ${b}`,
+      `${c} ${d}`,
+    ]);
     assert.deepEqual(
       Object.entries(ERROR_CODES).filter(([name, number]) => !pairs.includes(`${number} ${name}`)),
       [],
@@ -151,10 +154,23 @@ describe('docs/internals/protocol.md', () => {
   });
 
   test('lists exactly the internal methods', () => {
-    const rows = tableRows(sectionOf(document, 'Internal methods')).filter(([first = '']) => first.startsWith('`rpcnet.'));
+    const rows = tableRows(sectionOf(document, 'Internal methods')).filter(([first = '']) =>
+      first.startsWith('`rpcnet.'),
+    );
     assert.deepEqual(
       rows.map(([name = '']) => name.replaceAll('`', '')).sort(),
-      [joinMethod, syncMethod, pingMethod, proveMethod, securityMethod, tagsMethod, callBackMethod, gossipMethod, udpMethod, keysMethod]
+      [
+        joinMethod,
+        syncMethod,
+        pingMethod,
+        proveMethod,
+        securityMethod,
+        tagsMethod,
+        callBackMethod,
+        gossipMethod,
+        udpMethod,
+        keysMethod,
+      ]
         .map(({ name }) => name)
         .sort(),
     );
@@ -168,7 +184,11 @@ function assertRows(heading: string, expected: readonly (readonly string[])[]): 
   const section = sectionOf(document, heading);
   assert.deepEqual(missingRows(section, expected), []);
   const heads = [...section.matchAll(/^\|[\s|:-]+\|$/gm)].length;
-  assert.equal(tableRows(section).length - heads, expected.length, `the tables under "${heading}" have rows that the code does not know`);
+  assert.equal(
+    tableRows(section).length - heads,
+    expected.length,
+    `the tables under "${heading}" have rows that the code does not know`,
+  );
 }
 
 function exampleFrames(): string[] {
@@ -176,7 +196,10 @@ function exampleFrames(): string[] {
   return [
     frameOf(FrameType.HELLO, 0, (to) => writeHello({ ...said, maxCalls: 0, methods: [] }, to)),
     frameOf(FrameType.HELLO, 0, (to) =>
-      writeHello({ ...said, features: TAKES_BULK_LANE, methods: [{ name: 'Echo.bytes', kind: 'unary', fingerprint: '' }] }, to),
+      writeHello(
+        { ...said, features: TAKES_BULK_LANE, methods: [{ name: 'Echo.bytes', kind: 'unary', fingerprint: '' }] },
+        to,
+      ),
     ),
     frameOf(FrameType.REQUEST, 1, (to) => {
       const flags = writeRequestHead({ method: 0, remainingMs: 1_000, metadata: NO_METADATA }, to);

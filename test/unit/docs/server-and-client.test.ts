@@ -19,7 +19,8 @@ describe('docs/server-and-client.md', () => {
   });
 
   test('names the methods that tools call', () => {
-    for (const { name } of [healthCheckMethod, healthWatchMethod, reflectionMethod]) assert.ok(document.includes(`\`${name}\``), name);
+    for (const { name } of [healthCheckMethod, healthWatchMethod, reflectionMethod])
+      assert.ok(document.includes(`\`${name}\``), name);
   });
 });
 

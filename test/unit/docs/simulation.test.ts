@@ -26,6 +26,8 @@ test('docs/internals/simulation.md names every rule of the checkers, and no othe
     .map((name) => readFileSync(join(folder, name), 'utf8'))
     .join('\n');
   const inCode = new Set([...source.matchAll(/new InvariantError\(\s*'(\w+)'/g)].map((match) => match[1]));
-  const inDocs = tableRows(readDocument('docs/internals/simulation.md')).flatMap(([cell = '']) => /^`(\w+)`$/.exec(cell)?.[1] ?? []);
+  const inDocs = tableRows(readDocument('docs/internals/simulation.md')).flatMap(
+    ([cell = '']) => /^`(\w+)`$/.exec(cell)?.[1] ?? [],
+  );
   assert.deepEqual(inDocs.sort(), [...inCode].sort());
 });

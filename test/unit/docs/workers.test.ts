@@ -7,12 +7,22 @@ const document = readDocument('docs/workers.md') + readDocument('docs/routing.md
 
 describe('docs/workers.md and docs/routing.md', () => {
   test('lists every strategy', () => {
-    const names: Record<StrategyName, true> = { leastConnections: true, powerOfTwoChoices: true, roundRobin: true, random: true };
+    const names: Record<StrategyName, true> = {
+      leastConnections: true,
+      powerOfTwoChoices: true,
+      roundRobin: true,
+      random: true,
+    };
     assert.deepEqual(firstCells('Strategies'), Object.keys(names));
   });
 
   test('lists every option of a registry and of a client', () => {
-    const registry: Record<keyof WorkerRegistryOptions, true> = { workerFilter: true, includeLocal: true, zone: true, prefer: true };
+    const registry: Record<keyof WorkerRegistryOptions, true> = {
+      workerFilter: true,
+      includeLocal: true,
+      zone: true,
+      prefer: true,
+    };
     const client: Record<keyof ClusterClientOptions, true> = {
       maxAttempts: true,
       defaultTimeoutMs: true,
@@ -27,7 +37,12 @@ describe('docs/workers.md and docs/routing.md', () => {
   });
 
   test('lists every event of a registry', () => {
-    const kinds: Record<WorkerEvent['kind'], true> = { workerJoined: true, workerUpdated: true, workerLeft: true, workerFailed: true };
+    const kinds: Record<WorkerEvent['kind'], true> = {
+      workerJoined: true,
+      workerUpdated: true,
+      workerLeft: true,
+      workerFailed: true,
+    };
     assert.deepEqual(firstCells('Watching workers'), Object.keys(kinds));
   });
 });

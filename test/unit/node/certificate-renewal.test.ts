@@ -15,7 +15,10 @@ describe('a server whose certificate files are renewed', () => {
     const network = new TestNetwork();
     const warnings: string[] = [];
     const silent = { debug: () => undefined, info: () => undefined, error: () => undefined };
-    const logger = { ...silent, warn: (_: string, fields?: object) => void warnings.push(String(Object.values(fields ?? {}))) };
+    const logger = {
+      ...silent,
+      warn: (_: string, fields?: object) => void warnings.push(String(Object.values(fields ?? {}))),
+    };
     let settings = FIRST;
     const updateCertificate = async (identity: Identity): Promise<void> => {
       settings = identity;
@@ -62,7 +65,10 @@ describe('a server whose certificate files are renewed', () => {
     const used: unknown[] = [];
     const { runtime, settings, cluster } = server;
     let files = foreign;
-    followRenewals({ runtime, settings, cluster, updateCertificate: async ({ cert }) => void used.push(cert) }, async () => files);
+    followRenewals(
+      { runtime, settings, cluster, updateCertificate: async ({ cert }) => void used.push(cert) },
+      async () => files,
+    );
     await network.advance(61_000);
     assert.match(network.logs.join(), /cannot use the certificate files.*does not belong to node/);
     files = await authority.issue({ nodeId: 'a', nowMs: Date.UTC(2020, 0) });

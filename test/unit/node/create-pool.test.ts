@@ -43,7 +43,10 @@ describe('a pool of createPool', () => {
 
   it('waits for the workers in callAllWorkers', async () => {
     const { cluster, network } = await setUp('a', 'b');
-    assert.equal((await network.run(cluster.caller().pool.workers.callAllWorkers('Any.method', new Uint8Array()))).length, 2);
+    assert.equal(
+      (await network.run(cluster.caller().pool.workers.callAllWorkers('Any.method', new Uint8Array()))).length,
+      2,
+    );
   });
 
   it('resumes a stream at another worker', async () => {
@@ -70,7 +73,10 @@ describe('a pool of createPool', () => {
   it('gets its share of a full worker beside a member', async () => {
     const { cluster, network, seed } = await setUp();
     await cluster.worker('a', { capacity: 2 });
-    const callers = [work.client(seed.workers.channel()), cluster.caller().client].map((client) => ({ client, done: 0 }));
+    const callers = [work.client(seed.workers.channel()), cluster.caller().client].map((client) => ({
+      client,
+      done: 0,
+    }));
     for (const caller of callers) for (let i = 0; i < 100; i++) void caller.client.run(200).then(() => caller.done++);
     await network.advance(8_000);
     for (const { done } of callers) assert.ok(done >= 25, `${done} of 80`);
@@ -92,7 +98,10 @@ describe('a pool of createPool', () => {
       const { client } = cluster.caller();
       void (isShared ? cluster.caller().client : client).run(5_000);
       await cluster.network.advance(100);
-      await assert.rejects(cluster.network.run(client.run(0, { timeoutMs: 700 })), /700 ms.*fewer calls at once, raise timeoutMs/);
+      await assert.rejects(
+        cluster.network.run(client.run(0, { timeoutMs: 700 })),
+        /700 ms.*fewer calls at once, raise timeoutMs/,
+      );
     });
 
   it('finishes its calls when it closes, and refuses later ones', async () => {
@@ -119,7 +128,13 @@ describe('a pool of createPool', () => {
   });
 
   it('refuses wrong options at once', () => {
-    for (const wrong of [{ seeds: [] }, { seeds: 'a:1' }, { listen: 'a:1' }, { identity: { pem: '' } }, { idleConnectionMs: 0 }])
+    for (const wrong of [
+      { seeds: [] },
+      { seeds: 'a:1' },
+      { listen: 'a:1' },
+      { identity: { pem: '' } },
+      { idleConnectionMs: 0 },
+    ])
       assert.throws(() => createPool({ seeds: ['a:1'], ...(wrong as object) }), { code: 'INVALID_ARGUMENT' });
   });
 });
@@ -155,13 +170,16 @@ describe('a pool without a view', () => {
   it('gets one with the token of its own interceptor', async () => {
     const cluster = new OutsideCluster();
     await cluster.worker('seed', { server: { interceptors: [needsToken] } });
-    const addToken: Interceptor = (next) => (call) => next({ ...call, metadata: { ...call.metadata, token: 'secret' } });
+    const addToken: Interceptor = (next) => (call) =>
+      next({ ...call, metadata: { ...call.metadata, token: 'secret' } });
     assert.equal(await cluster.caller({ connection: { interceptors: [addToken] } }).call(), 'seed');
   });
 
   it('says that a seed without the method must be upgraded', async () => {
     const cluster = new OutsideCluster();
-    await cluster.network.run(new Server({ cert: 'any', key: 'any', runtime: cluster.network.host('seed') }).listen('seed:1'));
+    await cluster.network.run(
+      new Server({ cert: 'any', key: 'any', runtime: cluster.network.host('seed') }).listen('seed:1'),
+    );
     await assert.rejects(cluster.caller().call(), { code: 'FAILED_PRECONDITION', message: /seed:1: .*upgrade it/ });
   });
 });
@@ -228,13 +246,21 @@ describe('the demand of outside callers', () => {
   it('is in the metrics and on the page, until their reports lapse', async () => {
     const { cluster, network, seed } = await setUp();
     const demand = () => /^rpcnet_service_demand\{.*Work.* (\d+)$/m.exec(metricsText(seed.server))?.[1];
-    for (const { client } of [cluster.caller(), cluster.caller()]) for (let i = 0; i < 3; i++) client.run(0).catch(ignore);
+    for (const { client } of [cluster.caller(), cluster.caller()])
+      for (let i = 0; i < 3; i++) client.run(0).catch(ignore);
     await network.advance(1_500);
     assert.equal(demand(), '6');
     const report = reportOf(seed.server, 'seed', seed.cluster.callsMade);
     const seen = { seenBy: 'seed', nodes: seed.cluster.nodes(), hasQuorum: true, timeMs: 0, events: [] };
-    const { outside, services, nodes } = overviewOf(seen, new Map([['seed', activityBetween(report, report)]]), new Set());
-    assert.deepEqual([outside, services[0]?.waitingCalls, nodes[0]?.waitingCalls], [{ callers: 2, waitingCalls: 6 }, 6, 0]);
+    const { outside, services, nodes } = overviewOf(
+      seen,
+      new Map([['seed', activityBetween(report, report)]]),
+      new Set(),
+    );
+    assert.deepEqual(
+      [outside, services[0]?.waitingCalls, nodes[0]?.waitingCalls],
+      [{ callers: 2, waitingCalls: 6 }, 6, 0],
+    );
     network.partition(['web'], ['seed']);
     await network.advance(6_000);
     assert.equal(demand(), '0');

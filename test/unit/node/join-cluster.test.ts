@@ -34,7 +34,12 @@ class Net extends TestNetwork {
   }
 
   worker(name: string, options: JoinOptions = {}): Promise<ClusterNode> {
-    return this.join(name, { seeds: ['gateway:4000'], tags: { role: 'worker' }, services: [whoService(() => name)], ...options });
+    return this.join(name, {
+      seeds: ['gateway:4000'],
+      tags: { role: 'worker' },
+      services: [whoService(() => name)],
+      ...options,
+    });
   }
 }
 
@@ -58,10 +63,22 @@ describe('joinCluster', () => {
 
   const identity = { cert: 'any', key: 'any', ca: 'any' };
   for (const [mistake, options, message] of [
-    ['a join token in place of a ca', { identity: { cert: 'any', key: 'any' }, joinToken: 'secret' }, /no ca.*clientAuth: 'none'/],
+    [
+      'a join token in place of a ca',
+      { identity: { cert: 'any', key: 'any' }, joinToken: 'secret' },
+      /no ca.*clientAuth: 'none'/,
+    ],
     ['a second ca', { identity, server: { ca: 'other' } }, /Unknown option `server.ca`/],
-    ['options of the server in the identity', { identity: { ...identity, clientAuth: undefined } }, /`identity.clientAuth`/],
-    ['options that were not awaited', { identity, server: Promise.resolve({}) }, /server to be an object, got a promise/],
+    [
+      'options of the server in the identity',
+      { identity: { ...identity, clientAuth: undefined } },
+      /`identity.clientAuth`/,
+    ],
+    [
+      'options that were not awaited',
+      { identity, server: Promise.resolve({}) },
+      /server to be an object, got a promise/,
+    ],
   ] as const)
     it(`refuses ${mistake}, which could let strangers in`, async () => {
       await assert.rejects(joinCluster(options as JoinOptions), { code: 'INVALID_ARGUMENT', message });
@@ -94,7 +111,9 @@ describe('joinCluster', () => {
     const network = new Net();
     const gateway = await network.join('gateway');
     const { listen: _, ...options } = { listen: '', seeds: ['gateway:4000'], tags: { role: 'worker' } };
-    const worker = await network.run(joinCluster({ ...options, runtime: network.host('w'), services: [whoService(() => 'w')] }));
+    const worker = await network.run(
+      joinCluster({ ...options, runtime: network.host('w'), services: [whoService(() => 'w')] }),
+    );
     assert.match(worker.server.address ?? '', /^w:\d+$/);
     assert.equal(await network.run(gateway.client(WhoClient).who()), 'w');
   });
@@ -110,7 +129,10 @@ describe('joinCluster', () => {
   it('takes no calls without a certificate, unless told otherwise', async () => {
     const network = new Net();
     assert.equal((await network.join('a')).server.settings.clientAuth, 'require');
-    assert.equal((await network.join('b', { server: { clientAuth: 'request' } })).server.settings.clientAuth, 'request');
+    assert.equal(
+      (await network.join('b', { server: { clientAuth: 'request' } })).server.settings.clientAuth,
+      'request',
+    );
   });
 
   it('tells the cluster the capacity of a service', async () => {
@@ -121,7 +143,10 @@ describe('joinCluster', () => {
 
   it('fails with a wrong option, and lists all of them', async () => {
     for (const [options, message] of [
-      [{ seed: 'a:1' }, /Unknown option `seed`\. Known options: nodeId, clusterName, seeds, .*identity, listen, services/],
+      [
+        { seed: 'a:1' },
+        /Unknown option `seed`\. Known options: nodeId, clusterName, seeds, .*identity, listen, services/,
+      ],
       [{ services: whoService(() => '') }, /Expected services to be a list .*, got an object/],
       [{ closeOnSignal: { graceMs: -1 } }, /Expected closeOnSignal\.graceMs to be an integer of at least 0, got -1/],
       [{ seeds: 'a:1' }, /Expected seeds to be a list/],

@@ -16,7 +16,11 @@ describe('the entries', () => {
     for (const caller of [mesh.nodes.seed, mesh.pool({ connection: { metrics: undefined } })]) {
       assert.equal(await mesh.network.run(caller.client(Cache).run(1, { idempotent: undefined })), 'a');
       const gateway = new HttpGateway(caller, { runtime: mesh.network.host('http') }).route('/run', Cache.methods.run);
-      const request = new Request('http://http/run', { method: 'POST', body: '1', headers: { 'content-type': 'application/json' } });
+      const request = new Request('http://http/run', {
+        method: 'POST',
+        body: '1',
+        headers: { 'content-type': 'application/json' },
+      });
       assert.equal(await (await mesh.network.run(gateway.fetch(request))).json(), 'a');
       caller.workers.onOwnersChange('ComesLater', () => {});
     }
@@ -28,10 +32,22 @@ describe('the entries', () => {
     const mesh = await Mesh.start();
     const node = mesh.nodes.seed;
     const table = [
-      [(given) => node.client(given), [undefined, 'Cache', computeService, node.client(Cache), () => {}], /a generated client class/],
-      [(given) => new HttpGateway(given), [undefined, 'a:1', Cache, node.server, node.workers, Promise.resolve()], /a node, a pool/],
+      [
+        (given) => node.client(given),
+        [undefined, 'Cache', computeService, node.client(Cache), () => {}],
+        /a generated client class/,
+      ],
+      [
+        (given) => new HttpGateway(given),
+        [undefined, 'a:1', Cache, node.server, node.workers, Promise.resolve()],
+        /a node, a pool/,
+      ],
       [(given) => new HttpGateway(node).route('/', given), [undefined, node.client(Cache).run], /greetingMethods/],
-      [(given) => new ComputeClient(given), [node, node.workers, mesh.pool(), 'a:1', Promise.resolve()], /workers\.channel/],
+      [
+        (given) => new ComputeClient(given),
+        [node, node.workers, mesh.pool(), 'a:1', Promise.resolve()],
+        /workers\.channel/,
+      ],
       [(given) => Cache.client(given).run(1), [node, undefined, {}], /workers\.channel/],
       [(given) => new HealthClient(given), [node], /workers\.channel/],
       [(given) => intercept(given, []), [node], /workers\.channel/],
@@ -42,19 +58,24 @@ describe('the entries', () => {
       [(given) => metricsText(given), [node], /node\.server/],
     ];
     for (const [use, values, message] of table)
-      for (const given of values) await assert.rejects(async () => use(given), { code: 'INVALID_ARGUMENT', message }, `${use}`);
+      for (const given of values)
+        await assert.rejects(async () => use(given), { code: 'INVALID_ARGUMENT', message }, `${use}`);
   });
 
   it('keep their defaults for options that are undefined', () => {
     const unset = { maxMessageBytes: undefined };
-    assert.deepEqual(nodeOptions({ closeOnSignal: undefined, server: unset, workers: { connection: unset } }, {}), nodeOptions({}, {}));
+    assert.deepEqual(
+      nodeOptions({ closeOnSignal: undefined, server: unset, workers: { connection: unset } }, {}),
+      nodeOptions({}, {}),
+    );
   });
 });
 
 describe('a likely mistake', () => {
   const twice = (mesh, task) => mesh.all(2, async () => task(mesh.nodes.a));
   const mistakes = {
-    'health.set got the name "cache".* write "Cache"': (mesh) => twice(mesh, ({ server }) => server.health.set('cache', 'NOT_SERVING')),
+    'health.set got the name "cache".* write "Cache"': (mesh) =>
+      twice(mesh, ({ server }) => server.health.set('cache', 'NOT_SERVING')),
     'health.set got the name "MailService"': (mesh) => {
       mesh.nodes.a.server.health.set('MailService', 'NOT_SERVING');
       mesh.nodes.a.server.register(mesh.implement(Mail, 'a'));
@@ -80,9 +101,11 @@ describe('a likely mistake', () => {
       for (const port of [1, 2]) new Client(`a:${port}`, { logger, metrics: 'x' });
     },
     'zone is 1': (mesh) => mesh.pool({ zone: 1 }),
-    'whenDisconnected is "throw"': (mesh) => new Client('a:1', { runtime: mesh.network.host('c'), whenDisconnected: 'throw' }),
+    'whenDisconnected is "throw"': (mesh) =>
+      new Client('a:1', { runtime: mesh.network.host('c'), whenDisconnected: 'throw' }),
     'idempotent is "false"': (mesh) => twice(mesh, () => mesh.nodes.seed.client(Cache).run(1, { idempotent: 'false' })),
-    'safe of X.run is "yes"': (mesh) => mesh.nodes.a.server.register(defineService('X', { run: { safe: 'yes' } }).implement({ run() {} })),
+    'safe of X.run is "yes"': (mesh) =>
+      mesh.nodes.a.server.register(defineService('X', { run: { safe: 'yes' } }).implement({ run() {} })),
   };
   for (const [warning, make] of Object.entries(mistakes))
     it(`warns once: ${warning}`, async () => {

@@ -54,7 +54,15 @@ describe('a node that streams its view', () => {
     const [first, second] = parts.map((bytes) => JSON.parse(String(bytes)));
     assert.deepEqual(first.status, status);
     assert.deepEqual([second.status, second.nodes.length, second.nodes[0].nodeId], [undefined, 1, 'a']);
-    assert.deepEqual(Object.keys(second.nodes[0]), ['nodeId', 'epoch', 'incarnation', 'state', 'address', 'tags', 'hasCurrentTags']);
+    assert.deepEqual(Object.keys(second.nodes[0]), [
+      'nodeId',
+      'epoch',
+      'incarnation',
+      'state',
+      'address',
+      'tags',
+      'hasCurrentTags',
+    ]);
   });
 
   for (const [what, report] of Object.entries({
@@ -69,7 +77,9 @@ describe('a node that streams its view', () => {
   }))
     it(`fails a caller whose report has ${what}, and serves the next one`, async () => {
       const { cluster, network, seed, dial } = await connect();
-      await assert.rejects(network.run(readAll(dial().stream(RAW_VIEW, openStream([bytesOf(report)])))), { code: 'INVALID_ARGUMENT' });
+      await assert.rejects(network.run(readAll(dial().stream(RAW_VIEW, openStream([bytesOf(report)])))), {
+        code: 'INVALID_ARGUMENT',
+      });
       assert.equal(seed.server.serviceMeters.outside.callerCount, 0);
       assert.equal(await cluster.caller().call(), 'seed');
     });
@@ -119,7 +129,10 @@ describe('a caller that reads a view', () => {
       const cluster = new OutsideCluster();
       await serveView(cluster, [bytesOf(message)]);
       const { call } = cluster.caller({ seeds: ['fake:1', 'seed:1'], waitForWorkerMs: 2_000 });
-      await assert.rejects(call(), { code: 'UNAVAILABLE', message: /fake:1 sent a malformed response|fake:1: its view has no status/ });
+      await assert.rejects(call(), {
+        code: 'UNAVAILABLE',
+        message: /fake:1 sent a malformed response|fake:1: its view has no status/,
+      });
       await cluster.worker('seed');
       assert.equal(await call(), 'seed');
     });
@@ -132,8 +145,13 @@ describe('a caller that reads a view', () => {
 
   it('gets 1,000 nodes whose tags exceed the size of a message', async () => {
     const { cluster, seed } = await connect();
-    const others = Array.from({ length: 999 }, (_, i) => node(`n${i}`, { tags: { role: 'worker', notes: 'x'.repeat(6_000) } }));
-    await serveView(cluster, new ViewSnapshot({ status, nodes: [...others, ...seed.cluster.nodes()], atMs: 0 }).updateFrom(undefined));
+    const others = Array.from({ length: 999 }, (_, i) =>
+      node(`n${i}`, { tags: { role: 'worker', notes: 'x'.repeat(6_000) } }),
+    );
+    await serveView(
+      cluster,
+      new ViewSnapshot({ status, nodes: [...others, ...seed.cluster.nodes()], atMs: 0 }).updateFrom(undefined),
+    );
     const { pool, call } = cluster.caller({ seeds: ['fake:1'] });
     assert.equal(await call('name=seed'), 'seed');
     assert.equal(pool.workers.registry.workerCount(), 1_000);

@@ -15,7 +15,13 @@ describe('the option setup', () => {
       began.resolve(node);
       return done.promise;
     };
-    const options = { nodeId: 'b', seeds: ['seed:1'], listen: 'b:1', tags: { role: 'worker' }, runtime: network.host('b') };
+    const options = {
+      nodeId: 'b',
+      seeds: ['seed:1'],
+      listen: 'b:1',
+      tags: { role: 'worker' },
+      runtime: network.host('b'),
+    };
     const joining = joinCluster({ ...options, services: [mesh.implement(Cache, 'b')], setup });
     const node = await network.run(began.promise);
     await network.advance(2_000);
@@ -24,13 +30,19 @@ describe('the option setup', () => {
     assert.deepEqual([await atOwners(nodes.seed), await atOwners(node)], ['a', 'a']);
     const direct = Cache.client(new Client('b:1', { runtime: network.host('web') }));
     assert.match((await mesh.failure(direct.run(1, { timeoutMs: 500 }))).message, /not ready/);
-    assert.deepEqual([node.server.obstacles, node.server.health.status('Cache')], [['the server is waiting for setup()'], 'NOT_SERVING']);
+    assert.deepEqual(
+      [node.server.obstacles, node.server.health.status('Cache')],
+      [['the server is waiting for setup()'], 'NOT_SERVING'],
+    );
     assert.equal(distinct(mesh.runs), 'a');
 
     done.resolve();
     assert.equal(await network.run(joining), node);
     await network.advance(2_000);
-    assert.deepEqual([await atOwners(nodes.seed), node.server.obstacles, await network.run(direct.run(1))], ['a,b', [], 'b']);
+    assert.deepEqual(
+      [await atOwners(nodes.seed), node.server.obstacles, await network.run(direct.run(1))],
+      ['a,b', [], 'b'],
+    );
   });
 
   it('may call workers, and register a service that calls them', async () => {
@@ -38,7 +50,9 @@ describe('the option setup', () => {
     const setup = async (node) => {
       const cache = node.client(Cache);
       const first = await cache.run(1);
-      node.server.register(Mail.implement({ run: async () => first + (await cache.run(1)), watch: () => [], upload: () => '' }));
+      node.server.register(
+        Mail.implement({ run: async () => first + (await cache.run(1)), watch: () => [], upload: () => '' }),
+      );
     };
     await mesh.node('m', { tags: { role: 'worker' }, setup });
     assert.equal(await mesh.network.run(mesh.pool().client(Mail).run(1)), 'aa');

@@ -106,8 +106,16 @@ describe('the status after SIGTERM', () => {
       ({ worker, runtime }) => worker('app2', { runtime, listen: 'app:5000', nodeId: 'app', seeds: [] }),
     ],
     ['has an HttpGateway', 0, ({ node, runtime }) => new HttpGateway(node.workers.channel(), { runtime })],
-    ['has closed its HttpGateway before', 143, ({ node, runtime }) => new HttpGateway(node.workers.channel(), { runtime }).close()],
-    ['uses signal-exit 3', 143, ({ process }) => Object.assign(process, { __signal_exit_emitter__: { count: 1 } }).on('SIGTERM', () => 0)],
+    [
+      'has closed its HttpGateway before',
+      143,
+      ({ node, runtime }) => new HttpGateway(node.workers.channel(), { runtime }).close(),
+    ],
+    [
+      'uses signal-exit 3',
+      143,
+      ({ process }) => Object.assign(process, { __signal_exit_emitter__: { count: 1 } }).on('SIGTERM', () => 0),
+    ],
   ];
   for (const [name, status, prepare] of cases)
     it(`is ${status} for a program that ${name}`, async () => {
@@ -190,10 +198,22 @@ async function start(options: JoinOptions = {}) {
     return { name: 'Work', methods };
   };
   const join = (name: string, more: JoinOptions) =>
-    net.run(joinCluster({ nodeId: name, listen: `${name}:4000`, seeds: ['a:4000'], runtime: more.runtime ?? net.host(name), ...more }));
-  const worker = (name: string, more: JoinOptions = {}) => join(name, { tags: { role: 'worker' }, services: [service(name)], ...more });
+    net.run(
+      joinCluster({
+        nodeId: name,
+        listen: `${name}:4000`,
+        seeds: ['a:4000'],
+        runtime: more.runtime ?? net.host(name),
+        ...more,
+      }),
+    );
+  const worker = (name: string, more: JoinOptions = {}) =>
+    join(name, { tags: { role: 'worker' }, services: [service(name)], ...more });
   const a = await worker('a');
-  const runtime = { ...net.host('app'), shutdown: new ProcessShutdown(process as unknown as NodeJS.Process, net.clock) };
+  const runtime = {
+    ...net.host('app'),
+    shutdown: new ProcessShutdown(process as unknown as NodeJS.Process, net.clock),
+  };
   const node = await join('app', { runtime, ...options });
   const call = (ms = 10) =>
     node.workers

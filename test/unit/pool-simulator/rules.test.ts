@@ -46,7 +46,17 @@ async function cleanRun() {
     worker.runs.add({ ...run, ...changes }).add({ ...run, endedAt: NEVER });
     checkSlots(history, run);
   }
-  return { world, history, call, run, worker, caller: call.process, judge, overfill, rest: () => checkAtRest(world, 0) };
+  return {
+    world,
+    history,
+    call,
+    run,
+    worker,
+    caller: call.process,
+    judge,
+    overfill,
+    rest: () => checkAtRest(world, 0),
+  };
 }
 
 /** A member that calls two workers and a mailer. */
@@ -79,7 +89,8 @@ const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typ
   boundedRuns: ({ judge, run }) => judge({ resume: 'resume', runs: Array(8).fill({ ...run, hasFailed: true }) }),
   maxAttempts: ({ judge, run }) => judge({ idempotent: true, runs: Array(4).fill({ ...run, hasFailed: true }) }),
   losesNothing: ({ judge }) => judge({ error }),
-  callerFinishes: ({ judge, caller }) => judge({ error, process: Object.assign(caller, { closingAt: 100, graceMs: 10_000 }) }),
+  callerFinishes: ({ judge, caller }) =>
+    judge({ error, process: Object.assign(caller, { closingAt: 100, graceMs: 10_000 }) }),
   survivesOneFault: ({ judge }) => judge({ error, idempotent: true }, 'kill'),
   survivesSickWorker: ({ judge }) => judge({ error, idempotent: true }, 'sick'),
   onlyLate: ({ judge }) => judge({ error }, 'freeze'),
@@ -118,10 +129,12 @@ const BREACHES: Record<Exclude<Rule, 'uncaught'>, (clean: Awaited<ReturnType<typ
     await world.network.run(world.start({ name: 'w1', tier: 'worker' }));
     world.find('w1')!.readyAt = 0;
     history.faults.push({ kind: 'sick', process: worker, at: 0, until: 5_000 });
-    for (let id = 1; id <= 50; id++) history.calls.set(id, { ...call, id, runs: [{ ...run, startedAt: id * 100, wasSick: true }] });
+    for (let id = 1; id <= 50; id++)
+      history.calls.set(id, { ...call, id, runs: [{ ...run, startedAt: id * 100, wasSick: true }] });
     checkEjection(history);
   },
-  lacksService: ({ history, call, run }) => checkAddress(history, { ...run, call: { ...call, toMailer: true, nodeId: 'w0' } }),
+  lacksService: ({ history, call, run }) =>
+    checkAddress(history, { ...run, call: { ...call, toMailer: true, nodeId: 'w0' } }),
   address: ({ history, call, run }) => checkAddress(history, { ...run, call: { ...call, nodeId: 'w1' } }),
   oneOwner({ history, caller }) {
     caller.toldOwners.set('Work', 'w0,w0,w1,w0,w0');
@@ -195,7 +208,10 @@ describe('the excuses for a failed call', () => {
   });
 
   it('let a broadcast fail only at the worker that is gone', async () => {
-    const { history, call, broken } = await meshRun([{ ...CALL, broadcasts: true }], [{ at: 100, kind: 'kill', node: 'w0' }]);
+    const { history, call, broken } = await meshRun(
+      [{ ...CALL, broadcasts: true }],
+      [{ at: 100, kind: 'kill', node: 'w0' }],
+    );
     assert.deepEqual(
       call.parts!.map((part) => part.error !== undefined),
       [true, false],

@@ -34,7 +34,9 @@ describe('a simulated pool', () => {
   });
 
   it('shrinks a plan to what makes it fail', async () => {
-    const plan = await shrink(randomPlan(1), async ({ calls }) => calls.some(({ id, workMs }) => id === 3 && workMs !== undefined));
+    const plan = await shrink(randomPlan(1), async ({ calls }) =>
+      calls.some(({ id, workMs }) => id === 3 && workMs !== undefined),
+    );
     assert.deepEqual([...plan.nodes, ...plan.faults], []);
     assert.deepEqual(plan.calls.flatMap(Object.keys).sort(), ['at', 'by', 'id', 'items', 'kind', 'workMs']);
   });

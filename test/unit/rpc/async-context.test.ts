@@ -13,7 +13,12 @@ describe('what a handler puts into an AsyncLocalStorage', () => {
   it('is not seen by other calls, whether they come in the same bytes or later', async () => {
     const { rpc, client } = await started();
     const ask = (name = ''): Promise<string> => client.callRaw('Test.who', Buffer.from(name)).then(String);
-    assert.deepEqual(await rpc.until(Promise.all([ask('alice'), ask(), ask('bob'), ask()])), ['alice', 'anonymous', 'bob', 'anonymous']);
+    assert.deepEqual(await rpc.until(Promise.all([ask('alice'), ask(), ask('bob'), ask()])), [
+      'alice',
+      'anonymous',
+      'bob',
+      'anonymous',
+    ]);
     assert.equal(await rpc.until(ask()), 'anonymous');
   });
 

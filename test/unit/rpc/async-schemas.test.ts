@@ -2,7 +2,15 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { z } from 'zod';
 import { HttpGateway } from '../../../src/http.ts';
-import { Client, defineService, type Interceptor, RpcError, Server, type StandardSchema, stream } from '../../../src/index.ts';
+import {
+  Client,
+  defineService,
+  type Interceptor,
+  RpcError,
+  Server,
+  type StandardSchema,
+  stream,
+} from '../../../src/index.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 /** A service whose schemas wait for `ms` of each value, or without a network for nothing. `checks` lists what each has seen. */
@@ -53,9 +61,15 @@ function defineNotes(network?: TestNetwork) {
 async function start(interceptors: readonly Interceptor[]) {
   const network = new TestNetwork({ latencyMs: 0 });
   const notes = defineNotes(network);
-  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors }).register(notes.registration);
+  const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors }).register(
+    notes.registration,
+  );
   await network.run(server.listen('server:1'));
-  return { ...notes, network, client: notes.service.client(new Client('server:1', { runtime: network.host('client') })) };
+  return {
+    ...notes,
+    network,
+    client: notes.service.client(new Client('server:1', { runtime: network.host('client') })),
+  };
 }
 
 async function collect(items: AsyncIterable<{ text: string }>, texts: string[] = []): Promise<string[]> {
@@ -78,7 +92,10 @@ for (const [where, interceptors] of [
 
     it('refuses a wrong request before the handler, and a wrong response before the client', async () => {
       const { network, client, handled } = await start(interceptors);
-      await assert.rejects(network.run(client.echo({ text: '' })), { code: 'INVALID_ARGUMENT', message: /request\.text: Too small/ });
+      await assert.rejects(network.run(client.echo({ text: '' })), {
+        code: 'INVALID_ARGUMENT',
+        message: /request\.text: Too small/,
+      });
       await assert.rejects(network.run(collect(client.repeat({ text: '' }))), { code: 'INVALID_ARGUMENT' });
       assert.deepEqual(handled, []);
       await assert.rejects(network.run(client.echo({ text: 'wrong' })), { code: 'INTERNAL' });
@@ -89,7 +106,9 @@ for (const [where, interceptors] of [
       const { network, client } = await start(interceptors);
       const items = client.relay([30, 0, 10].map((ms) => ({ text: `after ${ms}`, ms })));
       const settled: unknown[] = [];
-      await network.run(Promise.all([1, 2, 3, 4].map(() => items.next().then(({ value }) => settled.push(value?.text)))));
+      await network.run(
+        Promise.all([1, 2, 3, 4].map(() => items.next().then(({ value }) => settled.push(value?.text)))),
+      );
       assert.deepEqual(settled, ['after 30', 'after 0', 'after 10', undefined]);
     });
 
@@ -103,7 +122,10 @@ for (const [where, interceptors] of [
     it('is applied to typed errors, which come after the items before them', async () => {
       const { network, client, service } = await start(interceptors);
       const texts: string[] = [];
-      for (const call of [() => client.echo({ text: 'fail', ms: 5 }), () => collect(client.repeat({ text: 'fail', ms: 5 }), texts)]) {
+      for (const call of [
+        () => client.echo({ text: 'fail', ms: 5 }),
+        () => collect(client.repeat({ text: 'fail', ms: 5 }), texts),
+      ]) {
         const error = await network.run(call().catch((thrown: unknown) => thrown));
         assert.ok(service.isError(error));
         assert.deepEqual(error.details, { text: 'fail', ms: 5 });
@@ -115,7 +137,9 @@ for (const [where, interceptors] of [
 
     it('starts no handler after the deadline', async () => {
       const { network, client, handled } = await start(interceptors);
-      await assert.rejects(network.run(client.echo({ text: 'late', ms: 200 }, { timeoutMs: 100 })), { code: 'DEADLINE_EXCEEDED' });
+      await assert.rejects(network.run(client.echo({ text: 'late', ms: 200 }, { timeoutMs: 100 })), {
+        code: 'DEADLINE_EXCEEDED',
+      });
       await network.run(client.echo({ text: 'next', ms: 200 }));
       assert.deepEqual(handled, ['next']);
     });
@@ -132,7 +156,9 @@ for (const [where, interceptors] of [
 
 describe('an asynchronous schema', () => {
   it('does not run for a call that an interceptor refuses', async () => {
-    const { network, client, checks } = await start([() => () => Promise.reject(new RpcError('UNAUTHENTICATED', 'No token'))]);
+    const { network, client, checks } = await start([
+      () => () => Promise.reject(new RpcError('UNAUTHENTICATED', 'No token')),
+    ]);
     await assert.rejects(network.run(client.echo({ text: 'a' })), { code: 'UNAUTHENTICATED' });
     assert.deepEqual(checks, []);
   });
@@ -179,7 +205,13 @@ describe('an asynchronous schema', () => {
     assert.deepEqual(await (await get('/echo?text=a')).json(), { text: 'a', ms: 0 });
     assert.equal((await get('/echo?text=')).status, 400);
     for (const text of ['fail', 'refuse'])
-      assert.deepEqual(((await (await get(`/echo?text=${text}`)).json()) as { details: unknown }).details, { text, ms: 0 });
-    assert.match(await (await get('/repeat?text=fail')).text(), /"first".*event: error.*"details":\{"text":"fail","ms":0\}/s);
+      assert.deepEqual(((await (await get(`/echo?text=${text}`)).json()) as { details: unknown }).details, {
+        text,
+        ms: 0,
+      });
+    assert.match(
+      await (await get('/repeat?text=fail')).text(),
+      /"first".*event: error.*"details":\{"text":"fail","ms":0\}/s,
+    );
   });
 });

@@ -60,7 +60,9 @@ describe('batched calls', () => {
     const ended: string[] = [];
     const { network, client } = await serving((text, context) => handle(text, context).finally(() => ended.push(text)));
     const cancel = new AbortController();
-    const calls = ['runs', 'waits'].map((text) => assert.rejects(embed(client, text, cancel.signal), { code: 'CANCELLED' }));
+    const calls = ['runs', 'waits'].map((text) =>
+      assert.rejects(embed(client, text, cancel.signal), { code: 'CANCELLED' }),
+    );
     await network.advance(50);
     cancel.abort();
     await network.advance(50);
@@ -69,9 +71,13 @@ describe('batched calls', () => {
   });
 
   it('go on 10 s after the last caller has left a batch that never ends, which is logged', async () => {
-    const { network, client, batches } = await embedding((texts) => (texts.includes('hang') ? new Promise(() => undefined) : texts));
+    const { network, client, batches } = await embedding((texts) =>
+      texts.includes('hang') ? new Promise(() => undefined) : texts,
+    );
     const [first, second] = [new AbortController(), new AbortController()];
-    const left = [first, second].map(({ signal }) => assert.rejects(embed(client, 'hang', signal), { code: 'CANCELLED' }));
+    const left = [first, second].map(({ signal }) =>
+      assert.rejects(embed(client, 'hang', signal), { code: 'CANCELLED' }),
+    );
     await network.advance(50);
     first.abort();
     await network.advance(15_000);
@@ -94,7 +100,9 @@ describe('batched calls', () => {
       return texts;
     });
     const [early, late] = [new AbortController(), new AbortController()];
-    const cancelled = [early, late].map(({ signal }, index) => assert.rejects(embed(client, `x${index}`, signal), { code: 'CANCELLED' }));
+    const cancelled = [early, late].map(({ signal }, index) =>
+      assert.rejects(embed(client, `x${index}`, signal), { code: 'CANCELLED' }),
+    );
     const kept = embed(client, 'kept');
     await network.advance(5);
     early.abort();
@@ -134,9 +142,14 @@ describe('batched calls', () => {
   });
 
   it('fit the interface of a generated server', () => {
-    const handler: GreetingHandler = { greet: batched({ maxItems: 8, maxWaitMs: 2 }, (names) => names.map((name) => `Hello ${name}`)) };
+    const handler: GreetingHandler = {
+      greet: batched({ maxItems: 8, maxWaitMs: 2 }, (names) => names.map((name) => `Hello ${name}`)),
+    };
     assert.equal(typeof handler.greet, 'function');
-    assert.throws(() => batched({ maxItems: 0, maxWaitMs: 2 }, () => []), { code: 'INVALID_ARGUMENT', message: /maxItems/ });
+    assert.throws(() => batched({ maxItems: 0, maxWaitMs: 2 }, () => []), {
+      code: 'INVALID_ARGUMENT',
+      message: /maxItems/,
+    });
     assert.throws(() => batched({ maxItems: 1, maxWaitMs: 2, concurrency: 0 }, () => []), { message: /concurrency/ });
   });
 });
@@ -148,10 +161,13 @@ async function embedding(
   concurrency?: number,
 ): Promise<TestPair & { batches: (readonly string[])[] }> {
   const batches: (readonly string[])[] = [];
-  const embedAll = batched<string, string>({ maxItems: 4, maxWaitMs: 10, ...(concurrency && { concurrency }) }, (texts, contexts) => {
-    batches.push(texts);
-    return handler(texts, contexts);
-  });
+  const embedAll = batched<string, string>(
+    { maxItems: 4, maxWaitMs: 10, ...(concurrency && { concurrency }) },
+    (texts, contexts) => {
+      batches.push(texts);
+      return handler(texts, contexts);
+    },
+  );
   return { ...(await serving(embedAll)), batches };
 }
 

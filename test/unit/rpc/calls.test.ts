@@ -143,7 +143,9 @@ describe('calls over an open connection', () => {
       isCalled = true;
       return Buffer.alloc(0);
     });
-    await assert.rejects(rpc.until(client.callRaw('Test.flag', Buffer.alloc(0), { signal: AbortSignal.abort() })), { code: 'CANCELLED' });
+    await assert.rejects(rpc.until(client.callRaw('Test.flag', Buffer.alloc(0), { signal: AbortSignal.abort() })), {
+      code: 'CANCELLED',
+    });
     await rpc.settle();
     assert.equal(isCalled, false);
   });
@@ -174,11 +176,15 @@ describe('calls over an open connection', () => {
       throw new RpcError('PERMISSION_DENIED', 'not you', { details: Buffer.from([1, 2]), metadata: { hint: 'ask' } });
     });
     server.registerRaw('Test.secret', () => Promise.reject(new Error('password is 1234')));
-    const typed = (await rpc.until(client.callRaw('Test.typed', Buffer.alloc(0)).catch((error: unknown) => error))) as RpcError;
+    const typed = (await rpc.until(
+      client.callRaw('Test.typed', Buffer.alloc(0)).catch((error: unknown) => error),
+    )) as RpcError;
     assert.equal(typed.code, 'PERMISSION_DENIED');
     assert.deepEqual([...(typed.details as Uint8Array)], [1, 2]);
     assert.deepEqual({ ...typed.metadata }, { hint: 'ask' });
-    const unknown = (await rpc.until(client.callRaw('Test.secret', Buffer.alloc(0)).catch((error: unknown) => error))) as RpcError;
+    const unknown = (await rpc.until(
+      client.callRaw('Test.secret', Buffer.alloc(0)).catch((error: unknown) => error),
+    )) as RpcError;
     assert.equal(unknown.code, 'INTERNAL');
     assert.doesNotMatch(unknown.message, /1234/);
     assert.match(rpc.logged.join(), /1234/);
@@ -186,8 +192,14 @@ describe('calls over an open connection', () => {
 
   it('says that a method does not exist, and that it has another kind', async () => {
     const { rpc, client } = await started();
-    await assert.rejects(rpc.until(client.callRaw('Test.nope', Buffer.alloc(0))), { code: 'UNIMPLEMENTED', message: /Test\.nope/ });
-    await assert.rejects(rpc.until(client.callRaw('Test.chat', Buffer.alloc(0))), { code: 'UNIMPLEMENTED', message: /bidirectional/ });
+    await assert.rejects(rpc.until(client.callRaw('Test.nope', Buffer.alloc(0))), {
+      code: 'UNIMPLEMENTED',
+      message: /Test\.nope/,
+    });
+    await assert.rejects(rpc.until(client.callRaw('Test.chat', Buffer.alloc(0))), {
+      code: 'UNIMPLEMENTED',
+      message: /bidirectional/,
+    });
   });
 
   it('uses the new handler of a method that is registered again, on open connections too', async () => {
@@ -225,7 +237,9 @@ describe('calls over an open connection', () => {
   it('carries metadata to the handler', async () => {
     const { rpc, server, client } = await started();
     server.registerRaw('Test.meta', (_, context) => Buffer.from(JSON.stringify(context.metadata)));
-    const answer = await rpc.until(client.callRaw('Test.meta', Buffer.alloc(0), { metadata: { tenant: 'a', 'trace-id': 'ü' } }));
+    const answer = await rpc.until(
+      client.callRaw('Test.meta', Buffer.alloc(0), { metadata: { tenant: 'a', 'trace-id': 'ü' } }),
+    );
     assert.deepEqual(JSON.parse(String(answer)), { tenant: 'a', 'trace-id': 'ü' });
     await assert.rejects(rpc.until(client.callRaw('Test.meta', Buffer.alloc(0), { metadata: { 'Bad Key': 'x' } })), {
       code: 'INVALID_ARGUMENT',
@@ -291,7 +305,9 @@ describe('slow readers', () => {
   it('that read nothing leave room on the connection once they are cancelled', async () => {
     const { rpc, client } = await started();
     for (let round = 0; round < 3; round++) {
-      const streams = Array.from({ length: 40 }, () => client.stream(rawMethod('Test.flood', 'serverStreaming'), Buffer.alloc(0)));
+      const streams = Array.from({ length: 40 }, () =>
+        client.stream(rawMethod('Test.flood', 'serverStreaming'), Buffer.alloc(0)),
+      );
       for (const stream of streams) void stream.next().catch(() => undefined);
       await rpc.settle();
       await Promise.all(streams.map((stream) => rpc.until(stream.return?.() as Promise<unknown>)));
@@ -367,7 +383,10 @@ describe('losing the connection', () => {
 describe('a server at its limit of connections', () => {
   it('tells the next client why it is turned away', async () => {
     const { rpc, client } = await started({ maxConnections: 1 });
-    await assert.rejects(rpc.until(rpc.client().connect()), { code: 'RESOURCE_EXHAUSTED', message: /limit is 1 \(maxConnections\)/ });
+    await assert.rejects(rpc.until(rpc.client().connect()), {
+      code: 'RESOURCE_EXHAUSTED',
+      message: /limit is 1 \(maxConnections\)/,
+    });
     assert.equal(String(await rpc.until(client.callRaw('Test.echo', Buffer.from('still here')))), 'still here');
   });
 });

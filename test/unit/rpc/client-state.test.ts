@@ -35,7 +35,9 @@ describe('the state of a client', () => {
 
   it('is idle again once the calls that waited have given up', async () => {
     const { rpc, client, changes } = await watched({ isServed: false });
-    const call = assert.rejects(client.callRaw('Test.echo', Buffer.alloc(0), { timeoutMs: 500 }), { code: 'DEADLINE_EXCEEDED' });
+    const call = assert.rejects(client.callRaw('Test.echo', Buffer.alloc(0), { timeoutMs: 500 }), {
+      code: 'DEADLINE_EXCEEDED',
+    });
     await rpc.pass(5_000);
     await call;
     assert.equal(client.state, 'idle');
@@ -173,7 +175,10 @@ describe('connecting', () => {
   it('fails what waits at once when TLS refuses, which no other attempt would change', async () => {
     const { rpc, client } = await watched();
     rpc.refuse = new RpcError('UNAUTHENTICATED', 'unknown authority');
-    await assert.rejects(rpc.until(client.callRaw('Test.echo', Buffer.alloc(0))), { code: 'UNAUTHENTICATED', notTaken: true });
+    await assert.rejects(rpc.until(client.callRaw('Test.echo', Buffer.alloc(0))), {
+      code: 'UNAUTHENTICATED',
+      notTaken: true,
+    });
   });
 });
 
@@ -187,7 +192,9 @@ async function watched(options: { readonly isServed?: boolean } = {}): Promise<{
   const server = options.isServed === false ? undefined : await serve(rpc);
   const client = rpc.client();
   const changes: string[] = [];
-  client.onStateChange(({ state, previous, error }) => void changes.push(`${previous} > ${state}${error ? `: ${error.code}` : ''}`));
+  client.onStateChange(
+    ({ state, previous, error }) => void changes.push(`${previous} > ${state}${error ? `: ${error.code}` : ''}`),
+  );
   return { rpc, client, server, changes };
 }
 

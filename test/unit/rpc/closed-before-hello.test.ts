@@ -18,7 +18,11 @@ test('a connection that its server closed before the handshake could begin fails
     await new Promise<void>((resolve) => runtime.clock.schedule(5, resolve));
     return connection;
   };
-  const client = new Client('server:1', { transport: { ...runtime.transport, connect }, runtime, whenDisconnected: 'fail' });
+  const client = new Client('server:1', {
+    transport: { ...runtime.transport, connect },
+    runtime,
+    whenDisconnected: 'fail',
+  });
   await network.run(assert.rejects(client.connect(), { code: 'UNAVAILABLE' }));
   await network.advance(100);
   await client.close();
@@ -34,8 +38,13 @@ test('a connection on which the server allows no lane is closed', async () => {
   const openLane = (): never => {
     throw new RpcError('RESOURCE_EXHAUSTED', 'no lanes');
   };
-  const connect: Transport['connect'] = async (...args) => Object.assign(await runtime.transport.connect(...args), { openLane });
-  const client = new Client('server:1', { transport: { ...runtime.transport, connect }, runtime, whenDisconnected: 'fail' });
+  const connect: Transport['connect'] = async (...args) =>
+    Object.assign(await runtime.transport.connect(...args), { openLane });
+  const client = new Client('server:1', {
+    transport: { ...runtime.transport, connect },
+    runtime,
+    whenDisconnected: 'fail',
+  });
   await network.run(assert.rejects(client.connect(), { code: 'RESOURCE_EXHAUSTED' }));
   await client.close();
   await network.advance(100);

@@ -12,7 +12,10 @@ import { startPair } from '../../support/test-pair.ts';
 
 const libraries = {
   zod: { text: z.string().min(1), user: z.object({ id: z.int(), born: z.date() }) },
-  valibot: { text: v.pipe(v.string(), v.minLength(1)), user: v.object({ id: v.pipe(v.number(), v.integer()), born: v.date() }) },
+  valibot: {
+    text: v.pipe(v.string(), v.minLength(1)),
+    user: v.object({ id: v.pipe(v.number(), v.integer()), born: v.date() }),
+  },
   arktype: { text: type('string >= 1'), user: type({ '+': 'delete', id: 'number.integer', born: 'Date' }) },
 } satisfies Record<string, { readonly text: StandardSchema<string>; readonly user: StandardSchema<User> }>;
 
@@ -61,7 +64,11 @@ for (const [library, { text, user }] of Object.entries(libraries)) {
 
     it('has all four kinds of calls', async () => {
       const { network, client, calls } = await serve();
-      assert.deepEqual(await network.run(client.find('Ada')), { id: 3, born }, 'and nothing that the schema does not name');
+      assert.deepEqual(
+        await network.run(client.find('Ada')),
+        { id: 3, born },
+        'and nothing that the schema does not name',
+      );
       assert.deepEqual(await network.run(all(client.list({ id: 2, born }))), ['1815 0', '1815 1']);
       assert.deepEqual(await network.run(client.count(['a', 'b'])), { id: 2, born });
       assert.deepEqual(await network.run(all(client.echo(['a', 'b']))), ['a', 'b']);
@@ -80,7 +87,10 @@ for (const [library, { text, user }] of Object.entries(libraries)) {
         message: /request\.id: /,
       });
       assert.deepEqual(calls, [], 'no handler ran');
-      await assert.rejects(network.run(client.find('wrong')), { code: 'INTERNAL', message: /failed; the server's log says why$/ });
+      await assert.rejects(network.run(client.find('wrong')), {
+        code: 'INTERNAL',
+        message: /failed; the server's log says why$/,
+      });
       assert.match(network.logs.join(), /returned a value .* response\.id: /);
     });
 
@@ -133,8 +143,14 @@ describe('a service without generated code', () => {
   it('is not called by a client with generated code, and the other way round', async () => {
     const { network, server, client } = await startPair([]);
     const progress = z.object({ done: z.int() });
-    const compute = defineService('ComputeService', { upload: { input: stream(z.instanceof(Uint8Array)), output: progress }, ping: {} });
-    const refusal = { code: 'FAILED_PRECONDITION', message: /^ComputeService.upload has another definition at server:1: / };
+    const compute = defineService('ComputeService', {
+      upload: { input: stream(z.instanceof(Uint8Array)), output: progress },
+      ping: {},
+    });
+    const refusal = {
+      code: 'FAILED_PRECONDITION',
+      message: /^ComputeService.upload has another definition at server:1: /,
+    };
     server.register(compute.implement({ upload: () => ({ done: 1 }), ping() {} }));
     await assert.rejects(network.run(new ComputeClient(client).upload([])), refusal);
     const other = await startPair(computeService({ upload: () => ({ done: 1 }) } as never).methods);
@@ -143,12 +159,17 @@ describe('a service without generated code', () => {
 
   it('does not show its schemas a message that exceeds the decode budget', async () => {
     let seen = 0;
-    const schema: StandardSchema<unknown> = { '~standard': { version: 1, validate: (value) => ({ value: seen++ && value }) } };
+    const schema: StandardSchema<unknown> = {
+      '~standard': { version: 1, validate: (value) => ({ value: seen++ && value }) },
+    };
     const { network, server, client } = await startPair([]);
     const sink = defineService('Sink', { take: { input: schema } });
     server.register(sink.implement({ take() {} }));
     const items = new Array(1_000_000).fill({});
-    await assert.rejects(network.run(sink.client(client).take(items)), { code: 'INVALID_ARGUMENT', message: /too many small values/ });
+    await assert.rejects(network.run(sink.client(client).take(items)), {
+      code: 'INVALID_ARGUMENT',
+      message: /too many small values/,
+    });
     assert.equal(seen, 0);
     await network.run(sink.client(client).take(new Array(400_000).fill(0.5)));
     assert.equal(seen, 1);
@@ -165,7 +186,10 @@ describe('a service without generated code', () => {
       server.register(sink.implement({ take: (items) => items }));
       const valid = new Array(50_000).fill({ name: 'a' });
       assert.deepEqual(await network.run(sink.client(client).take(valid)), valid);
-      await assert.rejects(network.run(sink.client(client).take([...valid, {}, {}])), { code: 'INVALID_ARGUMENT', message });
+      await assert.rejects(network.run(sink.client(client).take([...valid, {}, {}])), {
+        code: 'INVALID_ARGUMENT',
+        message,
+      });
     });
   }
 
@@ -177,7 +201,9 @@ describe('a service without generated code', () => {
     assert.throws(() => defineService('S', Object.fromEntries([['then', {}]])), {
       message: /^Expected the name of a method to be anything but then/,
     });
-    assert.throws(() => late.implement({} as never), { message: 'Expected the handler of Late.take to be a function, got undefined' });
+    assert.throws(() => late.implement({} as never), {
+      message: 'Expected the handler of Late.take to be a function, got undefined',
+    });
   });
 });
 

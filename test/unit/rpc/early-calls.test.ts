@@ -15,7 +15,15 @@ const EARLY = { idempotent: true };
 /** A method as a client or a server knows it. Definitions with different shapes have different fingerprints. */
 function version(shape: string, fingerprint: string): MethodDescriptor<Uint8Array, Uint8Array> {
   const schema = { request: '#0', response: 'string', shapes: [shape] };
-  return { name: 'Test.typed', kind: 'unary', request: bytesCodec, response: bytesCodec, fingerprint, schema, ...EARLY };
+  return {
+    name: 'Test.typed',
+    kind: 'unary',
+    request: bytesCodec,
+    response: bytesCodec,
+    fingerprint,
+    schema,
+    ...EARLY,
+  };
 }
 
 const served = version('{id:string,note?:string}', '0000000000000001');
@@ -82,8 +90,13 @@ describe('calls before the server has answered the HELLO', () => {
     assert.equal(String(await scene.network.run(scene.client.unary(older, Buffer.from('x')))), 'x');
     assert.deepEqual(scene.handled, ['x']);
     const other = version('{id:number}', '0000000000000003');
-    const refused = scene.network.run(new Client('server:1', { runtime: scene.network.host('other') }).unary(other, Buffer.from('y')));
-    await assert.rejects(refused, { code: 'FAILED_PRECONDITION', message: /request\.id is number here and string there/u });
+    const refused = scene.network.run(
+      new Client('server:1', { runtime: scene.network.host('other') }).unary(other, Buffer.from('y')),
+    );
+    await assert.rejects(refused, {
+      code: 'FAILED_PRECONDITION',
+      message: /request\.id is number here and string there/u,
+    });
     assert.deepEqual(scene.handled, ['x']);
   });
 
@@ -118,8 +131,13 @@ describe('calls before the server has answered the HELLO', () => {
   it('fail with the reason of the attempt when the client does not wait', async () => {
     const scene = new Scene({ whenDisconnected: 'fail' });
     const onConnection = (connection: Connection): void =>
-      connection.setHandler({ onLane: () => connection.close(CloseCode.TOO_MANY, 'the limit is 1'), onClose: () => undefined });
-    await scene.network.run(scene.network.host('server').transport.listen({ address: 'server:1', alpn: ALPN, onConnection }));
+      connection.setHandler({
+        onLane: () => connection.close(CloseCode.TOO_MANY, 'the limit is 1'),
+        onClose: () => undefined,
+      });
+    await scene.network.run(
+      scene.network.host('server').transport.listen({ address: 'server:1', alpn: ALPN, onConnection }),
+    );
     const call = scene.network.run(scene.client.callRaw('Test.echo', Buffer.from('x'), EARLY));
     await assert.rejects(call, { code: 'RESOURCE_EXHAUSTED', message: /accepts no more connections/u });
   });
@@ -128,7 +146,9 @@ describe('calls before the server has answered the HELLO', () => {
     const scene = new Scene();
     const onConnection = (connection: Connection): void =>
       connection.setHandler({ onLane: (lane) => lane.setHandler(DEAF), onClose: () => undefined });
-    await scene.network.run(scene.network.host('server').transport.listen({ address: 'server:1', alpn: ALPN, onConnection }));
+    await scene.network.run(
+      scene.network.host('server').transport.listen({ address: 'server:1', alpn: ALPN, onConnection }),
+    );
     const late = scene.client.callRaw('Test.echo', Buffer.from('x'), { ...EARLY, timeoutMs: 200 });
     await assert.rejects(scene.network.run(late), { code: 'DEADLINE_EXCEEDED' });
     const closed = assert.rejects(scene.client.callRaw('Test.echo', Buffer.from('x'), EARLY), { code: 'CANCELLED' });

@@ -15,7 +15,10 @@ describe('a handler that reads requests', () => {
     ['the caller aborts', ({ controller }) => controller.abort()],
     ['the deadline passes', ({ rpc }) => rpc.pass(600)],
     ['the connection is lost', ({ rpc }) => rpc.connections[0]?.other.lose()],
-    ['the server closes without grace', ({ server, rpc }) => Promise.all([server.close({ graceMs: 0 }), rpc.pass(500)])],
+    [
+      'the server closes without grace',
+      ({ server, rpc }) => Promise.all([server.close({ graceMs: 0 }), rpc.pass(500)]),
+    ],
   ];
   for (const [what, end] of endings) {
     it(`hears when ${what}`, async () => {
@@ -44,7 +47,10 @@ describe('a handler that reads requests', () => {
       await rpc.until(failed);
       await rpc.settle();
       assert.equal(ended.at(-1), 'finally');
-      assert.ok(ended.at(-2) === 'CANCELLED' || ended.at(-2) === 'DEADLINE_EXCEEDED' || ended.at(-2) === 'UNAVAILABLE', ended.join());
+      assert.ok(
+        ended.at(-2) === 'CANCELLED' || ended.at(-2) === 'DEADLINE_EXCEEDED' || ended.at(-2) === 'UNAVAILABLE',
+        ended.join(),
+      );
       assert.equal(server.inFlight, 0);
     });
   }
@@ -146,7 +152,9 @@ describe('a caller that gives up', () => {
       controller.abort();
       yield EMPTY;
     }
-    await assert.rejects(rpc.until(client.unary(upload, requests(), { signal: controller.signal })), { code: 'CANCELLED' });
+    await assert.rejects(rpc.until(client.unary(upload, requests(), { signal: controller.signal })), {
+      code: 'CANCELLED',
+    });
   });
 
   it('may share one signal among many calls without a warning', async () => {
@@ -190,9 +198,21 @@ describe('a caller that gives up', () => {
 
 describe('a mistake of one call', () => {
   const mistakes: readonly [string, (parts: Parts) => Promise<unknown>, object][] = [
-    ['a name that is too long', ({ client }) => client.callRaw('n'.repeat(300), EMPTY), { code: 'INVALID_ARGUMENT', message: /256 bytes/ }],
-    ['a timeout of ages', ({ client }) => client.callRaw('T.none', EMPTY, { timeoutMs: Number.MAX_VALUE }), { code: 'UNIMPLEMENTED' }],
-    ['a timeout below zero', ({ client }) => client.callRaw('T.echo', EMPTY, { timeoutMs: -1 }), { code: 'INVALID_ARGUMENT' }],
+    [
+      'a name that is too long',
+      ({ client }) => client.callRaw('n'.repeat(300), EMPTY),
+      { code: 'INVALID_ARGUMENT', message: /256 bytes/ },
+    ],
+    [
+      'a timeout of ages',
+      ({ client }) => client.callRaw('T.none', EMPTY, { timeoutMs: Number.MAX_VALUE }),
+      { code: 'UNIMPLEMENTED' },
+    ],
+    [
+      'a timeout below zero',
+      ({ client }) => client.callRaw('T.echo', EMPTY, { timeoutMs: -1 }),
+      { code: 'INVALID_ARGUMENT' },
+    ],
     [
       'a request that is no bytes',
       ({ client }) => client.callRaw('T.echo', 'text' as never),
@@ -230,14 +250,20 @@ describe('a mistake of one call', () => {
   it('such as a codec that throws at the request is the caller’s fault, and the server lives', async () => {
     const { rpc, server, client } = await started();
     server.registerMethod({ kind: 'unary', method: brittle('T.brittle'), handle: () => EMPTY });
-    await assert.rejects(rpc.until(client.callRaw('T.brittle', EMPTY)), { code: 'INVALID_ARGUMENT', message: /malformed/ });
+    await assert.rejects(rpc.until(client.callRaw('T.brittle', EMPTY)), {
+      code: 'INVALID_ARGUMENT',
+      message: /malformed/,
+    });
     assert.equal((await rpc.until(client.callRaw('T.echo', EMPTY))).length, 0);
   });
 
   it('such as another kind of a method registered after the handshake is refused by name', async () => {
     const { rpc, server, client } = await started();
     server.registerMethod({ kind: 'serverStreaming', method: feed, handle: () => [] as never });
-    await assert.rejects(rpc.until(client.callRaw('T.feed', EMPTY)), { code: 'UNIMPLEMENTED', message: /serverStreaming/ });
+    await assert.rejects(rpc.until(client.callRaw('T.feed', EMPTY)), {
+      code: 'UNIMPLEMENTED',
+      message: /serverStreaming/,
+    });
     assert.equal((await rpc.until(client.callRaw('T.echo', EMPTY))).length, 0);
   });
 });
@@ -275,7 +301,9 @@ describe('closing a server', () => {
     const listening = assert.rejects(server.listen('server:1'), { code: 'CANCELLED' });
     await rpc.until(server.close());
     await listening;
-    await assert.rejects(rpc.until(rpc.client({ whenDisconnected: 'fail' }).callRaw('T.echo', EMPTY)), { code: 'UNAVAILABLE' });
+    await assert.rejects(rpc.until(rpc.client({ whenDisconnected: 'fail' }).callRaw('T.echo', EMPTY)), {
+      code: 'UNAVAILABLE',
+    });
   });
 
   it('is not held up by a task that fails', async () => {

@@ -10,7 +10,8 @@ function serverWhere(code: string): Server {
     name: 'fake',
     connect: () => Promise.reject(new Error('not used')),
     listen: async ({ address }) => {
-      if (address.startsWith('[')) throw bindError(Object.assign(new Error(code), { code }), { address, protocol: 'TCP' });
+      if (address.startsWith('['))
+        throw bindError(Object.assign(new Error(code), { code }), { address, protocol: 'TCP' });
       return { address, close: async () => undefined };
     },
   };

@@ -42,7 +42,10 @@ const FAILURES: Readonly<Record<string, Failure>> = {
   },
   'a lost connection': { code: 'UNAVAILABLE', during: ({ network }) => network.crash('worker') },
   'a server that is gone': { code: 'UNAVAILABLE', before: ({ server }) => void server.close({ graceMs: 0 }) },
-  'a closed client': { code: 'CANCELLED', during: ({ client, workers }) => void Promise.all([client.close(), workers.close()]) },
+  'a closed client': {
+    code: 'CANCELLED',
+    during: ({ client, workers }) => void Promise.all([client.close(), workers.close()]),
+  },
   'a request that cannot be encoded': {
     code: 'INVALID_ARGUMENT',
     change: (method) => ({ ...method, request: { ...method.request, encode: fail } }),
@@ -74,7 +77,9 @@ for (const [channelName, channelOf] of Object.entries(CHANNELS)) {
         await scene.network.advance(100);
         const options = failure.options?.(scene) ?? {};
         const methods = METHODS.map((method) => failure.change?.(method) ?? method);
-        const calls = methods.map((method) => errorOf(showInvoice(channelOf(scene), method, { ...options, request: failure.request })));
+        const calls = methods.map((method) =>
+          errorOf(showInvoice(channelOf(scene), method, { ...options, request: failure.request })),
+        );
         await scene.network.advance(100);
         failure.during?.(scene);
         const errors = await scene.network.run(Promise.all(calls));
@@ -102,7 +107,9 @@ describe('an error of the application', () => {
   it('keeps its class as the reason of a signal', async () => {
     class Stopped extends RpcError {}
     const { client, network } = await createScene();
-    const error = await network.run(errorOf(showInvoice(client, unary, { signal: AbortSignal.abort(new Stopped('ABORTED', 'stop')) })));
+    const error = await network.run(
+      errorOf(showInvoice(client, unary, { signal: AbortSignal.abort(new Stopped('ABORTED', 'stop')) })),
+    );
     assert.ok(error instanceof Stopped);
     assert.equal(error.method, unary.name);
   });
@@ -136,7 +143,9 @@ async function createScene() {
   };
   const gateway = await start('gateway', []);
   const { server } = await start('worker', ['gateway:1']);
-  const client = await network.run(Client.connect('worker:1', { runtime: network.host('laptop'), whenDisconnected: 'fail' }));
+  const client = await network.run(
+    Client.connect('worker:1', { runtime: network.host('laptop'), whenDisconnected: 'fail' }),
+  );
   const workers = new ClusterClient(new WorkerRegistry(gateway.cluster), { waitForWorkerMs: 500 });
   return { network, server, client, workers, controller: new AbortController() };
 }

@@ -21,15 +21,25 @@ describe("a caller's log", () => {
     it(`names each worker that failed once, if a handler throws its error ${how}`, async () => {
       const network = new TestNetwork({ seed: 1 });
       const lines: string[] = [];
-      const note = (message: string, fields: LogFields = {}): unknown => 'worker' in fields && lines.push(`${message} at ${fields.worker}`);
+      const note = (message: string, fields: LogFields = {}): unknown =>
+        'worker' in fields && lines.push(`${message} at ${fields.worker}`);
       const logger = { debug() {}, info() {}, warn: note, error: note };
       const join = (nodeId: string, options: JoinOptions): Promise<ClusterNode> => {
         const place = { nodeId, runtime: network.host(nodeId), listen: `${nodeId}:4001`, seeds: ['gateway:4001'] };
         return network.run(
-          joinCluster({ ...place, server: { logger }, tags: { role: 'worker' }, workers: { strategy: 'roundRobin' }, ...options }),
+          joinCluster({
+            ...place,
+            server: { logger },
+            tags: { role: 'worker' },
+            workers: { strategy: 'roundRobin' },
+            ...options,
+          }),
         );
       };
-      const gateway = new HttpGateway(await join('gateway', { tags: {} }), { logger }).route('/orders', Orders.methods.run);
+      const gateway = new HttpGateway(await join('gateway', { tags: {} }), { logger }).route(
+        '/orders',
+        Orders.methods.run,
+      );
       const run = (cents: number): Promise<number> =>
         Payments.client(orders.workers.channel())
           .run(cents)

@@ -9,7 +9,10 @@ describe('a getter that runs while its message is encoded', () => {
     const { network, client, send } = await started();
     let inner: Promise<void> | undefined;
     const name = await send(() => {
-      inner ??= assert.rejects(client.callRaw('T.wait', Buffer.from('secret')), { code: 'INVALID_ARGUMENT', message: /by a getter/ });
+      inner ??= assert.rejects(client.callRaw('T.wait', Buffer.from('secret')), {
+        code: 'INVALID_ARGUMENT',
+        message: /by a getter/,
+      });
     });
     assert.equal(name, 'Ada');
     await network.run(inner ?? assert.fail('the getter did not run'));
@@ -18,7 +21,9 @@ describe('a getter that runs while its message is encoded', () => {
   it('can cancel another call', async () => {
     const { network, server, client, send } = await started();
     const controller = new AbortController();
-    const other = assert.rejects(client.callRaw('T.wait', Buffer.alloc(0), { signal: controller.signal }), { code: 'CANCELLED' });
+    const other = assert.rejects(client.callRaw('T.wait', Buffer.alloc(0), { signal: controller.signal }), {
+      code: 'CANCELLED',
+    });
     await network.advance(100);
     assert.equal(await send(() => controller.abort()), 'Ada');
     await network.run(other);

@@ -37,7 +37,12 @@ describe('an error that quotes a huge request', () => {
     const error = (_: string, fields?: { error?: unknown }): void => {
       logged = String(fields?.error);
     };
-    const server = new Server({ cert: 'any', key: 'any', runtime, logger: { debug: ignore, info: ignore, warn: ignore, error } });
+    const server = new Server({
+      cert: 'any',
+      key: 'any',
+      runtime,
+      logger: { debug: ignore, info: ignore, warn: ignore, error },
+    });
     server.registerRaw('Shop.find', (name) => Promise.reject(new Error(`No item ${name}`)));
     const client = new Client(await network.run(server.listen('server:1')), { runtime: network.host('client') });
     await assert.rejects(network.run(client.callRaw('Shop.find', Buffer.alloc(100_000, 'x'))), { code: 'INTERNAL' });
@@ -50,7 +55,9 @@ describe('an error that cannot be read or changed', () => {
   for (const name of ['name', 'message']) {
     it(`fails only its call when the getter of its ${name} throws`, async () => {
       const { rpc, server, client } = await started();
-      server.registerRaw('Shop.odd', () => Promise.reject(Object.defineProperty(new Error(), name, { get: () => assert.fail() })));
+      server.registerRaw('Shop.odd', () =>
+        Promise.reject(Object.defineProperty(new Error(), name, { get: () => assert.fail() })),
+      );
       await assert.rejects(rpc.until(client.callRaw('Shop.odd', Buffer.alloc(0))), { code: 'INTERNAL' });
     });
   }
@@ -96,7 +103,10 @@ describe('the error of a call that a handler made and did not catch', () => {
       const { rpc, client } = await started();
       for (const method of ['Shop.get', 'Shop.first'])
         await assert.rejects(rpc.until(client.callRaw(method, Buffer.from(what))), (error: RpcError) => {
-          assert.deepEqual([error.code, error.message], [code, `The handler of ${method} failed; the server's log says why`]);
+          assert.deepEqual(
+            [error.code, error.message],
+            [code, `The handler of ${method} failed; the server's log says why`],
+          );
           assert.deepEqual({ ...error.metadata }, {});
           return true;
         });
@@ -111,7 +121,10 @@ describe('the error of a call that a handler made and did not catch', () => {
       rpc.refuse = new RpcError('UNAVAILABLE', 'nothing answers at 10.0.0.7:4000');
       return away.callRaw('Stock.get', id);
     });
-    await assert.rejects(rpc.until(client.callRaw('Shop.away', Buffer.alloc(0))), { code: 'UNAVAILABLE', message: /^The handler of/ });
+    await assert.rejects(rpc.until(client.callRaw('Shop.away', Buffer.alloc(0))), {
+      code: 'UNAVAILABLE',
+      message: /^The handler of/,
+    });
   });
 
   it('tells no address when connecting fails', async () => {
@@ -121,13 +134,18 @@ describe('the error of a call that a handler made and did not catch', () => {
     server.registerRaw('Shop.closed', (id) => closed.connect().then(() => id));
     server.registerRaw('Shop.wrong', (id) => Client.connect('secret.internal:99999').then(() => id));
     for (const method of ['Shop.closed', 'Shop.wrong'])
-      await assert.rejects(rpc.until(client.callRaw(method, Buffer.alloc(0))), { code: 'INTERNAL', message: /^The handler of/ });
+      await assert.rejects(rpc.until(client.callRaw(method, Buffer.alloc(0))), {
+        code: 'INTERNAL',
+        message: /^The handler of/,
+      });
   });
 
   it('is passed on when the handler makes its own', async () => {
     const { rpc, server, client } = await started();
     server.registerRaw('Shop.own', (id) =>
-      client.callRaw('Stock.get', id).catch((error: RpcError) => Promise.reject(new RpcError(error.code, 'There is no order 7'))),
+      client
+        .callRaw('Stock.get', id)
+        .catch((error: RpcError) => Promise.reject(new RpcError(error.code, 'There is no order 7'))),
     );
     const call = client.callRaw('Shop.own', Buffer.from('NOT_FOUND'));
     await assert.rejects(rpc.until(call), { code: 'NOT_FOUND', message: 'There is no order 7' });
@@ -163,7 +181,8 @@ describe('a handler that always fails', () => {
     server.registerRaw('Shop.broken', () => {
       throw new Error(`cannot read order ${++id}`);
     });
-    const fail = (): Promise<unknown> => rpc.until(client.callRaw('Shop.broken', Buffer.alloc(0)).catch(() => undefined));
+    const fail = (): Promise<unknown> =>
+      rpc.until(client.callRaw('Shop.broken', Buffer.alloc(0)).catch(() => undefined));
     for (let i = 0; i < 50; i++) await fail();
     assert.equal(rpc.logged.length, 1);
     assert.match(rpc.logged[0] ?? '', /cannot read order 1\b.*at /);
@@ -183,7 +202,10 @@ describe('what a client sends wrong', () => {
       throw error;
     };
     const method = { ...rawMethod('T.strict'), request: { encode: () => undefined, decode } } as AnyMethod;
-    const pair = new CallPair({ isClientRaw: true, handlers: [{ kind: 'unary', method, handle: () => assert.fail('it has no request') }] });
+    const pair = new CallPair({
+      isClientRaw: true,
+      handlers: [{ kind: 'unary', method, handle: () => assert.fail('it has no request') }],
+    });
     pair.toServer(Buffer.concat([helloFrame(), requestFrame(method, [1, FrameFlag.DATA])]));
     await pair.settle();
     assert.deepEqual([pair.serverClosed, pair.server.inFlight], [undefined, 0]);
@@ -199,7 +221,9 @@ async function started(): Promise<{ rpc: FakeRpc; server: Server; client: Client
   const server = rpc.server();
   const client = rpc.client();
   const refuse = (code: Uint8Array): never => {
-    throw new RpcError(String(code) as 'INTERNAL', 'stock-db-3 says no', { metadata: { 'internal-host': 'stock-db-3' } });
+    throw new RpcError(String(code) as 'INTERNAL', 'stock-db-3 says no', {
+      metadata: { 'internal-host': 'stock-db-3' },
+    });
   };
   server.registerRaw('Stock.get', refuse);
   server.registerMethod({

@@ -75,7 +75,9 @@ describe('a unary handler that outlives its interceptor', () => {
     ['answers', () => EMPTY, false],
   ] as const)
     it(`keeps its place until it ends, if that ${how}`, async () => {
-      const { call, contexts, finish, network } = await start([(next) => (call) => Promise.race([next(call), early()])]);
+      const { call, contexts, finish, network } = await start([
+        (next) => (call) => Promise.race([next(call), early()]),
+      ]);
       for (let i = 0; i < 2; i++) await call().catch(() => undefined);
       await assert.rejects(call(), { code: 'DEADLINE_EXCEEDED' });
       await network.advance(100);
@@ -97,7 +99,8 @@ describe('a unary handler that outlives its interceptor', () => {
   for (const tries of [0, 1])
     it(`does not begin once the call has failed, after ${tries} earlier tries`, async () => {
       const [tried, slow] = [new Deferred<void>(), new Deferred<void>()];
-      const timeout: Interceptor = (next) => (call) => Promise.race([next(call), tried.promise.then(() => Promise.reject(TOO_SLOW))]);
+      const timeout: Interceptor = (next) => (call) =>
+        Promise.race([next(call), tried.promise.then(() => Promise.reject(TOO_SLOW))]);
       const waiting: Interceptor = (next) => async (call) => {
         if (tries > 0) await next(call);
         tried.resolve();
@@ -123,7 +126,9 @@ describe('a streaming handler that outlives its interceptor', () => {
     server.registerMethod({ kind: method.kind, method, handle } as never);
     const read = (): Promise<unknown> => network.run(client.stream(method, EMPTY).next());
     for (let i = 0; i < 2; i++) await read();
-    await assert.rejects(network.run(client.stream(method, EMPTY, { timeoutMs: 15_000 }).next()), { code: 'DEADLINE_EXCEEDED' });
+    await assert.rejects(network.run(client.stream(method, EMPTY, { timeoutMs: 15_000 }).next()), {
+      code: 'DEADLINE_EXCEEDED',
+    });
     assert.match(network.logs.join(), /waiting for the handlers of cancelled calls \(maxCalls\)/);
     finish.resolve(EMPTY);
     await read();
@@ -138,7 +143,8 @@ describe("a handler's signal `closing`", () => {
       signals.push(closing);
       return new Promise((resolve) => network.clock.schedule(Number(String(request)), () => resolve(EMPTY)));
     });
-    const call = (ms: number): Promise<unknown> => client.callRaw('T.wait', Buffer.from(String(ms)), { timeoutMs: 100 }).catch(String);
+    const call = (ms: number): Promise<unknown> =>
+      client.callRaw('T.wait', Buffer.from(String(ms)), { timeoutMs: 100 }).catch(String);
     for (const ms of [0, 150, 5_000]) await network.run(call(ms));
     await network.run(server.close());
     assert.deepEqual(
@@ -163,7 +169,10 @@ async function start(interceptors: readonly Interceptor[]) {
 }
 
 /** Reads the stream of a handler to its end, and returns the code with which its signal has aborted. */
-async function reasonAfter(items: (context: CallContext) => unknown, interceptors: readonly Interceptor[]): Promise<string | undefined> {
+async function reasonAfter(
+  items: (context: CallContext) => unknown,
+  interceptors: readonly Interceptor[],
+): Promise<string | undefined> {
   const network = new TestNetwork();
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
   const method = rawMethod('T.watch', 'serverStreaming');

@@ -64,7 +64,10 @@ describe('the health of a server', () => {
 
   it('is not told to a client that asks with megabytes of JSON, which would block the server while it is parsed', async () => {
     const { rpc, health } = await started();
-    await assert.rejects(rpc.until(health.check('x'.repeat(5_000))), { code: 'INVALID_ARGUMENT', message: /the limit is 4096/ });
+    await assert.rejects(rpc.until(health.check('x'.repeat(5_000))), {
+      code: 'INVALID_ARGUMENT',
+      message: /the limit is 4096/,
+    });
   });
 
   it('is readable by tools without generated code: JSON, or nothing for the whole server', async () => {

@@ -13,7 +13,11 @@ import { FakeRpc } from '../../support/fake-transport.ts';
 import { Mesh } from '../../support/mesh.ts';
 
 const EMPTY = Buffer.alloc(0);
-const TRACE = { traceparent: '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01', tracestate: 'a=1', baggage: 'user=7' };
+const TRACE = {
+  traceparent: '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01',
+  tracestate: 'a=1',
+  baggage: 'user=7',
+};
 
 describe('the options that a handler passes on', () => {
   it('carry the trace of the call and none of its other metadata', async () => {
@@ -22,7 +26,9 @@ describe('the options that a handler passes on', () => {
   });
 
   it('leave room for metadata of its own, however large the trace is', async () => {
-    const options = await optionsOf({ metadata: { ...TRACE, baggage: 'é'.repeat(2_049), tracestate: 'a'.repeat(513) } });
+    const options = await optionsOf({
+      metadata: { ...TRACE, baggage: 'é'.repeat(2_049), tracestate: 'a'.repeat(513) },
+    });
     assert.deepEqual({ ...options.metadata }, { traceparent: TRACE.traceparent });
   });
 
@@ -34,7 +40,10 @@ describe('the options that a handler passes on', () => {
     [undefined, undefined, undefined],
   ] as const) {
     it(`have a priority: ${call} of the call and ${own} of its own make ${expected}`, async () => {
-      const options = await optionsOf(call === undefined ? {} : { priority: call }, own === undefined ? {} : { priority: own });
+      const options = await optionsOf(
+        call === undefined ? {} : { priority: call },
+        own === undefined ? {} : { priority: own },
+      );
       assert.equal(options.priority, expected);
     });
   }
@@ -63,7 +72,10 @@ describe('the options that a handler passes on', () => {
     [0, undefined, Number.POSITIVE_INFINITY],
   ] as const) {
     it(`have the smaller timeout: ${call} ms of the call and ${own} of its own make ${expected}`, async () => {
-      const { timeoutMs = Number.NaN } = await optionsOf({ timeoutMs: call }, own === undefined ? {} : { timeoutMs: own });
+      const { timeoutMs = Number.NaN } = await optionsOf(
+        { timeoutMs: call },
+        own === undefined ? {} : { timeoutMs: own },
+      );
       assert.ok(timeoutMs <= expected && timeoutMs > Math.min(expected, 10_000) - 50, `${timeoutMs}`);
     });
   }
@@ -76,7 +88,9 @@ describe('the options that a handler passes on', () => {
     async function* handle(_: Uint8Array, context: CallContext): AsyncGenerator<Uint8Array> {
       yield await client.callRaw('T.wait', EMPTY, context.callOptions()).catch(({ code }) => Buffer.from(code));
     }
-    server.registerMethod({ kind: 'serverStreaming', method, handle }).registerRaw('T.wait', () => new Promise(() => undefined));
+    server
+      .registerMethod({ kind: 'serverStreaming', method, handle })
+      .registerRaw('T.wait', () => new Promise(() => undefined));
     await network.run(server.listen('server:1'));
     const { value } = await network.run(client.stream(method, EMPTY, { itemTimeoutMs: 1_000 }).next());
     assert.equal(String(value), 'DEADLINE_EXCEEDED');
@@ -182,7 +196,10 @@ async function relayThrough(through: Way, change: Change, request: Uint8Array) {
   await mesh.node('leaf', { tags: { role: 'worker' }, services: [{ name: 'Leaf', methods }] });
   const middle = await mesh.node('middle');
   const interceptors: Interceptor[] = through === 'an intercepted client' ? [(next) => next] : [];
-  const inner = through === 'a pool' ? middle.workers.channel() : new Client('leaf:1', { interceptors, runtime: middle.server.runtime });
+  const inner =
+    through === 'a pool'
+      ? middle.workers.channel()
+      : new Client('leaf:1', { interceptors, runtime: middle.server.runtime });
   middle.server.registerRaw('Middle.relay', async (bytes, context) => {
     const read = async (): Promise<void> => {
       for await (const _ of inner.stream(feed, bytes, change(context.callOptions(), context)));
@@ -213,10 +230,18 @@ describe('a call whose time was up before its request was complete', () => {
       onDrain: () => undefined,
       onEnd: (reason) => assert.fail(reason),
     });
-    const hello = { ...DEFAULT_CALL_SETTINGS, minVersion: VERSIONS.min, maxVersion: VERSIONS.max, features: 0, methods: [] };
+    const hello = {
+      ...DEFAULT_CALL_SETTINGS,
+      minVersion: VERSIONS.min,
+      maxVersion: VERSIONS.max,
+      features: 0,
+      methods: [],
+    };
     lane.write(frame(FrameType.HELLO, 0, (out) => writeHello(hello, out.writer)));
     const head = { method: 0, remainingMs: 100, metadata: NO_METADATA };
-    lane.write(frame(FrameType.REQUEST, 1, (out) => writeRequestHead(head, out.writer) | FrameFlag.DATA | FrameFlag.MORE));
+    lane.write(
+      frame(FrameType.REQUEST, 1, (out) => writeRequestHead(head, out.writer) | FrameFlag.DATA | FrameFlag.MORE),
+    );
     await rpc.settle();
     assert.equal(server.inFlight, 0, 'it counts when it is complete');
     rpc.runtime.deadlines.close();

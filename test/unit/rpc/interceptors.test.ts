@@ -53,8 +53,12 @@ describe('interceptors of a client', () => {
 
   it('see whether the calls that they made themselves were taken', async () => {
     const seen: string[] = [];
-    const note: Interceptor = (next) => (call) => next(call).catch((error) => seen.push(`${call.method.name} ${error.notTaken}`));
-    const both: Interceptor = (next) => async (call) => [await next(call), await next({ ...call, method: rawMethod('T.none') })];
+    const note: Interceptor = (next) => (call) =>
+      next(call).catch((error) => seen.push(`${call.method.name} ${error.notTaken}`));
+    const both: Interceptor = (next) => async (call) => [
+      await next(call),
+      await next({ ...call, method: rawMethod('T.none') }),
+    ];
     const audit: Interceptor = (next) => (call) => next(call).then(() => Promise.reject(refusal));
     const { rpc, client } = await started({}, [both, note, audit]);
     await rpc.until(client.unary(echo, EMPTY));
@@ -72,12 +76,20 @@ describe('interceptors of a client', () => {
       yield* items;
       throw refusal;
     }
-    const { rpc, client } = await started({}, [(next) => async (call) => auditLast((await next(call)) as AsyncIterable<unknown>)]);
-    await assert.rejects(rpc.until(collect(client.stream(feed, Buffer.from('2')))), { message: refusal.message, notTaken: false });
+    const { rpc, client } = await started({}, [
+      (next) => async (call) => auditLast((await next(call)) as AsyncIterable<unknown>),
+    ]);
+    await assert.rejects(rpc.until(collect(client.stream(feed, Buffer.from('2')))), {
+      message: refusal.message,
+      notTaken: false,
+    });
   });
 
   it("give a stream's error to one of several readers, also when the end overtakes it", async () => {
-    const outcomes = [() => Promise.resolve().then(() => Promise.reject(refusal)), async () => ({ done: true, value: undefined })];
+    const outcomes = [
+      () => Promise.resolve().then(() => Promise.reject(refusal)),
+      async () => ({ done: true, value: undefined }),
+    ];
     const items = { [Symbol.asyncIterator]: () => ({ next: () => outcomes.shift()?.() }) };
     const { rpc, client } = await started({}, [() => async () => items]);
     const stream = client.stream(feed, EMPTY);
@@ -92,7 +104,8 @@ describe('interceptors of a client', () => {
 
   it('see a refusal as it is while an outer one makes other calls beside it', async () => {
     const seen: boolean[] = [];
-    const split: Interceptor = (next) => (call) => Promise.all([next({ ...call, method: rawMethod('T.none') }), next(call)]);
+    const split: Interceptor = (next) => (call) =>
+      Promise.all([next({ ...call, method: rawMethod('T.none') }), next(call)]);
     const note: Interceptor = (next) => (call) => next(call).catch((error) => seen.push(error.notTaken));
     const { rpc, client } = await started({}, [split, note, (next) => async (call) => next(await call)]);
     await rpc.until(client.unary(echo, EMPTY));
@@ -103,17 +116,26 @@ describe('interceptors of a client', () => {
     const fallBack: Interceptor = (next) => (call) =>
       next(call).catch((error) => next({ ...call, method: echo }).then(() => Promise.reject(error)));
     const { rpc, client } = await started({}, [fallBack]);
-    await assert.rejects(rpc.until(client.unary(rawMethod('T.none'), EMPTY)), { code: 'UNIMPLEMENTED', notTaken: false });
+    await assert.rejects(rpc.until(client.unary(rawMethod('T.none'), EMPTY)), {
+      code: 'UNIMPLEMENTED',
+      notTaken: false,
+    });
   });
 
   it('pass on that a stream was not taken', async () => {
     const { rpc, client } = await started({}, [(next) => next]);
-    await assert.rejects(rpc.until(client.stream(rawMethod('T.none', 'serverStreaming'), EMPTY).next()), { notTaken: true });
+    await assert.rejects(rpc.until(client.stream(rawMethod('T.none', 'serverStreaming'), EMPTY).next()), {
+      notTaken: true,
+    });
   });
 
   it('change what the server sees and what the caller gets', async () => {
     const change: Interceptor = (next) => async (call) => {
-      const response = await next({ ...call, request: Buffer.from('changed'), metadata: { ...call.metadata, who: 'me' } });
+      const response = await next({
+        ...call,
+        request: Buffer.from('changed'),
+        metadata: { ...call.metadata, who: 'me' },
+      });
       return isStream(response) ? inBrackets(response) : Buffer.from(`${String(response)}!`);
     };
     async function* inBrackets(items: AsyncIterable<unknown>): AsyncGenerator<Buffer> {
@@ -128,7 +150,10 @@ describe('interceptors of a client', () => {
       },
     });
     assert.equal(String(await rpc.until(client.callRaw('T.echo', Buffer.from('as it was')))), 'changed!');
-    assert.equal(await rpc.until(collect(client.stream(feed, EMPTY, { metadata: { own: '1' } }))), '<{"own":"1","who":"me"}>');
+    assert.equal(
+      await rpc.until(collect(client.stream(feed, EMPTY, { metadata: { own: '1' } }))),
+      '<{"own":"1","who":"me"}>',
+    );
   });
 
   it('may answer themselves, refuse, or call several times', async () => {
@@ -154,7 +179,10 @@ describe('interceptors of a client', () => {
       served++;
       return bytes;
     });
-    assert.equal(String(await rpc.until(rpc.client({ interceptors: [thrice] }).callRaw('T.echo', Buffer.from('x')))), 'x');
+    assert.equal(
+      String(await rpc.until(rpc.client({ interceptors: [thrice] }).callRaw('T.echo', Buffer.from('x')))),
+      'x',
+    );
     assert.equal(served, 3);
   });
 
@@ -192,7 +220,9 @@ describe('interceptors of a client', () => {
     const { rpc, server, client } = await started({}, [tracing('one', [])]);
     const aborted = silentFeed(server);
     const controller = new AbortController();
-    const failed = assert.rejects(client.stream(feed, EMPTY, { signal: controller.signal }).next(), { code: 'CANCELLED' });
+    const failed = assert.rejects(client.stream(feed, EMPTY, { signal: controller.signal }).next(), {
+      code: 'CANCELLED',
+    });
     await rpc.settle();
     controller.abort();
     await rpc.until(Promise.all([failed, aborted]));
@@ -209,8 +239,14 @@ describe('interceptors of a client', () => {
   it('must be a list of functions', () => {
     const rpc = new FakeRpc();
     for (const interceptors of [{}, ['log'], [null], [{}]]) {
-      assert.throws(() => rpc.client({ interceptors: interceptors as never }), { code: 'INVALID_ARGUMENT', message: /interceptors/ });
-      assert.throws(() => rpc.server({ interceptors: interceptors as never }), { code: 'INVALID_ARGUMENT', message: /interceptors/ });
+      assert.throws(() => rpc.client({ interceptors: interceptors as never }), {
+        code: 'INVALID_ARGUMENT',
+        message: /interceptors/,
+      });
+      assert.throws(() => rpc.server({ interceptors: interceptors as never }), {
+        code: 'INVALID_ARGUMENT',
+        message: /interceptors/,
+      });
     }
   });
 
@@ -270,7 +306,8 @@ describe('interceptors of a server', () => {
       served++;
       return bytes;
     });
-    for (const [, call] of KINDS) await assert.rejects(rpc.until(call(client)), { code: 'UNAUTHENTICATED', message: 'who are you?' });
+    for (const [, call] of KINDS)
+      await assert.rejects(rpc.until(call(client)), { code: 'UNAUTHENTICATED', message: 'who are you?' });
     assert.deepEqual([served, server.inFlight], [0, 0]);
   });
 
@@ -285,7 +322,11 @@ describe('interceptors of a server', () => {
         return next(call);
       };
       const { rpc, server, client } = await started({ interceptors: [(next) => (call) => next(call), authorize] });
-      server.registerMethod({ kind, method, handle: () => (kind === 'unary' ? EMPTY : [EMPTY]) } as unknown as MethodRegistration);
+      server.registerMethod({
+        kind,
+        method,
+        handle: () => (kind === 'unary' ? EMPTY : [EMPTY]),
+      } as unknown as MethodRegistration);
       const ask = (token: string): Promise<unknown> => {
         const options = { metadata: { token } };
         return kind === 'unary' ? client.unary(plain, EMPTY, options) : client.stream(plain, EMPTY, options).next();

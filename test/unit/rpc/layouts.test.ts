@@ -18,7 +18,15 @@ const SHAPES = ['{id:string,note?:string}', '{id:string}', '{id:number}'];
 function version(shape: number, parts: Partial<Method> = {}): Method {
   const layout: MethodLayout = { request: `{a:#${shape}}`, response: 'string', shapes: SHAPES };
   const fingerprint = `000000000000000${shape + 1}`;
-  return { name: 'Test.m', kind: 'unary', request: bytesCodec, response: bytesCodec, fingerprint, schema: layout, ...parts };
+  return {
+    name: 'Test.m',
+    kind: 'unary',
+    request: bytesCodec,
+    response: bytesCodec,
+    fingerprint,
+    schema: layout,
+    ...parts,
+  };
 }
 
 describe('methods with other fingerprints', () => {
@@ -46,7 +54,10 @@ describe('methods with other fingerprints', () => {
     const message =
       'Test.m has another definition at server:1: request.a.id is string here and number there; generate both sides from one definition';
     for (let i = 0; i < 2; i++) {
-      await assert.rejects(rpc.until(client.unary(version0, Buffer.from('x'))), { code: 'FAILED_PRECONDITION', message });
+      await assert.rejects(rpc.until(client.unary(version0, Buffer.from('x'))), {
+        code: 'FAILED_PRECONDITION',
+        message,
+      });
     }
     assert.equal(asked(), 1);
     assert.equal(handled(), 0);
@@ -61,13 +72,19 @@ describe('methods with other fingerprints', () => {
     assert.equal(String(await rpc.until(client.unary(called, Buffer.from('x')))), 'x');
     assert.equal(String(await rpc.until(client.unary(called, Buffer.from('y')))), 'y');
     const refused = rpc.until(client.unary(version(2, { name: 'Test.late' }), Buffer.from('x')));
-    await assert.rejects(refused, { code: 'FAILED_PRECONDITION', message: /request\.a\.id is number here and string there/u });
+    await assert.rejects(refused, {
+      code: 'FAILED_PRECONDITION',
+      message: /request\.a\.id is number here and string there/u,
+    });
     assert.equal(asked(), 2);
   });
 
   it('of unknown methods are UNIMPLEMENTED', async () => {
     const { rpc, client } = await started(undefined);
-    await assert.rejects(rpc.until(client.unary(version0, Buffer.from('x'))), { code: 'UNIMPLEMENTED', message: /no method Test\.m/u });
+    await assert.rejects(rpc.until(client.unary(version0, Buffer.from('x'))), {
+      code: 'UNIMPLEMENTED',
+      message: /no method Test\.m/u,
+    });
   });
 
   it('are refused without a field when one side has no layout', async () => {
@@ -105,7 +122,10 @@ describe('a call that waits for the comparison', () => {
     rpc.wire.isCut = true;
     silence(rpc);
     const call = client.unary(version0, Buffer.from('x'), { timeoutMs: 50 });
-    const rejected = assert.rejects(call, { code: 'DEADLINE_EXCEEDED', message: /Test\.m was up before its definition was compared/u });
+    const rejected = assert.rejects(call, {
+      code: 'DEADLINE_EXCEEDED',
+      message: /Test\.m was up before its definition was compared/u,
+    });
     await rpc.pass(100);
     await rejected;
   });
@@ -125,7 +145,9 @@ describe('a call that waits for the comparison', () => {
     await rpc.until(client.connect());
     silence(rpc);
     const controller = new AbortController();
-    const rejected = assert.rejects(client.unary(version0, Buffer.from('x'), { signal: controller.signal }), { code: 'CANCELLED' });
+    const rejected = assert.rejects(client.unary(version0, Buffer.from('x'), { signal: controller.signal }), {
+      code: 'CANCELLED',
+    });
     await rpc.settle();
     controller.abort();
     await rpc.settle();

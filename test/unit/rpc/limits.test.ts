@@ -35,7 +35,8 @@ describe('a message above maxMessageBytes', () => {
     return (error) => {
       assert.equal(error.code, 'RESOURCE_EXHAUSTED');
       assert.equal(error.retryable, false, 'sending it again does not help');
-      for (const part of [limit + 1, limit, 'raise maxMessageBytes']) assert.ok(error.message.includes(String(part)), error.message);
+      for (const part of [limit + 1, limit, 'raise maxMessageBytes'])
+        assert.ok(error.message.includes(String(part)), error.message);
       return true;
     };
   }
@@ -57,7 +58,10 @@ describe('calls above maxServerCalls', () => {
     await assert.rejects(rpc.until(client.callRaw('Test.unary', Buffer.alloc(1))), (error: RpcError) => {
       assert.deepEqual([error.code, error.notTaken, error.retryable], ['RESOURCE_EXHAUSTED', true, true]);
       assert.match(error.message, /2 calls in flight, and its limit is 2 \(maxServerCalls\)\. Retry in \d+ ms/);
-      assert.ok(error.retryAfterMs !== undefined && error.retryAfterMs >= 50 && error.retryAfterMs <= 150, String(error.retryAfterMs));
+      assert.ok(
+        error.retryAfterMs !== undefined && error.retryAfterMs >= 50 && error.retryAfterMs <= 150,
+        String(error.retryAfterMs),
+      );
       assert.deepEqual({ ...error.metadata }, {}, 'the hint is not among the metadata of the application');
       return true;
     });
@@ -86,8 +90,12 @@ describe('calls above maxServerCalls', () => {
     const { rpc, client } = await started({ maxServerCalls: 1 });
     const first = client.callRaw('Test.wait', Buffer.alloc(0));
     await rpc.settle();
-    const refused = await rpc.until(Promise.allSettled(Array.from({ length: 5 }, () => client.callRaw('Test.unary', Buffer.alloc(1)))));
-    const hints = refused.map((outcome) => (outcome.status === 'rejected' ? (outcome.reason as RpcError).retryAfterMs : undefined));
+    const refused = await rpc.until(
+      Promise.allSettled(Array.from({ length: 5 }, () => client.callRaw('Test.unary', Buffer.alloc(1)))),
+    );
+    const hints = refused.map((outcome) =>
+      outcome.status === 'rejected' ? (outcome.reason as RpcError).retryAfterMs : undefined,
+    );
     assert.ok(
       hints.every((hint) => hint !== undefined && hint >= 100 && hint <= 300),
       String(hints),
@@ -143,7 +151,11 @@ describe('connections above maxConnections', () => {
   it('keep a call waiting until its deadline, whose error names the limit', async () => {
     const { rpc } = await started({ maxConnections: 1 });
     const call = rpc.client().callRaw('T.any', new Uint8Array(), { timeoutMs: 500 });
-    const failed = assert.rejects(call, { code: 'DEADLINE_EXCEEDED', notTaken: true, message: /the limit is 1 \(maxConnections\)/ });
+    const failed = assert.rejects(call, {
+      code: 'DEADLINE_EXCEEDED',
+      notTaken: true,
+      message: /the limit is 1 \(maxConnections\)/,
+    });
     await rpc.settle();
     rpc.wire.clock.advance(500);
     await rpc.until(failed);
@@ -155,7 +167,10 @@ describe('connections from one address', () => {
     const { rpc } = await started({ maxConnections: 4 });
     const second = rpc.client();
     await rpc.until(second.connect());
-    const refused = { code: 'RESOURCE_EXHAUSTED', message: /the limit is 2 from one address \(maxConnectionsPerAddress\)/ };
+    const refused = {
+      code: 'RESOURCE_EXHAUSTED',
+      message: /the limit is 2 from one address \(maxConnectionsPerAddress\)/,
+    };
     for (let i = 0; i < 3; i++) await assert.rejects(rpc.until(rpc.client().connect()), refused);
     const lines = (): readonly string[] => rpc.logged.filter((line) => line.includes('a connection was refused'));
     assert.equal(lines().length, 1);
@@ -176,7 +191,8 @@ describe('calls that wait for a connection above maxWaitingCalls', () => {
     await assert.rejects(rpc.until(client.callRaw('Test.unary', Buffer.alloc(1))), {
       code: 'RESOURCE_EXHAUSTED',
       notTaken: true,
-      message: /2 calls wait for a connection to server:1 already, which is the limit \(maxWaitingCalls\): nothing answers/,
+      message:
+        /2 calls wait for a connection to server:1 already, which is the limit \(maxWaitingCalls\): nothing answers/,
     });
     const stream = client.stream(rawMethod('Test.serverStreaming', 'serverStreaming'), Buffer.alloc(1));
     await assert.rejects(rpc.until(stream.next()), { code: 'RESOURCE_EXHAUSTED' });
@@ -189,7 +205,9 @@ describe('calls that wait for a connection above maxWaitingCalls', () => {
   it('make no room that stays taken: a call that gives up leaves its place', async () => {
     const rpc = new FakeRpc();
     const client = rpc.client({ tuning: { maxWaitingCalls: 1 } });
-    const gone = assert.rejects(client.callRaw('Test.unary', Buffer.alloc(1), { timeoutMs: 50 }), { code: 'DEADLINE_EXCEEDED' });
+    const gone = assert.rejects(client.callRaw('Test.unary', Buffer.alloc(1), { timeoutMs: 50 }), {
+      code: 'DEADLINE_EXCEEDED',
+    });
     await rpc.pass(100);
     await gone;
     const next = client.callRaw('Test.unary', Buffer.alloc(1));

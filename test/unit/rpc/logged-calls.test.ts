@@ -32,7 +32,10 @@ describe('the log at level debug', () => {
       'a connection has ended address=server:1 reason="the client was closed"',
     ]);
     assert.match(there.lines[0] ?? '', /^a client has connected address=client:/);
-    assert.match(there.lines[1] ?? '', new RegExp(`^call served method=Test.echo from=client:\\d+ ms=0 code=OK ${trace}$`));
+    assert.match(
+      there.lines[1] ?? '',
+      new RegExp(`^call served method=Test.echo from=client:\\d+ ms=0 code=OK ${trace}$`),
+    );
     assert.match(there.lines[2] ?? '', /^a client has disconnected address=client:/);
     assert.equal(there.lines.length, 3);
   });
@@ -49,7 +52,10 @@ describe('the log at level debug', () => {
     await assert.rejects(network.run(client.callWorker('W.who', EMPTY, 'role=worker', { timeoutMs: 500 })));
     const calls = lines.filter((line) => line.startsWith('call ended'));
     assert.match(calls[0] ?? '', /^call ended method=W.who workers="any tags" worker=w0 attempts=1 ms=[\d.]+ code=OK$/);
-    assert.match(calls[1] ?? '', /^call ended method=W.who workers="role=worker" worker=w0 attempts=1 ms=[\d.]+ code=UNAVAILABLE$/);
+    assert.match(
+      calls[1] ?? '',
+      /^call ended method=W.who workers="role=worker" worker=w0 attempts=1 ms=[\d.]+ code=UNAVAILABLE$/,
+    );
     assert.equal(calls.length, 2);
   });
 });

@@ -33,7 +33,8 @@ describe('a stream of Node.js that a handler returns', () => {
   }
 
   it('is destroyed if an interceptor drops it', async () => {
-    const dropping: Interceptor = (next) => (call) => next(call).then(() => Promise.reject(new RpcError('ABORTED', 'no')));
+    const dropping: Interceptor = (next) => (call) =>
+      next(call).then(() => Promise.reject(new RpcError('ABORTED', 'no')));
     const { network, client, opened } = await started([dropping]);
     await assert.rejects(network.run(client.stream(download, EMPTY).next()), { code: 'ABORTED' });
     assert.equal(opened[0]?.destroyed, true);
@@ -90,7 +91,9 @@ describe('what a handler returns', () => {
   });
 });
 
-async function started(interceptors: readonly Interceptor[]): Promise<{ network: TestNetwork; client: Client; opened: PassThrough[] }> {
+async function started(
+  interceptors: readonly Interceptor[],
+): Promise<{ network: TestNetwork; client: Client; opened: PassThrough[] }> {
   const network = new TestNetwork({ latencyMs: 1 });
   const opened: PassThrough[] = [];
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });

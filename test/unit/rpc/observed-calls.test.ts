@@ -16,7 +16,9 @@ const count: MethodDescriptor<Uint8Array, Uint8Array> = rawMethod('Test.count', 
 describe('calls that are counted', () => {
   it('have the same numbers at both sides, failed ones by code', async () => {
     const { network, client, server, clientHost } = await started();
-    const calls = Array.from({ length: 1_000 }, (_, i) => client.callRaw('Test.end', Buffer.from(FAILURES[i] ?? 'OK')).catch(() => EMPTY));
+    const calls = Array.from({ length: 1_000 }, (_, i) =>
+      client.callRaw('Test.end', Buffer.from(FAILURES[i] ?? 'OK')).catch(() => EMPTY),
+    );
     await network.run(Promise.all(calls));
     const expected = { 'Test.end': { OK: 993, NOT_FOUND: 4, ABORTED: 2, UNAVAILABLE: 1 } };
     assert.deepEqual(countsOf(server.meter), expected);
@@ -29,7 +31,10 @@ describe('calls that are counted', () => {
     await network.run(readAll(client.stream(count, Buffer.from('3'))));
     for (const method of ['Test.sleep', 'Test.count']) {
       const sumMs = server.meter.to().of(method).outcomes().get('OK')?.sumMs ?? 0;
-      assert.ok(method === 'Test.sleep' ? sumMs >= 100 && sumMs < 105 : sumMs >= 30 && sumMs < 35, `${method} ${sumMs}`);
+      assert.ok(
+        method === 'Test.sleep' ? sumMs >= 100 && sumMs < 105 : sumMs >= 30 && sumMs < 35,
+        `${method} ${sumMs}`,
+      );
     }
     // The first call has waited for its connection.
     const [sleep] = clientHost.meter.entries();
@@ -38,7 +43,9 @@ describe('calls that are counted', () => {
 
   it('end with what their caller sees: deadlines, streams that are left, servers that cannot be reached', async () => {
     const { network, client, server, clientHost } = await started();
-    await assert.rejects(network.run(client.callRaw('Test.sleep', Buffer.from('900'), { timeoutMs: 50 })), { code: 'DEADLINE_EXCEEDED' });
+    await assert.rejects(network.run(client.callRaw('Test.sleep', Buffer.from('900'), { timeoutMs: 50 })), {
+      code: 'DEADLINE_EXCEEDED',
+    });
     const stream = client.stream(count, Buffer.from('9'));
     await network.run(stream.next());
     await network.run(stream.return?.() as Promise<unknown>);
@@ -129,7 +136,11 @@ const FAILURES = ['NOT_FOUND', 'ABORTED', 'NOT_FOUND', 'UNAVAILABLE', 'NOT_FOUND
 
 type Options<T> = { readonly [K in keyof T]?: T[K] | undefined };
 
-async function started(serverOptions: Options<ServerOptions> = {}, clientOptions: Options<ClientOptions> = {}, latencyMs = 0) {
+async function started(
+  serverOptions: Options<ServerOptions> = {},
+  clientOptions: Options<ClientOptions> = {},
+  latencyMs = 0,
+) {
   const network = new TestNetwork({ latencyMs });
   const [serverHost, clientHost] = [network.host('server'), network.host('client')];
   const server = newServer({ metrics: true, runtime: serverHost, ...serverOptions } as Partial<ServerOptions>);
@@ -145,7 +156,8 @@ function newServer(options: Partial<ServerOptions>): Server {
     if (code === 'OK') return EMPTY;
     throw new RpcError(code as RpcError['code'], 'as it was asked');
   });
-  const afterVirtual = (ms: number, { clock }: CallContext): Promise<void> => new Promise((resolve) => clock?.schedule(ms, resolve));
+  const afterVirtual = (ms: number, { clock }: CallContext): Promise<void> =>
+    new Promise((resolve) => clock?.schedule(ms, resolve));
   server.registerRaw('Test.sleep', async (bytes, context) => {
     await afterVirtual(Number(String(bytes)), context);
     return EMPTY;
@@ -168,7 +180,8 @@ function countsOf(meter: CallMeter, host?: string): Record<string, Record<string
   const counts: Record<string, Record<string, number>> = {};
   for (const { destination, method, meter: calls } of meter.entries()) {
     if (host !== undefined && host !== destination) continue;
-    for (const [status, durations] of calls.outcomes()) counts[method] = { ...counts[method], [status]: durations.count };
+    for (const [status, durations] of calls.outcomes())
+      counts[method] = { ...counts[method], [status]: durations.count };
   }
   return counts;
 }

@@ -136,7 +136,13 @@ describe('the pace of items', () => {
       pace.noteEnd();
       return isSlow;
     };
-    const verdicts = [firstOfStream(100), firstOfStream(100), firstOfStream(100, 5), firstOfStream(3), firstOfStream(3, 5)];
+    const verdicts = [
+      firstOfStream(100),
+      firstOfStream(100),
+      firstOfStream(100, 5),
+      firstOfStream(3),
+      firstOfStream(3, 5),
+    ];
     assert.deepEqual([...verdicts, firstOfStream(3), firstOfStream(3)], [true, false, true, false, true, true, false]);
   });
 

@@ -72,10 +72,15 @@ describe('a server that is read-only', () => {
     const unused = (): never => {
       throw new Error('not called');
     };
-    server.register(computeService({ processTask: unused, upload: unused, chat: unused, ping: unused, watch: async function* () {} }));
+    server.register(
+      computeService({ processTask: unused, upload: unused, chat: unused, ping: unused, watch: async function* () {} }),
+    );
     server.setReadOnly('it is being tested');
     const request = { taskId: 't', data: new Uint8Array(1) };
-    await assert.rejects(network.run(client.unary(computeMethods.processTask, request)), isRefusal('ComputeService.processTask'));
+    await assert.rejects(
+      network.run(client.unary(computeMethods.processTask, request)),
+      isRefusal('ComputeService.processTask'),
+    );
     const watched = client.stream(computeMethods.watch, { topic: 't', since: undefined });
     assert.equal((await network.run(watched.next())).done, true);
   });
@@ -102,7 +107,8 @@ it('the reason of a refusal is not taken for a typed error of the service', asyn
   };
   const method = { ...rawMethod('Test.unary'), error: reason };
   const { network, client, server } = await started();
-  const caught = async (): Promise<unknown> => network.run(client.unary(method, Buffer.from('2')).catch((error: unknown) => error));
+  const caught = async (): Promise<unknown> =>
+    network.run(client.unary(method, Buffer.from('2')).catch((error: unknown) => error));
   server.registerMethod({
     kind: 'unary',
     method,
@@ -128,8 +134,13 @@ function isRefusal(method: string): (error: RpcError) => boolean {
     assert.deepEqual([error.code, error.notTaken, error.retryable], ['UNAVAILABLE', true, true]);
     assert.deepEqual(error.details, { reason: 'readOnly' });
     assert.deepEqual({ ...error.metadata }, {}, 'the reason is not among the metadata of the application');
-    assert.ok(error.message.startsWith(`This server is read-only and ${method} is not marked safe: it is being tested.`));
-    assert.ok(error.retryAfterMs !== undefined && error.retryAfterMs >= 500 && error.retryAfterMs <= 1500, String(error.retryAfterMs));
+    assert.ok(
+      error.message.startsWith(`This server is read-only and ${method} is not marked safe: it is being tested.`),
+    );
+    assert.ok(
+      error.retryAfterMs !== undefined && error.retryAfterMs >= 500 && error.retryAfterMs <= 1500,
+      String(error.retryAfterMs),
+    );
     return true;
   };
 }

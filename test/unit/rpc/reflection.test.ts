@@ -62,7 +62,8 @@ describe('a server with reflection', () => {
     const server = rpc.server({ reflection: true });
     await server.listen('server:1');
     const reflection = new ReflectionClient(rpc.client());
-    const safety = async (): Promise<unknown> => (await rpc.until(reflection.services())).map(({ methods }) => methods[0]?.safe);
+    const safety = async (): Promise<unknown> =>
+      (await rpc.until(reflection.services())).map(({ methods }) => methods[0]?.safe);
     assert.deepEqual(await safety(), []);
 
     let reads = 0;
@@ -165,7 +166,10 @@ describe('an answer that is no list of services', () => {
       server.registerRaw('rpcnet.reflection.services', () => Buffer.from(answer));
       await server.listen('server:1');
       const reading = new ReflectionClient(rpc.client()).services();
-      await assert.rejects(rpc.until(reading), { code: 'INTERNAL', message: /malformed response to rpcnet\.reflection\.services/ });
+      await assert.rejects(rpc.until(reading), {
+        code: 'INTERNAL',
+        message: /malformed response to rpcnet\.reflection\.services/,
+      });
     });
   }
 });

@@ -106,7 +106,10 @@ describe('metadata of an answer', () => {
       client.callRaw('T.unary', EMPTY, { onResponseMetadata }).catch((thrown: unknown) => thrown),
     )) as RpcError;
     assert.deepEqual({ ...error.metadata }, { a: 'call', b: 'error', raw: new Uint8Array([9]) });
-    assert.deepEqual([error.code, error.message, error.retryAfterMs, String(error.details)], ['NOT_FOUND', 'gone', 7, 'd']);
+    assert.deepEqual(
+      [error.code, error.message, error.retryAfterMs, String(error.details)],
+      ['NOT_FOUND', 'gone', 7, 'd'],
+    );
     assert.deepEqual(heard, []);
   });
 
@@ -198,7 +201,10 @@ describe('metadata of a request', () => {
   });
 
   it('of 15 KiB fits a frame when both sides allow it, and no side can allow more', async () => {
-    const { rpc, client } = await started({ tuning: { maxMetadataBytes: 15_360 } }, { tuning: { maxMetadataBytes: 15_360 } });
+    const { rpc, client } = await started(
+      { tuning: { maxMetadataBytes: 15_360 } },
+      { tuning: { maxMetadataBytes: 15_360 } },
+    );
     const options = { metadata: { big: 'x'.repeat(15_000) } };
     const message = Buffer.alloc(40_000, 3);
     assert.ok(message.equals(await rpc.until(client.callRaw('T.echo', message, options))));

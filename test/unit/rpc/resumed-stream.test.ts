@@ -48,7 +48,11 @@ describe('a resumed stream', () => {
       timeouts.push(timeoutMs);
       throw new RpcError('UNAVAILABLE', 'The connection was lost');
     };
-    const call = { method: rawMethod('T.feed', 'serverStreaming'), request: Buffer.alloc(0), options: { timeoutMs: 50 } };
+    const call = {
+      method: rawMethod('T.feed', 'serverStreaming'),
+      request: Buffer.alloc(0),
+      options: { timeoutMs: 50 },
+    };
     const items = resumedStream(stream as Channel['stream'], call, { clock: network.clock, random: seededRandom(1) });
     await assert.rejects(network.run(items.next()));
     assert.deepEqual(timeouts, [50, 1]);
@@ -65,7 +69,9 @@ describe('a resumed stream', () => {
     server.registerMethod({ kind: 'serverStreaming', method, handle });
     await network.advance(2_000);
     const registry = new WorkerRegistry(cluster);
-    const items = new ClusterClient(registry).channel().stream(method, Buffer.alloc(0), { resume: (request) => request });
+    const items = new ClusterClient(registry)
+      .channel()
+      .stream(method, Buffer.alloc(0), { resume: (request) => request });
     const next = items.next();
     await network.advance(100);
     assert.equal(registry.workers()[0]?.callsInFlight, 1);

@@ -43,7 +43,9 @@ describe('one signal for every call of a program', () => {
     const server = rpc.server();
     const client = rpc.client();
     server.registerRaw('T.wait', () => new Promise(() => undefined));
-    server.registerRaw('T.proxy', (bytes, context) => client.callRaw('T.wait', bytes, context.callOptions({ signal: shutdown.signal })));
+    server.registerRaw('T.proxy', (bytes, context) =>
+      client.callRaw('T.wait', bytes, context.callOptions({ signal: shutdown.signal })),
+    );
     await server.listen('server:1');
     const call = assert.rejects(client.callRaw('T.proxy', Buffer.alloc(0)), { code: 'INTERNAL' });
     await rpc.settle();

@@ -18,7 +18,10 @@ describe('a stream with an item timeout', () => {
     const stream = client.stream(feed, EMPTY, TIMEOUT);
     items.push('a');
     assert.equal(String((await rpc.until(stream.next())).value), 'a');
-    const failed = assert.rejects(stream.next(), { code: 'DEADLINE_EXCEEDED', message: /T\.feed on server:1 sent no item for 500 ms/ });
+    const failed = assert.rejects(stream.next(), {
+      code: 'DEADLINE_EXCEEDED',
+      message: /T\.feed on server:1 sent no item for 500 ms/,
+    });
     await rpc.pass(490);
     assert.equal(server.inFlight, 1);
     await rpc.pass(20);
@@ -116,7 +119,9 @@ describe('a stream that its server did not take', () => {
     it(`fails when ${what} before there is a successor`, async () => {
       const { rpc, server, client } = await started();
       const controller = new AbortController();
-      const { next } = await untaken(rpc, server, () => client.stream(feed, EMPTY, { ...options, signal: controller.signal }));
+      const { next } = await untaken(rpc, server, () =>
+        client.stream(feed, EMPTY, { ...options, signal: controller.signal }),
+      );
       const failed = assert.rejects(next, { code: abort ? 'CANCELLED' : 'DEADLINE_EXCEEDED' });
       if (abort) controller.abort();
       await rpc.pass(1_000);
@@ -204,8 +209,16 @@ async function started(): Promise<Parts> {
   const server = rpc.server();
   const items = new Items();
   server.registerRaw('T.echo', (bytes) => bytes);
-  server.registerMethod({ kind: 'serverStreaming', method: feed, handle: (_: Uint8Array, context) => items.stream(context) });
-  server.registerMethod({ kind: 'bidirectional', method: chat, handle: (_: AsyncIterable<Uint8Array>, context) => items.stream(context) });
+  server.registerMethod({
+    kind: 'serverStreaming',
+    method: feed,
+    handle: (_: Uint8Array, context) => items.stream(context),
+  });
+  server.registerMethod({
+    kind: 'bidirectional',
+    method: chat,
+    handle: (_: AsyncIterable<Uint8Array>, context) => items.stream(context),
+  });
   await server.listen('server:1');
   const client = rpc.client();
   // Both sides watch over the connection from its first call on.

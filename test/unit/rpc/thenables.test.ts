@@ -28,7 +28,9 @@ const BAD = 90;
 async function outcomes(handleBad: () => unknown): Promise<string[]> {
   const network = new TestNetwork();
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server') });
-  server.registerRaw('T.query', (request) => (request[0] === BAD ? (handleBad() as Uint8Array) : Promise.resolve(request)));
+  server.registerRaw('T.query', (request) =>
+    request[0] === BAD ? (handleBad() as Uint8Array) : Promise.resolve(request),
+  );
   await network.run(server.listen('server:1'));
   const client = new Client('server:1', { runtime: network.host('client') });
   const calls = Array.from({ length: 100 }, (_, index) =>

@@ -7,8 +7,12 @@ import { garbageCollector } from '../../support/collect-garbage.ts';
 describe('a log of what clients do wrong', () => {
   it('does not keep the huge texts that its keys were cut from', () => {
     const log = (): void => undefined;
-    const repeated = new ThrottledLog({ clock: new FakeClock(), logger: { debug: log, info: log, warn: log, error: log } });
-    const note = (text: string): void => repeated.note('error', 'a handler failed', { key: text.slice(0, 200), fields: () => ({}) });
+    const repeated = new ThrottledLog({
+      clock: new FakeClock(),
+      logger: { debug: log, info: log, warn: log, error: log },
+    });
+    const note = (text: string): void =>
+      repeated.note('error', 'a handler failed', { key: text.slice(0, 200), fields: () => ({}) });
     const collect = garbageCollector();
     collect();
     const before = process.memoryUsage().heapUsed;

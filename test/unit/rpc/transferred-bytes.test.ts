@@ -65,7 +65,8 @@ describe('received bytes that the application transfers', () => {
     Buffer.poolSize = 65_536;
     const { network, server, client } = await start();
     server.registerRaw('T.take', (bytes) => Buffer.from(`${transfer(bytes)?.length} ${bytes.length}`));
-    for (const size of [30_000, 17_000]) assert.equal(String(await network.run(client.callRaw('T.take', Buffer.alloc(size)))), `${size} 0`);
+    for (const size of [30_000, 17_000])
+      assert.equal(String(await network.run(client.callRaw('T.take', Buffer.alloc(size)))), `${size} 0`);
   });
 
   it('share no memory with a small item when they are large and wait behind it', () => {
@@ -132,8 +133,12 @@ describe('bytes that were transferred before they are sent', () => {
 
   it('are empty in metadata and details, and do not hide the error', async () => {
     const { network, server, client } = await start();
-    server.registerRaw('T.fail', () => Promise.reject(new RpcError('ABORTED', 'no', { details: gone, metadata: { gone } })));
-    await assert.rejects(network.run(client.callRaw('T.fail', Buffer.alloc(0), { metadata: { gone } })), { code: 'ABORTED' });
+    server.registerRaw('T.fail', () =>
+      Promise.reject(new RpcError('ABORTED', 'no', { details: gone, metadata: { gone } })),
+    );
+    await assert.rejects(network.run(client.callRaw('T.fail', Buffer.alloc(0), { metadata: { gone } })), {
+      code: 'ABORTED',
+    });
   });
 });
 
@@ -151,5 +156,9 @@ async function start(interceptors: readonly Interceptor[] = []) {
   const network = new TestNetwork();
   const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), interceptors });
   await network.run(server.listen('server:1'));
-  return { network, server, client: await network.run(Client.connect('server:1', { runtime: network.host('client') })) };
+  return {
+    network,
+    server,
+    client: await network.run(Client.connect('server:1', { runtime: network.host('client') })),
+  };
 }

@@ -25,7 +25,9 @@ describe('a server that takes no call', () => {
         lane.write(answer(callId));
       });
       const client = rpc.client();
-      const failed = assert.rejects(client.callRaw('T.echo', Buffer.alloc(0), { timeoutMs: 10_000 }), { code: 'DEADLINE_EXCEEDED' });
+      const failed = assert.rejects(client.callRaw('T.echo', Buffer.alloc(0), { timeoutMs: 10_000 }), {
+        code: 'DEADLINE_EXCEEDED',
+      });
       await rpc.pass(10_100);
       await failed;
       assert.ok(requests > 4 && requests < 20, `${requests} requests in 10 s`);
@@ -41,7 +43,9 @@ describe('a server that goes away again and again', () => {
       requests++;
       for (const last of [callId, 0]) lane.write(frameOf([FrameType.GOAWAY, 0, 0], Buffer.from([last, 0, 0, 0, 0])));
     });
-    const failed = assert.rejects(rpc.client().callRaw('T.echo', Buffer.alloc(0), { timeoutMs: 1_000 }), { code: 'DEADLINE_EXCEEDED' });
+    const failed = assert.rejects(rpc.client().callRaw('T.echo', Buffer.alloc(0), { timeoutMs: 1_000 }), {
+      code: 'DEADLINE_EXCEEDED',
+    });
     await rpc.pass(1_100);
     await failed;
     assert.equal(requests, 1);
@@ -64,7 +68,10 @@ describe('a server that disconnects whenever it is asked for a layout', () => {
 });
 
 /** Starts a server that answers HELLO and passes each request to `onRequest`. */
-async function serve(rpc: FakeRpc, onRequest: (callId: number, lane: Lane, connection: Connection) => void): Promise<void> {
+async function serve(
+  rpc: FakeRpc,
+  onRequest: (callId: number, lane: Lane, connection: Connection) => void,
+): Promise<void> {
   const onConnection = (connection: Connection): void =>
     connection.setHandler({
       onClose: () => undefined,
@@ -73,7 +80,11 @@ async function serve(rpc: FakeRpc, onRequest: (callId: number, lane: Lane, conne
           if (type === FrameType.HELLO) lane.write(helloFrame());
           if (type === FrameType.REQUEST) onRequest(callId, lane, connection);
         });
-        lane.setHandler({ onData: (bytes) => void decoder.push(Buffer.from(bytes)), onDrain: () => undefined, onEnd: () => undefined });
+        lane.setHandler({
+          onData: (bytes) => void decoder.push(Buffer.from(bytes)),
+          onDrain: () => undefined,
+          onEnd: () => undefined,
+        });
       },
     });
   await rpc.transport.listen({ address: 'server:1', alpn: ALPN, onConnection });

@@ -65,7 +65,9 @@ async function direct(interceptors: Interceptor[] = []) {
 async function pool() {
   const network = new TestNetwork();
   const runs: string[] = [];
-  const node = await network.run(joinCluster({ nodeId: 'caller', listen: 'caller:4001', runtime: network.host('caller') }));
+  const node = await network.run(
+    joinCluster({ nodeId: 'caller', listen: 'caller:4001', runtime: network.host('caller') }),
+  );
   for (const nodeId of ['one', 'two']) {
     const crashing = services(runs, (run) => (run === 1 ? new Promise(() => network.crash(nodeId)) : undefined));
     const options = { nodeId, seeds: ['caller:4001'], tags: { role: 'worker' }, services: crashing };
@@ -88,7 +90,10 @@ describe('a stream beside other parameters', () => {
 
   it('starts no handler without valid parameters', async () => {
     const { network, client, caller, runs } = await direct();
-    await assert.rejects(network.run(caller.store({ format: 'too long' }, film())), { code: 'INVALID_ARGUMENT', message: /format/u });
+    await assert.rejects(network.run(caller.store({ format: 'too long' }, film())), {
+      code: 'INVALID_ARGUMENT',
+      message: /format/u,
+    });
     for (const method of [files.methods.convert, mediaMethods.convert] as (typeof mediaMethods.convert)[])
       for (const messages of [[], [{ $item: bytes('a') }]])
         await assert.rejects(network.run(all(client.stream(method, messages))), { code: 'INVALID_ARGUMENT' });
@@ -172,7 +177,8 @@ describe('an upload whose worker crashes', () => {
     'it is not idempotent, whatever resumeFrom says': (caller) =>
       all(caller.convert({}, film, { idempotent: false, resumeFrom: (request) => request })),
     'its stream can be read only once': (caller) => caller.store({}, film()),
-    'resumeFrom returns the stream that was read': (caller) => all(caller.convert({}, film(), { resumeFrom: (request) => request })),
+    'resumeFrom returns the stream that was read': (caller) =>
+      all(caller.convert({}, film(), { resumeFrom: (request) => request })),
   };
   for (const [why, call] of Object.entries(once)) {
     it(`runs once if ${why}`, async () => {
@@ -185,7 +191,10 @@ describe('an upload whose worker crashes', () => {
   it('fails if its function returns the same stream again', async () => {
     const { network, caller } = await pool();
     const same = film();
-    await assert.rejects(network.run(caller.store({}, () => same)), { code: 'INVALID_ARGUMENT', message: /same stream twice/u });
+    await assert.rejects(network.run(caller.store({}, () => same)), {
+      code: 'INVALID_ARGUMENT',
+      message: /same stream twice/u,
+    });
   });
 });
 
@@ -206,7 +215,8 @@ describe('an upload whose client loses its connection', () => {
           network.crash('server');
           crashed.resolve();
         };
-        for (const service of services(runs, (run) => (run === 1 ? new Promise(crash) : undefined))) server.register(service);
+        for (const service of services(runs, (run) => (run === 1 ? new Promise(crash) : undefined)))
+          server.register(service);
         return network.run(server.listen('server:4000'));
       };
       await listen();
@@ -252,7 +262,8 @@ describe('a stream of requests that no server took', () => {
 
   it('stays open for an interceptor that tries again, and is refused by a later call', async () => {
     const { network, client, caller } = await direct();
-    const retry: Interceptor = (next) => (call) => next({ ...call, options: { timeoutMs: -1 } }).catch(() => next(call));
+    const retry: Interceptor = (next) => (call) =>
+      next({ ...call, options: { timeoutMs: -1 } }).catch(() => next(call));
     assert.equal(await network.run(files.client(intercept(client, [retry])).store({}, film())), 'film.mp3');
     const closed = film();
     await assert.rejects(caller.store({}, closed, { timeoutMs: -1 }));

@@ -11,7 +11,10 @@ describe('one view', () => {
   });
 
   for (const { what, change } of [
-    { what: 'a node has new tags', change: (simulation: ClusterSimulation) => simulation.node('node-3').setTags({ a: '1' }) },
+    {
+      what: 'a node has new tags',
+      change: (simulation: ClusterSimulation) => simulation.node('node-3').setTags({ a: '1' }),
+    },
     { what: 'a node crashed', change: (simulation: ClusterSimulation) => simulation.crash('node-3') },
     { what: 'a node was added', change: (simulation: ClusterSimulation) => void simulation.addNode('node-7') },
     { what: 'a node restarted', change: (simulation: ClusterSimulation) => void simulation.restart('node-3') },

@@ -19,7 +19,10 @@ test('a rule disturbs the links that it names and no other', () => {
   rule.remove();
   assert.deepEqual(network.carryDatagram('a', 'b'), [1]);
   const { sent, duplicated, reordered, delayed, lost } = network.counters;
-  assert.deepEqual({ sent, duplicated, reordered, delayed, lost }, { sent: 5, duplicated: 1, reordered: 2, delayed: 3, lost: 0 });
+  assert.deepEqual(
+    { sent, duplicated, reordered, delayed, lost },
+    { sent: 5, duplicated: 1, reordered: 2, delayed: 3, lost: 0 },
+  );
 });
 
 test('a rule for datagrams leaves calls alone', () => {
@@ -37,7 +40,10 @@ test('a split cuts nodes without a common group: bridges reach both sides, and a
   ]);
   const isOpen = (from: string, to: string): boolean => network.carryDatagram(from, to).length > 0;
   assert.deepEqual([isOpen('a', 'b'), isOpen('b', 'a')], [false, false]);
-  assert.deepEqual([isOpen('a', 'bridge'), isOpen('bridge', 'b'), isOpen('other', 'a'), isOpen('b', 'other')], [true, true, true, true]);
+  assert.deepEqual(
+    [isOpen('a', 'bridge'), isOpen('bridge', 'b'), isOpen('other', 'a'), isOpen('b', 'other')],
+    [true, true, true, true],
+  );
   assert.equal(network.counters.cut, 2);
   split.remove();
   assert.ok(isOpen('a', 'b'));

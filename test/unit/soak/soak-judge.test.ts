@@ -77,5 +77,8 @@ describe('the slope of a line', () => {
 function grow(judge: SoakJudge, minutes: number, bytesPerMinute: number): void {
   const server = { used: 20e6, rss: 100e6 };
   for (let minute = 0; minute <= minutes; minute += 0.25)
-    judge.hear({ kind: 'memory', client: { used: 20e6 + minute * bytesPerMinute, rss: 100e6 }, server, calls: 100 }, minute);
+    judge.hear(
+      { kind: 'memory', client: { used: 20e6 + minute * bytesPerMinute, rss: 100e6 }, server, calls: 100 },
+      minute,
+    );
 }

@@ -42,7 +42,9 @@ describe('fake clock', () => {
           });
         });
         clock.advance(20);
-        const expected = delays.map((delay, index) => ({ delay, index })).sort((a, b) => a.delay - b.delay || a.index - b.index);
+        const expected = delays
+          .map((delay, index) => ({ delay, index }))
+          .sort((a, b) => a.delay - b.delay || a.index - b.index);
         assert.deepEqual(ran, expected);
       }),
     );

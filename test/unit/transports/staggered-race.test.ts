@@ -64,7 +64,8 @@ describe('a staggered race', () => {
       { ...options, maxAtOnce: 4 },
     );
     for (let i = 0; i < 3; i++) mock.timers.tick(101);
-    const states = (): string => all.map(({ state }) => (state.isAborted ? 'aborted' : state.isStarted ? 'runs' : 'waits')).join(' ');
+    const states = (): string =>
+      all.map(({ state }) => (state.isAborted ? 'aborted' : state.isStarted ? 'runs' : 'waits')).join(' ');
     assert.equal(states(), 'runs runs runs runs waits waits');
     for (let i = 0; i < 2; i++) mock.timers.tick(101);
     assert.equal(states(), 'aborted aborted runs runs runs runs');
@@ -75,7 +76,10 @@ describe('a staggered race', () => {
 
   it('ends at an error that is final', async () => {
     const [first, second] = attempts(2) as [Started, Started];
-    const race = raceStaggered([first.run, second.run], { ...options, isFinal: (error) => error.code === 'UNAUTHENTICATED' });
+    const race = raceStaggered([first.run, second.run], {
+      ...options,
+      isFinal: (error) => error.code === 'UNAUTHENTICATED',
+    });
     first.state.outcome.reject(new RpcError('UNAUTHENTICATED', 'refused'));
     await assert.rejects(race, { code: 'UNAUTHENTICATED' });
     assert.equal(second.state.isStarted, false);

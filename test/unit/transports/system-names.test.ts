@@ -42,13 +42,19 @@ describe('the names of the system', () => {
 
   for (const code of ['ENOTFOUND', 'ENODATA']) {
     it(`that do not exist (${code}) are told from name servers that fail`, async () => {
-      const names = systemNames({ lookup: () => Promise.reject(failure(code)), resolveSrv: () => Promise.reject(failure(code)) });
+      const names = systemNames({
+        lookup: () => Promise.reject(failure(code)),
+        resolveSrv: () => Promise.reject(failure(code)),
+      });
       const notThere = { code: 'UNAVAILABLE', notTaken: true };
       await assert.rejects(names.addresses('a.example'), {
         ...notThere,
         message: new RegExp(`a.example has no address \\(${code}\\): check its spelling`),
       });
-      await assert.rejects(names.services('_a._tcp.b'), { ...notThere, message: /_a\._tcp\.b has no SRV record .*must be complete/ });
+      await assert.rejects(names.services('_a._tcp.b'), {
+        ...notThere,
+        message: /_a\._tcp\.b has no SRV record .*must be complete/,
+      });
     });
   }
 
@@ -61,7 +67,10 @@ describe('the names of the system', () => {
       code: 'UNAVAILABLE',
       message: /could not be looked up \(EAI_AGAIN\): check the name servers/,
     });
-    await assert.rejects(names.services('_a._tcp.b'), { code: 'UNAVAILABLE', message: /could not be looked up \(ETIMEOUT\)/ });
+    await assert.rejects(names.services('_a._tcp.b'), {
+      code: 'UNAVAILABLE',
+      message: /could not be looked up \(ETIMEOUT\)/,
+    });
   });
 
   it('can say that there is no such service: no record, or the single target "."', async () => {
@@ -72,7 +81,9 @@ describe('the names of the system', () => {
   });
 
   it('give the records of a service', async () => {
-    const names = systemNames({ resolveSrv: () => Promise.resolve([{ name: 'a.example', port: 7, priority: 1, weight: 2 }]) });
+    const names = systemNames({
+      resolveSrv: () => Promise.resolve([{ name: 'a.example', port: 7, priority: 1, weight: 2 }]),
+    });
     assert.deepEqual(await names.services('_a._tcp.b'), [{ host: 'a.example', port: 7, priority: 1, weight: 2 }]);
   });
 });

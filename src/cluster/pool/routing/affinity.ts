@@ -40,9 +40,11 @@ export class AffinityChoice {
   /** Returns the index of the worker for a call. `poolSize` includes the workers that are full. */
   choose(candidates: readonly Candidate[], affinity: Affinity, poolSize: number): number {
     const subject = typeof affinity === 'string' ? hashText(affinity) : this.#promptOf(affinity);
-    const index = typeof subject === 'number' ? this.#place(candidates, subject) : this.#chooseForPrompt(candidates, subject);
+    const index =
+      typeof subject === 'number' ? this.#place(candidates, subject) : this.#chooseForPrompt(candidates, subject);
     const { nodeId } = candidates[index] as Candidate;
-    if (typeof subject === 'number') keepRecent(this.#lastWorkers, { key: String(subject), value: nodeId, limit: MAX_KEYS });
+    if (typeof subject === 'number')
+      keepRecent(this.#lastWorkers, { key: String(subject), value: nodeId, limit: MAX_KEYS });
     else {
       this.#lengthsBefore.set(subject, { nodeId, length: this.#sent.lengthAt(nodeId, subject) });
       this.#sent.add(nodeId, subject);
@@ -69,12 +71,15 @@ export class AffinityChoice {
     const lengths = this.#cachedLengths(all, prompt);
     const longest = Math.max(...lengths);
     const index = lengths.indexOf(longest);
-    return index === lengths.lastIndexOf(longest) ? all[index]?.nodeId : preferred[chooseByHash(preferred, keyOf(prompt, longest))]?.nodeId;
+    return index === lengths.lastIndexOf(longest)
+      ? all[index]?.nodeId
+      : preferred[chooseByHash(preferred, keyOf(prompt, longest))]?.nodeId;
   }
 
   #promptOf(affinity: Exclude<Affinity, string>): Prompt {
     const { prefixOf: text, prompt } = affinity;
-    if (prompt === undefined && this.#prompts.get(affinity)?.text !== text) this.#prompts.set(affinity, { text, ...this.#sent.read(text) });
+    if (prompt === undefined && this.#prompts.get(affinity)?.text !== text)
+      this.#prompts.set(affinity, { text, ...this.#sent.read(text) });
     return prompt ?? (this.#prompts.get(affinity) as Prompt);
   }
 
@@ -133,7 +138,10 @@ export class AffinityChoice {
       const index = chooseByHash(candidates, key, passed);
       const candidate = candidates[index] as Candidate;
       const share = weightOf(candidate) / weights;
-      const fits = this.#recentAt(candidate.nodeId).offer(rank, Math.max(MAX_LOAD_FACTOR * share * taken, share * taken + FEW_CALLS / 2));
+      const fits = this.#recentAt(candidate.nodeId).offer(
+        rank,
+        Math.max(MAX_LOAD_FACTOR * share * taken, share * taken + FEW_CALLS / 2),
+      );
       // A slow worker has no more than its share of the calls, and still falls behind.
       const isBehind = candidate.callsInFlight >= 2 * share * inFlight + FEW_CALLS;
       if (candidate.callsInFlight === 0 || (fits && !isBehind)) return index;
@@ -169,7 +177,8 @@ function keyOf({ key, prefixes, whole }: Prompt, common: number): number {
  */
 function lacksTurn({ earlierLength, keyEnd = 0 }: Prompt, longest: number, lostAtHome: number): boolean {
   return (
-    longest < Math.min(earlierLength, MAX_PROMPT_BYTES) && (longest >= keyEnd || lostAtHome < Math.max(FEW_BYTES, earlierLength - longest))
+    longest < Math.min(earlierLength, MAX_PROMPT_BYTES) &&
+    (longest >= keyEnd || lostAtHome < Math.max(FEW_BYTES, earlierLength - longest))
   );
 }
 

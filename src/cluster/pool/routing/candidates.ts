@@ -33,7 +33,8 @@ export class CandidatePools {
   groupOf(pool: CandidatePool): WorkerGroup {
     const workers = this.#workers.ordered;
     pool.updated();
-    if (this.#groups.workers !== workers || this.#groups.size > MAX_REMEMBERED_FILTERS) this.#groups = new Groups(workers);
+    if (this.#groups.workers !== workers || this.#groups.size > MAX_REMEMBERED_FILTERS)
+      this.#groups = new Groups(workers);
     if (pool.groupedBy !== this.#groups) this.#groups.add(pool);
     return pool.group;
   }
@@ -83,7 +84,11 @@ export class CandidatePool {
   #serviceWorkers: ServiceWorkers | undefined;
   #byService: Map<string, CandidatePool> | undefined;
 
-  constructor(filter: TagFilter, source: PoolSource, narrowed?: { readonly from: CandidatePool; readonly service: string }) {
+  constructor(
+    filter: TagFilter,
+    source: PoolSource,
+    narrowed?: { readonly from: CandidatePool; readonly service: string },
+  ) {
     this.filter = filter;
     this.service = narrowed?.service;
     this.anyService = narrowed?.from ?? this;
@@ -202,7 +207,11 @@ class Groups {
 }
 
 /** A function of the application may throw, for example at a missing tag. The node then does not match, so that one odd node does not fail all calls. */
-export function isMatch(filter: TagFilter, { nodeId, tags }: Pick<LiveWorker, 'nodeId' | 'tags'>, onFailure: OnFilterFailure): boolean {
+export function isMatch(
+  filter: TagFilter,
+  { nodeId, tags }: Pick<LiveWorker, 'nodeId' | 'tags'>,
+  onFailure: OnFilterFailure,
+): boolean {
   try {
     return filter.matches(tags);
   } catch (thrown) {
@@ -244,7 +253,9 @@ export class WorkerTable {
 
   /** As `ordered`, without the worker that is left out. */
   get listed(): readonly LiveWorker[] {
-    return this.size === this.#ordered.length ? this.#ordered : this.#ordered.filter(({ nodeId }) => nodeId !== this.leftOutId);
+    return this.size === this.#ordered.length
+      ? this.#ordered
+      : this.#ordered.filter(({ nodeId }) => nodeId !== this.leftOutId);
   }
 
   /** How many workers are `listed`. */

@@ -46,7 +46,8 @@ export class FairQueue<T extends Waiting & Linked<T>> {
   add(item: T): void {
     const { priority } = item;
     const index = this.#indexOf(priority);
-    if (this.#levels[index]?.priority !== priority) this.#levels.splice(index, 0, this.#levelOf(priority) ?? new Level(priority));
+    if (this.#levels[index]?.priority !== priority)
+      this.#levels.splice(index, 0, this.#levelOf(priority) ?? new Level(priority));
     this.#levels[index]?.add(item);
     this.#size++;
   }
@@ -227,7 +228,8 @@ class Line<T extends Waiting & Linked<T>> implements Linked<Line<T>> {
 
   /** Returns the first item that neither this tenant's limit nor `shared` passes over. */
   peek(now: number, shared: LearnedLimit): T | undefined {
-    const isEligible = ({ startedAt }: T): boolean => !this.limit.passesOver(now - startedAt) && !shared.passesOver(now - startedAt);
+    const isEligible = ({ startedAt }: T): boolean =>
+      !this.limit.passesOver(now - startedAt) && !shared.passesOver(now - startedAt);
     // The oldest items are eligible if they are within the limits, and again once they would
     // starve.
     for (const item of [this.#back.at(-1), this.#back[partitionPoint(this.#back, isEligible) - 1], this.#new.first])

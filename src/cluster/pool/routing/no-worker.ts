@@ -32,7 +32,8 @@ export function noWorkerError(pool: CandidatePool, { workers, workerFilter, else
     reason = `${known}, but none matches. The filter threw for ${failure.nodeId}: ${failure.error.message}`;
   else if (matching.length === 0)
     reason = `${known}, but none matches. Check the tags of the workers: ${example.label} at ${example.address} has ${listTags(example.tags)}`;
-  else if (!matching.some(({ tags }) => isServing(tags, service))) reason = `${known}, but none that matches is ready: ${NOT_READY}`;
+  else if (!matching.some(({ tags }) => isServing(tags, service)))
+    reason = `${known}, but none that matches is ready: ${NOT_READY}`;
   return new RpcError('UNAVAILABLE', `No worker for ${pool.filter.description}: ${reason}`, {
     notTaken: true,
     ...(failure && { cause: failure.error }),
@@ -64,16 +65,22 @@ export function namedWorkerError(pool: CandidatePool, { node, worker, workerFilt
   const { service = '' } = pool;
   const unavailable = (reason: string): RpcError => new RpcError('UNAVAILABLE', reason, { notTaken: true });
   if (worker === undefined) {
-    if (node === undefined) return unavailable('no node has this id. Check the id, and that the node has joined this cluster');
-    if (!isActive(node.state)) return unavailable(node.state === 'left' ? 'it has left the cluster' : 'it was declared failed');
-    return unavailable(`the node is no worker. Its tags must include ${workerFilter.description}, and are ${listTags(node.tags)}`);
+    if (node === undefined)
+      return unavailable('no node has this id. Check the id, and that the node has joined this cluster');
+    if (!isActive(node.state))
+      return unavailable(node.state === 'left' ? 'it has left the cluster' : 'it was declared failed');
+    return unavailable(
+      `the node is no worker. Its tags must include ${workerFilter.description}, and are ${listTags(node.tags)}`,
+    );
   }
   if (!mayHaveService(worker, service)) {
     const message = `it lacks the service ${service}, and has ${worker.services?.join(', ') || 'none'}`;
     return new RpcError('UNIMPLEMENTED', message, { notTaken: true });
   }
   if (!pool.nodeIds.has(worker.nodeId))
-    return unavailable(`it does not match the filter ${pool.filter.description}. Its tags are ${listTags(worker.tags)}`);
+    return unavailable(
+      `it does not match the filter ${pool.filter.description}. Its tags are ${listTags(worker.tags)}`,
+    );
   if (!isServing(worker.tags, service)) return unavailable('it is not ready: its health is NOT_SERVING');
   return unavailable(`it cannot be reached at ${worker.address}`);
 }

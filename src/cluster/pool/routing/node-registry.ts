@@ -45,7 +45,8 @@ export class NodeRegistry {
    * @throws RpcError `FAILED_PRECONDITION` after {@link close}.
    */
   subscribe(listener: (event: MembershipEvent) => void): () => void {
-    if (this.#isClosed) throw new RpcError('FAILED_PRECONDITION', 'This NodeRegistry is closed: create another one to subscribe');
+    if (this.#isClosed)
+      throw new RpcError('FAILED_PRECONDITION', 'This NodeRegistry is closed: create another one to subscribe');
     const unsubscribe = this.#source.subscribe(listener, { coalesceMs: 0 });
     this.#subscriptions.add(unsubscribe);
     return () => {

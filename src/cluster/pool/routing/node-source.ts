@@ -29,7 +29,11 @@ export interface NodeSource {
   /** Keeps the loads that `balancer` wants fresh. Returns a function that ends this. @internal */
   followLoads?(balancer: LoadBalancer): () => void;
   /** Random numbers for the built-in strategies, the time for `worker.report`, and a log for filters that throw. @internal */
-  readonly runtime?: { readonly random: Random; readonly clock?: Pick<Clock, 'now'>; readonly logger?: Pick<Logger, 'warn'> };
+  readonly runtime?: {
+    readonly random: Random;
+    readonly clock?: Pick<Clock, 'now'>;
+    readonly logger?: Pick<Logger, 'warn'>;
+  };
 }
 
 /** @throws RpcError `INVALID_ARGUMENT` for anything but a {@link NodeSource}. @internal */

@@ -2,7 +2,11 @@
 import { hashText } from '../../../base/util/hash-text.ts';
 
 /** Returns the index of the worker whose id scores highest with the key, leaving out the indexes in `passed`. The first one wins a tie. */
-export function chooseByHash(workers: readonly HashedWorker[], keyHash: number, passed: ReadonlySet<number> = NONE): number {
+export function chooseByHash(
+  workers: readonly HashedWorker[],
+  keyHash: number,
+  passed: ReadonlySet<number> = NONE,
+): number {
   let best = 0;
   let bestScore = -1;
   for (let i = 0; i < workers.length; i++) {

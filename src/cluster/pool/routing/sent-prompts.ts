@@ -25,7 +25,11 @@ export interface Prompt {
 }
 
 /** Hashes the first MiB of `parts`. `tailLengths` are in ascending order. `extend` can be the faster `crc32` of Node.js. */
-export function hashPrompt(parts: readonly Uint8Array[], tailLengths: readonly number[], extend: typeof crc32 = crc32): Prompt {
+export function hashPrompt(
+  parts: readonly Uint8Array[],
+  tailLengths: readonly number[],
+  extend: typeof crc32 = crc32,
+): Prompt {
   const [prefixes, tail]: [Prefix[], Prefix[]] = [[], []];
   let [crc, length, next] = [0, 0, MIN_STEP];
   for (const part of parts)
@@ -58,7 +62,8 @@ export class SentPrompts {
     const steps = Math.floor(bytes.length / step);
     const tail = Array.from({ length: Math.min(steps, TAIL_STEPS) }, (_, back) => (steps - back) * step).reverse();
     const { length, hash } = this.#latest[0]?.whole ?? { length: 0 };
-    const continuesLast = text.length > MAX_PROMPT_BYTES || (bytes.length > length && crc32(bytes.subarray(0, length)) >> 1 === hash);
+    const continuesLast =
+      text.length > MAX_PROMPT_BYTES || (bytes.length > length && crc32(bytes.subarray(0, length)) >> 1 === hash);
     return { ...hashPrompt([bytes], tail), earlierLength: continuesLast ? text.length : 0 };
   }
 
@@ -74,7 +79,10 @@ export class SentPrompts {
     // Fixed examples look like earlier turns, but always end at the same place.
     const others = this.#latest.filter(({ earlierLength }) => isNew || earlierLength === prompt.earlierLength);
     const shared = others.map(({ hashes }) => longestKnown(prompt, ({ hash }) => hashes.includes(hash)));
-    return Math.max(0, ...shared.filter((length, age) => (isNew && age === 0) || shared.filter((other) => other === length).length >= 3));
+    return Math.max(
+      0,
+      ...shared.filter((length, age) => (isNew && age === 0) || shared.filter((other) => other === length).length >= 3),
+    );
   }
 
   add(nodeId: string, prompt: Prompt): void {
@@ -92,7 +100,8 @@ export class SentPrompts {
   /** Undoes {@link add}. The worker keeps the first `keptLength` bytes, which it got with earlier prompts. */
   remove(nodeId: string, { prefixes, tail, whole }: Prompt, keptLength: number): void {
     const sent = this.#recent.get(nodeId);
-    for (const { length, hash } of [...prefixes, ...tail, whole]) if (length > keptLength && sent?.delete(hash)) this.#size--;
+    for (const { length, hash } of [...prefixes, ...tail, whole])
+      if (length > keptLength && sent?.delete(hash)) this.#size--;
     this.#latest = this.#latest.filter((latest) => latest.whole !== whole);
   }
 }
@@ -100,7 +109,9 @@ export class SentPrompts {
 function longestKnown({ prefixes, tail }: Prompt, isKnown: (prefix: Prefix) => boolean): number {
   const count = partitionPoint(prefixes, isKnown);
   const [known, unknown] = [prefixes[count - 1]?.length ?? 0, prefixes[count]?.length ?? Number.POSITIVE_INFINITY];
-  return tail.findLast((prefix) => prefix.length > known && prefix.length < unknown && isKnown(prefix))?.length ?? known;
+  return (
+    tail.findLast((prefix) => prefix.length > known && prefix.length < unknown && isKnown(prefix))?.length ?? known
+  );
 }
 
 export const MAX_PROMPT_BYTES: number = 1024 * 1024;

@@ -48,7 +48,9 @@ function slotsOf({ capacity }: LiveWorker): number {
 
 /** With its getters. */
 function copyOf(worker: LiveWorker, capacity: number): LiveWorker {
-  return Object.assign(Object.create(Object.getPrototypeOf(worker), Object.getOwnPropertyDescriptors(worker)), { capacity });
+  return Object.assign(Object.create(Object.getPrototypeOf(worker), Object.getOwnPropertyDescriptors(worker)), {
+    capacity,
+  });
 }
 
 const TIE_BREAK = 0.01;

@@ -68,8 +68,13 @@ export function createStrategy(name: StrategyName, random: Random): Strategy {
     name,
     affinities,
     usesLoad: name === 'leastConnections' || name === 'powerOfTwoChoices',
-    pick: <T extends Candidate>(candidates: readonly T[], { affinity, pool, poolSize = candidates.length }: PickContext): T =>
-      candidates[affinity === undefined ? choose(candidates, pool) : affinities.choose(candidates, affinity, poolSize)] as T,
+    pick: <T extends Candidate>(
+      candidates: readonly T[],
+      { affinity, pool, poolSize = candidates.length }: PickContext,
+    ): T =>
+      candidates[
+        affinity === undefined ? choose(candidates, pool) : affinities.choose(candidates, affinity, poolSize)
+      ] as T,
   };
 }
 
@@ -80,7 +85,8 @@ const CHOICES: Readonly<Record<StrategyName, (random: Random) => Choose>> = {
   leastConnections: (random) => (candidates) => chooseCheapest(candidates, random),
   powerOfTwoChoices: (random) => (candidates) => cheaperOfTwo(candidates, random),
   roundRobin,
-  random: (random) => (candidates) => chooseByCapacity(candidates, random, () => randomInteger(random, candidates.length)),
+  random: (random) => (candidates) =>
+    chooseByCapacity(candidates, random, () => randomInteger(random, candidates.length)),
 };
 
 /** Draws candidates until one passes: those with half of the largest capacity pass half of the time. */
@@ -88,7 +94,8 @@ function chooseByCapacity(candidates: readonly Candidate[], random: Random, draw
   const largest = largestCapacity(candidates);
   for (;;) {
     const index = draw();
-    if (largest === Number.POSITIVE_INFINITY || (candidates[index] as Candidate).capacity >= random.next() * largest) return index;
+    if (largest === Number.POSITIVE_INFINITY || (candidates[index] as Candidate).capacity >= random.next() * largest)
+      return index;
   }
 }
 
@@ -121,7 +128,10 @@ function roundRobin(random: Random): Choose {
   const lastIds = new WeakMap<object, string>();
   const next = (candidates: readonly Candidate[], pool: object): number => {
     const lastId = lastIds.get(pool);
-    const index = lastId === undefined ? randomInteger(random, candidates.length) : firstAfter(candidates, lastId) % candidates.length;
+    const index =
+      lastId === undefined
+        ? randomInteger(random, candidates.length)
+        : firstAfter(candidates, lastId) % candidates.length;
     lastIds.set(pool, (candidates[index] as Candidate).nodeId);
     return index;
   };

@@ -17,7 +17,8 @@ export interface TagFilter {
 
 /** `name` is what errors call the filter. @throws RpcError `INVALID_ARGUMENT` that says what is wrong with it. */
 export function parseTagFilter(input: TagFilterInput, name = 'filter'): TagFilter {
-  if (typeof input === 'string') return pairsFilter(parsePairs(input, (reason) => invalidArgument(name, `${EXPECTED}: ${reason}`, input)));
+  if (typeof input === 'string')
+    return pairsFilter(parsePairs(input, (reason) => invalidArgument(name, `${EXPECTED}: ${reason}`, input)));
   if (typeof input === 'function') {
     const description = DESCRIPTIONS.get(input) ?? (input.name ? `the function ${input.name}` : 'a function');
     return { matches: (tags) => input(tags) === true, description };
@@ -56,7 +57,8 @@ function parsePairs(text: string, wrongFilter: WrongFilter): Pair[] {
   for (const part of text.split(',')) {
     const [key, value] = parsePair(part, wrongFilter);
     const earlier = pairs.get(key);
-    if (earlier !== undefined && earlier !== value) throw wrongFilter(`no node can have both ${key}=${earlier} and ${key}=${value}`);
+    if (earlier !== undefined && earlier !== value)
+      throw wrongFilter(`no node can have both ${key}=${earlier} and ${key}=${value}`);
     pairs.set(key, value);
   }
   return [...pairs];
@@ -67,8 +69,12 @@ function parsePair(part: string, wrongFilter: WrongFilter): Pair {
   const [key = '', value, ...rest] = part.split('=').map((side) => side.trim());
   if (value === undefined) throw wrongFilter(`"${part.trim()}" has no "="; write ${part.trim()}=value`);
   if (key === '') throw wrongFilter(`"${part.trim()}" has no key before "="`);
-  if (rest.length > 0) throw wrongFilter(`"${part.trim()}" has more than one "="; pass an object for values with "=" or ","`);
-  if (value === '') throw wrongFilter(`"${part.trim()}" has no value after "="; pass { ${JSON.stringify(key)}: "" } to match an empty one`);
+  if (rest.length > 0)
+    throw wrongFilter(`"${part.trim()}" has more than one "="; pass an object for values with "=" or ","`);
+  if (value === '')
+    throw wrongFilter(
+      `"${part.trim()}" has no value after "="; pass { ${JSON.stringify(key)}: "" } to match an empty one`,
+    );
   return [key, value];
 }
 

@@ -54,13 +54,17 @@ export class WorkerHealth {
    */
   failing(now: number, excusesLate: boolean = false): ReadonlySet<string> {
     if (this.#records.size === 0) return NO_WORKERS;
-    const failing = [...this.#records].filter(([, record]) => record.ejectionMs > 0 || record.failureShareAt(now) > EJECTED_ABOVE);
+    const failing = [...this.#records].filter(
+      ([, record]) => record.ejectionMs > 0 || record.failureShareAt(now) > EJECTED_ABOVE,
+    );
     return new Set(failing.filter(([, { wasLate }]) => !(excusesLate && wasLate)).map(([nodeId]) => nodeId));
   }
 
   /** The workers that have asked for a pause which still lasts, and is over by `until`. */
   paused(now: number, until: number): readonly string[] {
-    return [...this.#records].filter(([, { refusesUntil }]) => refusesUntil > now && refusesUntil <= until).map(([nodeId]) => nodeId);
+    return [...this.#records]
+      .filter(([, { refusesUntil }]) => refusesUntil > now && refusesUntil <= until)
+      .map(([nodeId]) => nodeId);
   }
 
   /** Whether the worker is ejected or on trial, although its peers do well. */
@@ -125,7 +129,8 @@ export class WorkerHealth {
     this.#changesAt = now;
     if (record.ejectionMs === 0) {
       record.note(1, now);
-      if (record.failureShare > EJECTED_ABOVE && !this.#isAftermath(call, now) && this.#mayEject(peers)) record.eject(call, now);
+      if (record.failureShare > EJECTED_ABOVE && !this.#isAftermath(call, now) && this.#mayEject(peers))
+        record.eject(call, now);
     } else if (startedAt >= record.ejectedAt) {
       record.triedUntil = Number.NEGATIVE_INFINITY;
       if (!this.#areFailing(record.peers, now)) record.eject(call, now);
@@ -136,7 +141,8 @@ export class WorkerHealth {
   timedOut(now: number): void {
     this.#timeoutShare += CALL_WEIGHT * (1 - this.#timeoutShare);
     if (this.#timeoutShare <= POOL_FAILS_ABOVE) return;
-    for (const record of this.#records.values()) record.ejectedUntil = Math.min(record.ejectedUntil, record.ejectedAt + URGENT_TRIAL_MS);
+    for (const record of this.#records.values())
+      record.ejectedUntil = Math.min(record.ejectedUntil, record.ejectedAt + URGENT_TRIAL_MS);
     this.#changesAt = now;
   }
 
@@ -171,7 +177,8 @@ export class WorkerHealth {
     for (const [nodeId, record] of this.#records) {
       if (now >= record.trustedAt) record.trust(now);
       const { refusesUntil, ejectedUntil, ejectionMs, triedUntil, trustedAt } = record;
-      for (const at of [refusesUntil, ejectedUntil, triedUntil, trustedAt]) if (at > now) this.#changesAt = Math.min(this.#changesAt, at);
+      for (const at of [refusesUntil, ejectedUntil, triedUntil, trustedAt])
+        if (at > now) this.#changesAt = Math.min(this.#changesAt, at);
       const isEjected = ejectionMs > 0 && (ejectedUntil > now || triedUntil > now);
       if (refusesUntil > now || (isEjected && !areFailing(record.peers))) avoided.add(nodeId);
       else if (record.isForgettable(now)) this.#records.delete(nodeId);
@@ -274,7 +281,9 @@ class HealthRecord {
 
   eject({ startedAt, lateAfterMs }: FailedCall, now: number): void {
     this.trialMs =
-      lateAfterMs !== undefined ? MAX_TRIAL_MS : Math.min(Math.max(TRIAL_FACTOR * (now - startedAt), EJECTION_MS), MAX_TRIAL_MS);
+      lateAfterMs !== undefined
+        ? MAX_TRIAL_MS
+        : Math.min(Math.max(TRIAL_FACTOR * (now - startedAt), EJECTION_MS), MAX_TRIAL_MS);
     const isRepeated = this.#wasEjectedLately(now);
     this.ejectionMs = isRepeated ? Math.min(2 * this.#lastEjectionMs, MAX_EJECTION_MS) : EJECTION_MS;
     this.#lastEjectionMs = this.ejectionMs;

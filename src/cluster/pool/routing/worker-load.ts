@@ -70,7 +70,9 @@ export class WorkerLoad {
   costOf(service: number): number {
     const share = this.shareOf(service);
     const part = this.#others === 0 ? 0 : this.#othersOf(share) / this.#others;
-    return toHalves(part * (this.#weight * this.unexplained + this.#estimate) + share.own + this.#unnamed.own + this.assigned);
+    return toHalves(
+      part * (this.#weight * this.unexplained + this.#estimate) + share.own + this.#unnamed.own + this.assigned,
+    );
   }
 
   /** A worker that reports no loads by service may have all its calls in this one. */
@@ -95,7 +97,8 @@ export class WorkerLoad {
 
   /** An old report is ignored; `atMs` is undefined if the source does not say when reports came. */
   report(load: number, atMs: number | undefined, serviceLoads: ServiceLoads | undefined): void {
-    if (atMs === undefined ? load === this.reported : this.#reportedAtMs !== undefined && atMs <= this.#reportedAtMs) return;
+    if (atMs === undefined ? load === this.reported : this.#reportedAtMs !== undefined && atMs <= this.#reportedAtMs)
+      return;
     if (serviceLoads !== this.#serviceLoads) {
       this.#serviceLoads = serviceLoads;
       for (const [service, share] of this.#shares) share.others = Math.max(0, this.#reportedFor(service) - share.own);

@@ -76,7 +76,8 @@ export class WorkerLoads {
 
   /** A call from here begins. If its node was chosen just before, that choice is not an assignment. `service` is the hash of its service. */
   acquire(nodeId: string, service?: number): CallToken {
-    const load = this.#lastChoice?.nodeId === nodeId && this.#lastChoice.worker ? this.#lastChoice : this.#loadOf(nodeId);
+    const load =
+      this.#lastChoice?.nodeId === nodeId && this.#lastChoice.worker ? this.#lastChoice : this.#loadOf(nodeId);
     if (load === this.#lastChoice) {
       this.#lastChoice = undefined;
       load.assigned--;

@@ -80,7 +80,9 @@ export function notServingTags(services: readonly string[]): Tags {
  * has joined. Nodes do not announce the library's own services, such as `rpcnet.health`.
  */
 export function mayHaveService({ services }: Pick<Worker, 'services'>, service: string): boolean {
-  return services === undefined || services.length === 0 || services.includes(service) || `${service}.`.startsWith('rpcnet.');
+  return (
+    services === undefined || services.length === 0 || services.includes(service) || `${service}.`.startsWith('rpcnet.')
+  );
 }
 
 /** Whether a worker is ready for a service; for the empty name, whether its server is. */

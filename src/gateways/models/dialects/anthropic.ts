@@ -33,7 +33,10 @@ function failureEvent(sent: JsonObject): string | undefined {
 /** An event has no status, so agents such as opencode decide by its words whether to repeat the request. */
 function invitingRetry(event: JsonObject): JsonObject {
   const error = event.error as JsonObject;
-  return { ...event, error: { ...error, message: `${String(error.message ?? error.type).replace(/\.$/u, '')}. Try again later` } };
+  return {
+    ...event,
+    error: { ...error, message: `${String(error.message ?? error.type).replace(/\.$/u, '')}. Try again later` },
+  };
 }
 
 function toEvent(event: JsonObject): string {

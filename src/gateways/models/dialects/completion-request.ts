@@ -17,7 +17,10 @@ export class CompletionRequest {
     const { n, prompt, messages, stream_options: options } = json;
     const positive = (names: readonly string[]): Limit[] =>
       names.flatMap((name) => (typeof json[name] === 'number' && json[name] > 0 ? [[name, json[name]] as const] : []));
-    this.choices = Math.max(1, Number(n ?? 1) * (Array.isArray(prompt) && typeof prompt[0] !== 'number' ? prompt.length : 1) || 1);
+    this.choices = Math.max(
+      1,
+      Number(n ?? 1) * (Array.isArray(prompt) && typeof prompt[0] !== 'number' ? prompt.length : 1) || 1,
+    );
     this.wantsUsage = isObject(options) && Boolean(options.include_usage);
     this.obstacle = obstacleOf(json);
     this.#body = body;
@@ -38,10 +41,15 @@ export class CompletionRequest {
       ...this.#limits.map(([name, limit]) => [name, String(Math.max(1, limit - tokens))]),
       ...this.#minimums.map(([name, minimum]) => [name, String(Math.max(0, minimum - tokens))]),
     ]);
-    const appended = (name: string, end: string): Buffer => Buffer.concat([this.#body.opening(name) as Buffer, Buffer.from(end)]);
+    const appended = (name: string, end: string): Buffer =>
+      Buffer.concat([this.#body.opening(name) as Buffer, Buffer.from(end)]);
     if (!this.#isChat) return this.#body.with({ ...counts, prompt: appended('prompt', JSON.stringify(text).slice(1)) });
     // vLLM reads `reasoning`, and llama.cpp reads `reasoning_content`. SGLang drops the reasoning of a continued message.
-    const message = { role: 'assistant', content: text, ...(reasoning !== '' && { reasoning, reasoning_content: reasoning }) };
+    const message = {
+      role: 'assistant',
+      content: text,
+      ...(reasoning !== '' && { reasoning, reasoning_content: reasoning }),
+    };
     const messages = appended('messages', `,${JSON.stringify(message)}]`);
     return this.#body.with({ ...counts, messages, continue_final_message: 'true', add_generation_prompt: 'false' });
   }

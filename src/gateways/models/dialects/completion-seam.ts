@@ -69,10 +69,16 @@ export interface Seam {
 export function joinUsage(usage: JsonObject, seam: Seam): JsonObject {
   const prompt = clientsPromptTokens(Number(usage.prompt_tokens ?? 0), seam);
   const completion = seam.tokens + (seam.isSpent ? 0 : Number(usage.completion_tokens ?? 0));
-  const joined: JsonObject = { ...usage, prompt_tokens: prompt, completion_tokens: completion, total_tokens: prompt + completion };
+  const joined: JsonObject = {
+    ...usage,
+    prompt_tokens: prompt,
+    completion_tokens: completion,
+    total_tokens: prompt + completion,
+  };
   const { prompt_tokens_details: read, completion_tokens_details: written } = usage;
   // The server's cache may also have held the text so far, which is no part of the client's prompt.
-  if (isObject(read) && Number(read.cached_tokens) > prompt) joined.prompt_tokens_details = { ...read, cached_tokens: prompt };
+  if (isObject(read) && Number(read.cached_tokens) > prompt)
+    joined.prompt_tokens_details = { ...read, cached_tokens: prompt };
   if (seam.reasoningTokens === 0) return joined;
   if (isObject(written)) joined.completion_tokens_details = { ...written, reasoning_tokens: seam.reasoningTokens };
   // SGLang has the count here.

@@ -3,7 +3,13 @@ import type { TokenCounts } from '../../../rpc/meters/model-usage.ts';
 import { isObject, type JsonObject, type OpenAiError, parseJson, toErrorBody } from '../relay/openai-error.ts';
 import { type StreamReader, tokensIn } from '../responses/response-reader.ts';
 import { dataOf, EventSplitter, isPing } from '../responses/server-events.ts';
-import { abortIn, failureInEvent, type ServerAnswer, type SkipsRefusal, serverFailed } from '../responses/server-failure.ts';
+import {
+  abortIn,
+  failureInEvent,
+  type ServerAnswer,
+  type SkipsRefusal,
+  serverFailed,
+} from '../responses/server-failure.ts';
 import type { CompletionRequest } from './completion-request.ts';
 import {
   clientsPromptTokens,
@@ -66,7 +72,12 @@ export class CompletionStream implements StreamReader {
     if (isOnlyReasoning(this.#sent)) this.#sent = withoutReasoning(this.#sent);
     const { text, tokens } = keptOf(this.#sent);
     const { reasoningTokens } = this.#sent;
-    this.#seam = { repeated: this.#sent.text.slice(text.length), tokens, reasoningTokens, isSpent: request.isSpentBy(tokens) };
+    this.#seam = {
+      repeated: this.#sent.text.slice(text.length),
+      tokens,
+      reasoningTokens,
+      isSpent: request.isSpentBy(tokens),
+    };
   }
 
   get isHolding(): boolean {
@@ -75,7 +86,9 @@ export class CompletionStream implements StreamReader {
 
   /** Whether the client has all that it asked for, except perhaps `[DONE]`. */
   get isComplete(): boolean {
-    return this.#isEnded || (this.#finishedChoices >= this.#request.choices && (this.#hasUsage || !this.#request.wantsUsage));
+    return (
+      this.#isEnded || (this.#finishedChoices >= this.#request.choices && (this.#hasUsage || !this.#request.wantsUsage))
+    );
   }
 
   /** Without the server's own count, each chunk with content is a token, which is too few if a server merges them. */
@@ -106,8 +119,10 @@ export class CompletionStream implements StreamReader {
 
   pass(bytes: Uint8Array): string {
     let passed = '';
-    for (const event of this.#splitter.split(bytes)) if (!this.#isEnded && !this.failure) passed += this.#passEvent(event);
-    if (this.#splitter.unfinished.length + this.#heldLength > this.#options.maxLength) this.#invalid('sent an event without an end');
+    for (const event of this.#splitter.split(bytes))
+      if (!this.#isEnded && !this.failure) passed += this.#passEvent(event);
+    if (this.#splitter.unfinished.length + this.#heldLength > this.#options.maxLength)
+      this.#invalid('sent an event without an end');
     return passed;
   }
 
@@ -153,7 +168,9 @@ export class CompletionStream implements StreamReader {
     this.#holdsToolCall ||= hasItems(delta.tool_calls) && this.#options.resumes && this.obstacle === undefined;
     if (this.#holdsToolCall) return true;
     if (this.#sent.identity !== undefined) return false;
-    return contentOf(choice) === '' && reasoningOf(delta) === '' && !OTHER_CONTENT.some(([name]) => hasItems(delta[name]));
+    return (
+      contentOf(choice) === '' && reasoningOf(delta) === '' && !OTHER_CONTENT.some(([name]) => hasItems(delta[name]))
+    );
   }
 
   #hold(event: Event): string {
@@ -201,7 +218,8 @@ export class CompletionStream implements StreamReader {
     const delta = deltaOf(choice);
     const content = contentOf(choice);
     const reasoning = reasoningOf(delta);
-    if (this.#seam && this.#seam.tokens > 0 && reasoning !== '') return this.#invalid('continued the text as reasoning');
+    if (this.#seam && this.#seam.tokens > 0 && reasoning !== '')
+      return this.#invalid('continued the text as reasoning');
     if (this.#seam) this.#join(chunk, this.#seam);
     sent.identity ??= { id: chunk.id, created: chunk.created };
     const shown = contentOf(choice);
@@ -212,7 +230,8 @@ export class CompletionStream implements StreamReader {
     this.#hasContent ||= isContent;
     if (reasoning !== '') this.#noteReasoning(reasoning, shown === '' ? 1 : 0);
     this.#noteText(shown, content);
-    if (Array.isArray(chunk.choices)) for (const each of chunk.choices) if (each?.finish_reason) this.#finishedChoices++;
+    if (Array.isArray(chunk.choices))
+      for (const each of chunk.choices) if (each?.finish_reason) this.#finishedChoices++;
     if (this.#finishedChoices > 0) this.#noteCounts(chunk);
     if (this.#seam) return `data: ${JSON.stringify(chunk)}\n\n`;
     if (shown !== '' && reasoning === '' && !other && sent.tokens % TEMPLATE_INTERVAL === 2)

@@ -39,7 +39,9 @@ export function readPassed(format: StreamFormat): ReadResponse {
   return (head, { maxBytes, skips }) => {
     if (head.status === 200 && hasType(head, format.contentType)) return new PassedStream(format, maxBytes, skips);
     if (head.status >= 300) return new WholeResponse(head, { maxBytes, skips, expects: 'anything' });
-    return hasType(head, 'application/json') ? new WholeResponse(head, { maxBytes, skips, expects: 'json' }) : new PassedResponse();
+    return hasType(head, 'application/json')
+      ? new WholeResponse(head, { maxBytes, skips, expects: 'json' })
+      : new PassedResponse();
   };
 }
 

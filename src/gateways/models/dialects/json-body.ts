@@ -89,10 +89,12 @@ export class JsonBody {
       if (byte === QUOTE) {
         const start = at;
         at = closingQuote(bytes, at + 1);
-        if (at - start > LONG_BYTES && at < bytes.length) this.#shortenings.push([{ start, end: at + 1 }, SHORT_STRING]);
+        if (at - start > LONG_BYTES && at < bytes.length)
+          this.#shortenings.push([{ start, end: at + 1 }, SHORT_STRING]);
         if (depth === 1) key ??= { start, end: at + 1 };
       } else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
-        if (++depth > MAX_DEPTH) throw new RpcError('INVALID_ARGUMENT', `The body is nested more than ${MAX_DEPTH} levels deep`);
+        if (++depth > MAX_DEPTH)
+          throw new RpcError('INVALID_ARGUMENT', `The body is nested more than ${MAX_DEPTH} levels deep`);
         if (byte === OPEN_BRACKET) this.#noteList(at);
       } else if (depth > 1) {
         if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
@@ -112,14 +114,17 @@ export class JsonBody {
     while (isSpace(bytes[at])) at++;
     const first = at;
     while (isDigit(bytes[at]) || bytes[at] === COMMA || isSpace(bytes[at])) at++;
-    if (at - first > LONG_BYTES && bytes[at] === CLOSE_BRACKET) this.#shortenings.push([{ start, end: at + 1 }, SHORT_LIST]);
+    if (at - first > LONG_BYTES && bytes[at] === CLOSE_BRACKET)
+      this.#shortenings.push([{ start, end: at + 1 }, SHORT_LIST]);
   }
 
   /** As in a parser, the last member of a name counts. */
   #noteMember(key: Range, value: Range): void {
     if (key.end - key.start > MAX_NAME_BYTES) return;
     const text = this.bytes.toString('latin1', key.start + 1, key.end - 1);
-    const name = text.replace(/\\u([\da-f]{4})/giu, (_, code: string) => String.fromCharCode(Number.parseInt(code, 16)));
+    const name = text.replace(/\\u([\da-f]{4})/giu, (_, code: string) =>
+      String.fromCharCode(Number.parseInt(code, 16)),
+    );
     if (this.#members.size < MAX_MEMBERS || this.#members.has(name)) this.#members.set(name, value);
     else throw new RpcError('INVALID_ARGUMENT', `The body has more than ${MAX_MEMBERS} parameters`);
   }

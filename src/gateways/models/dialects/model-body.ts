@@ -21,7 +21,11 @@ export function readModelBody(bytes: Buffer, contentType: string | undefined, ma
   const body = new JsonBody(bytes);
   const value = body.skim(maxParsedBytes);
   if (!isObject(value)) throw new RequestError(400, 'invalid_body', { message: 'The body must be a JSON object' });
-  return { model: value.model, stream: typeof value.stream === 'boolean' ? value.stream : undefined, json: { body, value } };
+  return {
+    model: value.model,
+    stream: typeof value.stream === 'boolean' ? value.stream : undefined,
+    json: { body, value },
+  };
 }
 
 /** Returns a body with another `model`. All its other bytes stay as they are. */
@@ -30,10 +34,13 @@ export function withModel(bytes: Buffer, contentType: string | undefined, model:
 }
 
 function formOf(bytes: Buffer, contentType = ''): Form | undefined {
-  const [, quoted, boundary = quoted] = /^multipart\/form-data\s*;.*?\bboundary=(?:"([^"]+)"|([^\s;]+))/iu.exec(contentType) ?? [];
+  const [, quoted, boundary = quoted] =
+    /^multipart\/form-data\s*;.*?\bboundary=(?:"([^"]+)"|([^\s;]+))/iu.exec(contentType) ?? [];
   if (boundary !== undefined) return new Form(bytes, (name) => findPart(bytes, boundary, name), false);
   // curl calls a body a form unless it is told otherwise.
-  const isForm = /^application\/x-www-form-urlencoded/iu.test(contentType) && /^[\w.%[\]-]+=/u.test(bytes.toString('latin1', 0, 200));
+  const isForm =
+    /^application\/x-www-form-urlencoded/iu.test(contentType) &&
+    /^[\w.%[\]-]+=/u.test(bytes.toString('latin1', 0, 200));
   return isForm ? new Form(bytes, (name) => findPair(bytes, name), true) : undefined;
 }
 

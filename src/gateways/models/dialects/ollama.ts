@@ -14,7 +14,14 @@ export const OLLAMA: Dialect = {
 /** A model as Ollama's `/api/tags` has it. `/v1/models` has neither size nor digest, and `ollama list` crashes without a digest. */
 export function toOllamaModel({ name, details: { created } }: ListedModel): JsonObject {
   const seconds = typeof created === 'number' && created > 0 && created < 1e11 ? created : 0;
-  const details = { parent_model: '', format: '', family: '', families: [], parameter_size: '', quantization_level: '' };
+  const details = {
+    parent_model: '',
+    format: '',
+    family: '',
+    families: [],
+    parameter_size: '',
+    quantization_level: '',
+  };
   return {
     name,
     model: name,

@@ -18,7 +18,8 @@ export class BrokenPrompts {
   add(prompt: Uint8Array, nodeIds: readonly string[]): void {
     const { length } = prompt;
     const entries = this.#entries;
-    if (entries.length >= MAX_ENTRIES) entries.splice(entries.indexOf(entries.reduce((a, b) => (b.at < a.at ? b : a))), 1);
+    if (entries.length >= MAX_ENTRIES)
+      entries.splice(entries.indexOf(entries.reduce((a, b) => (b.at < a.at ? b : a))), 1);
     const index = partitionPoint(entries, (entry) => entry.length < length);
     entries.splice(index, 0, { length, hash: crc32(prompt), nodeIds, at: this.#clock.now() });
   }

@@ -5,7 +5,14 @@ import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
 import { describedFilter, type TagFilterInput } from '../../../cluster/pool/routing/tag-filter.ts';
 import { isServing, type Worker } from '../../../cluster/pool/routing/worker.ts';
 import type { Tags } from '../../../cluster/swim/node-info.ts';
-import { LIST_TAG, type ListedModel, listMethod, mergeDetails, parseModelList, withoutLatest } from '../relay/model-list.ts';
+import {
+  LIST_TAG,
+  type ListedModel,
+  listMethod,
+  mergeDetails,
+  parseModelList,
+  withoutLatest,
+} from '../relay/model-list.ts';
 import { Offers } from '../relay/offers.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
 
@@ -118,7 +125,8 @@ export class Catalog {
   serversOf(path: string, which: 'all' | 'withoutModels'): PathPool | undefined {
     const fits = (pattern: string): boolean => matchesPath(pattern, path);
     const isWanted = (offers: Offers): boolean => which === 'all' || (!offers.hasModels && offers !== this.#declared);
-    const among = (all: readonly Offers[]): readonly Offers[] => all.filter((offers) => isWanted(offers) && offers.paths.some(fits));
+    const among = (all: readonly Offers[]): readonly Offers[] =>
+      all.filter((offers) => isWanted(offers) && offers.paths.some(fits));
     const present = among(this.#allPresent());
     const servers = present.length > 0 ? present : among(this.#allEarlier());
     const patterns = [...new Set(servers.flatMap(({ paths }) => paths.filter(fits)))].sort();
@@ -127,7 +135,9 @@ export class Catalog {
     const marking = servers.filter((offers) => offers !== this.#declared);
     const isIdempotent = marking.length > 0 && marking.every(({ idempotentPaths }) => idempotentPaths.some(fits));
     const matches = (offers: Offers): boolean => isWanted(offers) && offers.paths.some((own) => patterns.includes(own));
-    const filter = this.#filter(`${which} ${patterns.join(' ')}`, { [PATH_TAG + pattern]: '' }, (tags) => matches(this.#offersOf(tags)));
+    const filter = this.#filter(`${which} ${patterns.join(' ')}`, { [PATH_TAG + pattern]: '' }, (tags) =>
+      matches(this.#offersOf(tags)),
+    );
     return { pattern, filter, isIdempotent };
   }
 
@@ -172,10 +182,15 @@ export class Catalog {
     const known = this.#offers.get(tags);
     if (known !== undefined) return known;
     const named = (prefix: string): [string, string][] =>
-      Object.entries(tags).flatMap(([key, value]) => (key.startsWith(prefix) ? [[key.slice(prefix.length), value]] : []));
+      Object.entries(tags).flatMap(([key, value]) =>
+        key.startsWith(prefix) ? [[key.slice(prefix.length), value]] : [],
+      );
     const own =
-      this.#lists.get(tags[LIST_TAG] ?? '') ?? named(MODEL_TAG).map(([name, own]) => ({ name, ownName: own || name, details: {} }));
-    const [paths = [], idempotentPaths = []] = [PATH_TAG, IDEMPOTENT_TAG].map((prefix) => named(prefix).map(([path]) => path));
+      this.#lists.get(tags[LIST_TAG] ?? '') ??
+      named(MODEL_TAG).map(([name, own]) => ({ name, ownName: own || name, details: {} }));
+    const [paths = [], idempotentPaths = []] = [PATH_TAG, IDEMPOTENT_TAG].map((prefix) =>
+      named(prefix).map(([path]) => path),
+    );
     const offers = new Offers(this.#renamed(own), { paths, idempotentPaths, hasList: tags[LIST_TAG] !== undefined });
     this.#offers.set(tags, offers);
     return offers;
@@ -186,7 +201,9 @@ export class Catalog {
     const offers = new Offers(models);
     return models.flatMap((model) => {
       const names = this.#names.filter(({ ownName }) => offers.find(ownName)?.name === model.name);
-      return names.length === 0 ? [model] : names.map(({ name, ownName }) => (name === ownName ? model : { ...model, name }));
+      return names.length === 0
+        ? [model]
+        : names.map(({ name, ownName }) => (name === ownName ? model : { ...model, name }));
     });
   }
 
@@ -204,7 +221,10 @@ export class Catalog {
   async #fetchList(id: string, worker: Worker): Promise<void> {
     const { registry } = this.#workers;
     try {
-      const bytes = await this.#workers.ask(worker, listMethod, { request: new Uint8Array(0), timeoutMs: FETCH_TIMEOUT_MS });
+      const bytes = await this.#workers.ask(worker, listMethod, {
+        request: new Uint8Array(0),
+        timeoutMs: FETCH_TIMEOUT_MS,
+      });
       if (this.#lists.has(id)) this.#lists.set(id, parseModelList(bytes));
     } catch {
       // The worker's tags name its first models meanwhile.

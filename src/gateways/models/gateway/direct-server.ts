@@ -71,7 +71,8 @@ export class DirectServer implements WorkerClient {
     if (signal?.aborted) throw abortError(method.name, signal);
     const { clock } = this.#node.server.runtime;
     const startedAt = clock.now();
-    const timedOut = (): RpcError => new RpcError('DEADLINE_EXCEEDED', `${this.name} did not finish its response in time`);
+    const timedOut = (): RpcError =>
+      new RpcError('DEADLINE_EXCEEDED', `${this.name} did not finish its response in time`);
     const timer = timeoutMs > 0 ? clock.schedule(timeoutMs, () => call.cancel(timedOut())) : undefined;
     const leaveSignal = signal && onAbort(signal, () => call.cancel(abortError(method.name, signal)));
     const onEnd = (error: RpcError | undefined): void => {
@@ -114,7 +115,9 @@ export class DirectServer implements WorkerClient {
     const isNew = !server.serviceMeters.directServers.has(this.name);
     server.serviceMeters.directServers.set(this.name, { tags, slots: () => this.#slots() });
     cluster.inspector.noteEvent(
-      isNew ? { kind: 'nodeJoined', node, version: 0 } : { kind: 'nodeTagsUpdated', node, previousTags: tags, version: 0 },
+      isNew
+        ? { kind: 'nodeJoined', node, version: 0 }
+        : { kind: 'nodeTagsUpdated', node, previousTags: tags, version: 0 },
     );
     workers.putDirectWorker(node, this);
   }

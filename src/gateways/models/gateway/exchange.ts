@@ -105,7 +105,8 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
     // The time that a slow client takes between two reads is not the server's.
     if (stallMs > 0 && progress !== this.#progress) this.#quietSince = clock.now();
     this.#progress = progress;
-    if (this.#timer === undefined && (stallMs > 0 || this.#reader?.isHolding || this.#reader?.isComplete)) this.#startTimer();
+    if (this.#timer === undefined && (stallMs > 0 || this.#reader?.isHolding || this.#reader?.isComplete))
+      this.#startTimer();
   }
 
   readonly #onPart = ({ done, value }: IteratorResult<ResponsePart>): void => {
@@ -120,7 +121,8 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
     else if (done) this.#endBody(reader);
     else this.#take(reader.pass(value.bytes), reader.failure);
     // The first event may take long, and the client waits for the headers.
-    if (!this.#isOpened && reader?.kind === 'bytes' && hasType(this.#head as ResponseHead, 'text/event-stream')) this.#output ??= '';
+    if (!this.#isOpened && reader?.kind === 'bytes' && hasType(this.#head as ResponseHead, 'text/event-stream'))
+      this.#output ??= '';
     this.#goOn();
   };
 
@@ -178,7 +180,8 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
 
 function asServerError(error: RpcError): RpcError {
   // The worker does not pass this path, so its server never got the request.
-  if (error.code === 'NOT_FOUND' && error.message.startsWith(UNLISTED_PATH)) return changedError(error, { notTaken: true });
+  if (error.code === 'NOT_FOUND' && error.message.startsWith(UNLISTED_PATH))
+    return changedError(error, { notTaken: true });
   // A sidecar of commit 2dc8f708 reports a 503 as a refusal, although its server may have run the request.
   if (!error.notTaken || error.message !== REFUSED_WITH_503) return error;
   return serverAnswered({ status: 503, headers: [], body: Buffer.from(REFUSED_WITH_503) });

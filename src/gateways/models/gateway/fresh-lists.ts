@@ -29,7 +29,9 @@ export class FreshLists {
     await waitFor(undefined, { clock, ms: this.#begunAt + SPACING_MS - clock.now() });
     this.#next = undefined;
     this.#begunAt = clock.now();
-    const servers = this.#workers.registry.workers().filter(({ health, tags }) => health === 'healthy' && SERVER_TAG in tags);
+    const servers = this.#workers.registry
+      .workers()
+      .filter(({ health, tags }) => health === 'healthy' && SERVER_TAG in tags);
     await Promise.allSettled(servers.map((worker) => this.#fetchFrom(worker)));
   }
 

@@ -40,7 +40,8 @@ export class GatewayHttp {
     const allowed = origin !== undefined && cors.allows(origin) ? cors.headersFor(origin) : undefined;
     const isLeftToServer = origin !== undefined && allowed === undefined && this.#hasOwnCors(request);
     // Browsers post forms and plain text without a preflight. So a gateway without keys must refuse those requests itself.
-    const isRefused = origin !== undefined && allowed === undefined && !isLeftToServer && (keys.isEmpty || isPreflight(request));
+    const isRefused =
+      origin !== undefined && allowed === undefined && !isLeftToServer && (keys.isEmpty || isPreflight(request));
     const refusal = isRefused ? originError(origin) : undefined;
     const own = isLeftToServer ? undefined : this.#ownResponse(request, refusal);
     const record = new RequestRecord(log, id);
@@ -50,7 +51,8 @@ export class GatewayHttp {
       ended.abort(REQUEST_ENDED);
     });
     try {
-      const result = own ?? (await this.#route(response, { signal, record, refusal, isAllowedPage: allowed !== undefined }));
+      const result =
+        own ?? (await this.#route(response, { signal, record, refusal, isAllowedPage: allowed !== undefined }));
       request.resume();
       const passed = own || origin === undefined || isLeftToServer ? result.headers : withoutCors(result.headers);
       const headers = Object.assign({}, passed, allowed, { 'x-request-id': record.id });
@@ -77,17 +79,22 @@ export class GatewayHttp {
   #ownResponse(request: IncomingMessage, refusal: RequestError | undefined): SentResponse | undefined {
     const { method, url = '', headers } = request;
     if (refusal !== undefined) return isPreflight(request) ? jsonResponse(403, toOpenAiError(refusal).body) : undefined;
-    if (isPreflight(request)) return { status: 204, headers: this.#settings.cors.preflightHeaders(headers), body: undefined };
+    if (isPreflight(request))
+      return { status: 204, headers: this.#settings.cors.preflightHeaders(headers), body: undefined };
     if (!/^\/health(?:\?|$)/u.test(url) || (method !== 'GET' && method !== 'HEAD')) return undefined;
     // If a model server exposes `/health` itself, the request goes to that server, unless the gateway needs a key and the request has no
     // `Authorization` header. Then it is taken for a probe of the gateway.
-    const isPassed = this.#router.hasPath('/health') && (this.#settings.keys.isEmpty || headers.authorization !== undefined);
+    const isPassed =
+      this.#router.hasPath('/health') && (this.#settings.keys.isEmpty || headers.authorization !== undefined);
     return isPassed ? undefined : jsonResponse(200, { status: 'ok' });
   }
 
   #route(
     response: ServerResponse,
-    parts: Pick<ClientRequest, 'signal' | 'record'> & { readonly refusal: RequestError | undefined; readonly isAllowedPage: boolean },
+    parts: Pick<ClientRequest, 'signal' | 'record'> & {
+      readonly refusal: RequestError | undefined;
+      readonly isAllowedPage: boolean;
+    },
   ): Promise<SentResponse> {
     const { signal, record, refusal, isAllowedPage } = parts;
     const { req: http } = response;
@@ -95,7 +102,8 @@ export class GatewayHttp {
     const { method = '', url: target = '' } = http;
     const { 'content-length': length, 'content-encoding': encoding } = http.headers;
     // A key of this gateway is not meant for the servers, and Ollama and llama.cpp refuse pages that they do not know themselves.
-    const isOwn = (name: string): boolean => (PAGE_HEADERS.includes(name) ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name));
+    const isOwn = (name: string): boolean =>
+      PAGE_HEADERS.includes(name) ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name);
     const headers = endToEndHeaders(http.rawHeaders).filter(([name]) => !isOwn(name));
     const body = {
       chunks: http,

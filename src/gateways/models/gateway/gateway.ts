@@ -18,7 +18,13 @@ import { ModelServer } from '../upstream/model-server.ts';
 import { Cors } from './cors.ts';
 import { DirectServer } from './direct-server.ts';
 import { GatewayHttp } from './gateway-http.ts';
-import { createRouting, ROUTING_OPTIONS, type RoutingOptions, type RoutingSettings, readRoutingOptions } from './routing.ts';
+import {
+  createRouting,
+  ROUTING_OPTIONS,
+  type RoutingOptions,
+  type RoutingSettings,
+  readRoutingOptions,
+} from './routing.ts';
 import { warnOfSharedNames } from './setup-warnings.ts';
 
 /** How a gateway serves its pool, besides the options of `joinCluster`. */
@@ -77,7 +83,9 @@ export interface ModelGateway extends AsyncDisposable {
 export async function startGateway(options: AllowUndefined<GatewayOptions> = {}): Promise<ModelGateway> {
   const join = nodeOptions(options, OWN_OPTIONS);
   const { address, keys, cors, servers, routing } = readOptions(options as GatewayOptions);
-  const node = await joinAsGateway(servers.length > 0 && join.listen === undefined && !join.seeds?.length ? withoutNetwork(join) : join);
+  const node = await joinAsGateway(
+    servers.length > 0 && join.listen === undefined && !join.seeds?.length ? withoutNetwork(join) : join,
+  );
   const { runtime, settings } = node.server;
   const { clock } = runtime;
   const { catalog, router, log } = createRouting(node, routing);
@@ -93,7 +101,9 @@ export async function startGateway(options: AllowUndefined<GatewayOptions> = {})
   const listener = oneAtATime((request, response) => void http.serve(request, response, drain.begin(response)));
   const bound = await drain.listen(address, listener).catch(async (error: RpcError) => {
     await node.close({ graceMs: 0 });
-    throw error.code === 'ALREADY_EXISTS' ? changedError(error, { message: `The port of ${address} is in use: ${OTHER_PORT}` }) : error;
+    throw error.code === 'ALREADY_EXISTS'
+      ? changedError(error, { message: `The port of ${address} is in use: ${OTHER_PORT}` })
+      : error;
   });
   router.noteStart();
   const atSignal = join.closeOnSignal || {};
@@ -157,8 +167,11 @@ function readOptions(options: GatewayOptions): GatewaySettings {
   const names = servers.map(({ upstream }) => upstream.nameOn(takesLoopback ? host : undefined));
   if (names.includes(formatAddress(host, port)))
     throw new RpcError('INVALID_ARGUMENT', `A server has the gateway's port ${port}: ${OTHER_PORT}`);
-  const twice = servers.map(({ upstream }) => upstream.nameOn(undefined)).find((name, index, all) => all.indexOf(name) < index);
-  if (twice !== undefined) throw new RpcError('INVALID_ARGUMENT', `The server ${twice} is given twice: give each server once`);
+  const twice = servers
+    .map(({ upstream }) => upstream.nameOn(undefined))
+    .find((name, index, all) => all.indexOf(name) < index);
+  if (twice !== undefined)
+    throw new RpcError('INVALID_ARGUMENT', `The server ${twice} is given twice: give each server once`);
   const keys = new ApiKeys(apiKeys);
   if (keys.isEmpty && !open) expectLoopback(host);
   return { address, keys, cors: new Cors(options.cors ?? []), servers, routing };
@@ -170,7 +183,12 @@ function withoutNetwork(join: JoinOptions): JoinOptions {
   const system = resolveRuntime({});
   const network = createMemoryNetwork({ clock: system.clock, random: system.random });
   const transport = network.transport({ certificate: { commonName: 'gateway' } });
-  const runtime = { ...system, transport, datagrams: network.datagrams(), identity: { cert: IN_PROCESS, key: IN_PROCESS, ca: IN_PROCESS } };
+  const runtime = {
+    ...system,
+    transport,
+    datagrams: network.datagrams(),
+    identity: { cert: IN_PROCESS, key: IN_PROCESS, ca: IN_PROCESS },
+  };
   const admin = process.env.RPCNET_ADMIN;
   return { nodeId: 'gateway', ...(admin && { admin }), ...join, runtime };
 }
@@ -180,10 +198,14 @@ function expectLoopback(host: string): void {
   const loopback = new BlockList();
   loopback.addSubnet('127.0.0.0', 8);
   loopback.addAddress('::1', 'ipv6');
-  const isLocal = host === 'localhost' || (isIP(host) !== 0 && loopback.check(host, isIP(host) === 6 ? 'ipv6' : 'ipv4'));
+  const isLocal =
+    host === 'localhost' || (isIP(host) !== 0 && loopback.check(host, isIP(host) === 6 ? 'ipv6' : 'ipv4'));
   if (isLocal) return;
   const advice = 'Give it API keys (apiKeys or RPCNET_API_KEYS), or say that it is open (--open)';
-  throw new RpcError('INVALID_ARGUMENT', `On ${host}, everybody who reaches the gateway could use its models. ${advice}`);
+  throw new RpcError(
+    'INVALID_ARGUMENT',
+    `On ${host}, everybody who reaches the gateway could use its models. ${advice}`,
+  );
 }
 
 const FIRST_CHECK_MS = 2_000;

@@ -43,7 +43,11 @@ export class ModelDirectory {
     await catalog.settled();
     // Programs for Ollama test their connection here, and some compare the text.
     if (path === '/')
-      return { status: 200, headers: TEXT_TYPE, body: `${catalog.models.some(isOllamas) ? 'Ollama' : 'RpcNet'} is running` };
+      return {
+        status: 200,
+        headers: TEXT_TYPE,
+        body: `${catalog.models.some(isOllamas) ? 'Ollama' : 'RpcNet'} is running`,
+      };
     if (OLLAMA_STATUS_PATHS.includes(path)) return jsonResponse(200, await this.#ollama.read(path));
     const escaped = path.slice('/v1/models/'.length);
     if (escaped === '') return jsonResponse(200, { object: 'list', data: catalog.models.map(toOpenAiModel) });
@@ -51,7 +55,8 @@ export class ModelDirectory {
     await this.waitFor(name, signal);
     const pool = catalog.poolOf(name);
     if (pool === undefined) throw this.unknownModel(name);
-    const details = catalog.models.find((model) => withoutLatest(model.name) === withoutLatest(pool.name))?.details ?? {};
+    const details =
+      catalog.models.find((model) => withoutLatest(model.name) === withoutLatest(pool.name))?.details ?? {};
     return jsonResponse(200, toOpenAiModel({ name, ownName: name, details }));
   }
 
@@ -72,8 +77,14 @@ export class ModelDirectory {
   unknownModel(model: unknown): RequestError {
     const known = this.#knownModels();
     if (typeof model !== 'string' || model === '')
-      return new RequestError(400, 'missing_model', { message: `The body needs "model", the name of a model. ${known}`, param: 'model' });
-    return new RequestError(404, 'model_not_found', { message: `The model "${shorten(model)}" does not exist. ${known}`, param: 'model' });
+      return new RequestError(400, 'missing_model', {
+        message: `The body needs "model", the name of a model. ${known}`,
+        param: 'model',
+      });
+    return new RequestError(404, 'model_not_found', {
+      message: `The model "${shorten(model)}" does not exist. ${known}`,
+      param: 'model',
+    });
   }
 
   #knownModels(): string {

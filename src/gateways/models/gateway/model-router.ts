@@ -13,7 +13,15 @@ import { type ModelBody, readModelBody, withModel } from '../dialects/model-body
 import { OLLAMA } from '../dialects/ollama.ts';
 import { OPENAI } from '../dialects/openai.ts';
 import { readPrompt } from '../dialects/prompt.ts';
-import { dialectOf, needsModels, OVERRIDABLE_ROUTES, ROUTES, type Route, STORED_RESPONSE_PATH, WITHOUT_V1 } from '../dialects/routes.ts';
+import {
+  dialectOf,
+  needsModels,
+  OVERRIDABLE_ROUTES,
+  ROUTES,
+  type Route,
+  STORED_RESPONSE_PATH,
+  WITHOUT_V1,
+} from '../dialects/routes.ts';
 import { isListedByOllama } from '../relay/offers.ts';
 import { type OpenAiError, RequestError, toOpenAiError } from '../relay/openai-error.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
@@ -95,7 +103,10 @@ export class ModelRouter {
     serviceMeters.callers.add(() => {
       const counts = new Map(catalog.models.map(({ name }) => [MODEL_TAG + name, 0]));
       for (const name of this.#running.values()) counts.set(name, (counts.get(name) ?? 0) + 1);
-      return [...counts].map(([name, count]) => ({ name, count: Math.max(0, count - (serviceMeters.byName.get(name)?.waiting ?? 0)) }));
+      return [...counts].map(([name, count]) => ({
+        name,
+        count: Math.max(0, count - (serviceMeters.byName.get(name)?.waiting ?? 0)),
+      }));
     });
   }
 
@@ -135,17 +146,26 @@ export class ModelRouter {
     const listed = this.#serversOfPath(method, path);
     const route = ROUTES.get(path) ?? (listed ? undefined : OVERRIDABLE_ROUTES.get(path));
     if (listed === undefined && WITHOUT_V1.includes(path)) return this.#respond({ ...request, target: `/v1${target}` });
-    record.path = method === 'GET' || method === 'HEAD' ? this.#directory.routeOf(path, listed !== undefined) : undefined;
+    record.path =
+      method === 'GET' || method === 'HEAD' ? this.#directory.routeOf(path, listed !== undefined) : undefined;
     if (record.path !== undefined) return this.#directory.respond(path, signal);
     if (route === undefined && listed === undefined) {
       const advice = 'OpenAI clients need a base URL that ends with /v1. A server passes other paths only with --path';
-      throw new RequestError(404, 'unknown_url', { message: `There is nothing at ${method} ${shorten(path)}. ${advice}` });
+      throw new RequestError(404, 'unknown_url', {
+        message: `There is nothing at ${method} ${shorten(path)}. ${advice}`,
+      });
     }
     record.path = route ? path : listed?.pattern;
     if (method !== 'POST' && listed === undefined)
-      throw new RequestError(405, 'method_not_allowed', { message: `Expected POST, got ${method}`, headers: { allow: 'POST' } });
+      throw new RequestError(405, 'method_not_allowed', {
+        message: `Expected POST, got ${method}`,
+        headers: { allow: 'POST' },
+      });
     const isInference = route !== undefined && method === 'POST';
-    const bytes = await this.#memory.read(isInference ? request.body : { ...request.body, encoding: undefined }, signal);
+    const bytes = await this.#memory.read(
+      isInference ? request.body : { ...request.body, encoding: undefined },
+      signal,
+    );
     const headers = request.headers.filter(([name]) => !(isInference && name === 'content-encoding'));
     if (headerOf(headers, 'x-request-id') === undefined) headers.push(['x-request-id', record.id]);
     const read = { method, target, headers, signal, record, bytes, path };
@@ -154,8 +174,12 @@ export class ModelRouter {
 
   #serversOfPath(method: string, path: string): PathPool | undefined {
     if (needsModels(path)) return undefined;
-    const isStoredResponse = method === 'GET' && matchesPath(STORED_RESPONSE_PATH, path) && this.#catalog.models.length > 0;
-    return this.#catalog.serversOf(path, 'all') ?? (isStoredResponse ? this.#catalog.modelServers(STORED_RESPONSE_PATH) : undefined);
+    const isStoredResponse =
+      method === 'GET' && matchesPath(STORED_RESPONSE_PATH, path) && this.#catalog.models.length > 0;
+    return (
+      this.#catalog.serversOf(path, 'all') ??
+      (isStoredResponse ? this.#catalog.modelServers(STORED_RESPONSE_PATH) : undefined)
+    );
   }
 
   async #infer(request: ReadRequest, route: Route, listed: PathPool | undefined): Promise<SentResponse> {
@@ -188,7 +212,11 @@ export class ModelRouter {
     return chooseServers(request, this.#catalog);
   }
 
-  #toInference(request: ReadRequest, route: Route, { body, pool }: { body: ModelBody; pool: ModelPool }): RoutedRequest {
+  #toInference(
+    request: ReadRequest,
+    route: Route,
+    { body, pool }: { body: ModelBody; pool: ModelPool },
+  ): RoutedRequest {
     const { method, target, bytes, signal, record } = request;
     const { json, model } = body;
     const meterName = MODEL_TAG + pool.name;
@@ -199,7 +227,9 @@ export class ModelRouter {
     const affinity = prompt && { affinity: { prefixOf: conversation.toString('latin1', 0, BLAMED_BYTES), prompt } };
     const streams = body.stream ?? route.streamsByDefault ?? false;
     // curl calls a body a form unless it is told otherwise.
-    const headers = json ? [...request.headers.filter(([name]) => name !== 'content-type'), JSON_TYPE] : request.headers;
+    const headers = json
+      ? [...request.headers.filter(([name]) => name !== 'content-type'), JSON_TYPE]
+      : request.headers;
     record.model = pool.name;
     record.enter(this.#node.server.serviceMeters.of(meterName));
     const { isSlotless = false } = route;
@@ -215,7 +245,10 @@ export class ModelRouter {
       prompt: conversation,
       read: route.dialect.prepare(streams ? json : undefined),
       bodyAt: model === undefined ? undefined : renaming(pool, model, headerOf(headers, 'content-type')),
-      modelAt: json && !isSlotless ? (worker) => ({ model: pool.nameAt(worker) ?? pool.name, options: ollamaOptions }) : undefined,
+      modelAt:
+        json && !isSlotless
+          ? (worker) => ({ model: pool.nameAt(worker) ?? pool.name, options: ollamaOptions })
+          : undefined,
       options: Object.assign(callOptionsOf(request, true), { meterName }, affinity),
       record,
     };
@@ -234,7 +267,13 @@ export class ModelRouter {
     const isSlotless = method === 'GET' && pattern === STORED_RESPONSE_PATH;
     record.model = pool?.name;
     record.enter(this.#node.server.serviceMeters.of(PATH_TAG + pattern));
-    const routed = { request: { method, target, headers, body: bytes }, filter: pool?.filter ?? filter, streams: false, options, record };
+    const routed = {
+      request: { method, target, headers, body: bytes },
+      filter: pool?.filter ?? filter,
+      streams: false,
+      options,
+      record,
+    };
     const bodyAt = pool && renaming(pool, model, contentType);
     return new PoolRequest({ ...routed, dialect: OPENAI, read: readOpaque, bodyAt, isSlotless }, this.#pool).respond();
   }
@@ -270,8 +309,11 @@ function pathOf(target: string): string {
 }
 
 function toPublic(error: RpcError, signal: AbortSignal): OpenAiError {
-  if (signal.reason === GATEWAY_CLOSED) return toOpenAiError(new RequestError(503, 'unavailable', { message: GATEWAY_CLOSED.message }));
-  return toOpenAiError(signal.aborted ? new RequestError(CLIENT_LEFT, 'cancelled', { message: REQUEST_ENDED.message }) : error);
+  if (signal.reason === GATEWAY_CLOSED)
+    return toOpenAiError(new RequestError(503, 'unavailable', { message: GATEWAY_CLOSED.message }));
+  return toOpenAiError(
+    signal.aborted ? new RequestError(CLIENT_LEFT, 'cancelled', { message: REQUEST_ENDED.message }) : error,
+  );
 }
 
 /** Shared, because a new reason would cost each request a stack trace. */

@@ -53,7 +53,10 @@ export class ModelWait {
   }
 
   /** Asks `isKnown` after each change of the workers. Returns false if the time ran out while the model could still come. */
-  async until(isKnown: () => Promise<boolean>, { signal, timeoutMs }: { signal: AbortSignal; timeoutMs: number }): Promise<boolean> {
+  async until(
+    isKnown: () => Promise<boolean>,
+    { signal, timeoutMs }: { signal: AbortSignal; timeoutMs: number },
+  ): Promise<boolean> {
     const clock = this.#clock;
     const endsAt = clock.now() + Math.min(this.#waitMs, timeoutMs || this.#waitMs);
     for (;;) {
@@ -63,7 +66,11 @@ export class ModelWait {
         if (await isKnown()) return true;
         const startingUntil = Math.max(this.#youngUntil, ...[...this.#servers.values()].map(({ until }) => until));
         if (startingUntil <= clock.now()) return true;
-        if ((await waitFor(change.promise, { clock, signal, ms: Math.min(endsAt, startingUntil) - clock.now() })) !== 'done') return false;
+        if (
+          (await waitFor(change.promise, { clock, signal, ms: Math.min(endsAt, startingUntil) - clock.now() })) !==
+          'done'
+        )
+          return false;
       } finally {
         this.#waiting.delete(change);
       }
@@ -73,7 +80,8 @@ export class ModelWait {
   #note({ nodeId, epoch, tags }: Worker): void {
     if (!(SERVER_TAG in tags)) return;
     if (LIST_TAG in tags || isServing(tags, MODEL_SERVICE)) this.#servers.set(nodeId, { epoch, until: PAST });
-    else if (this.#servers.get(nodeId)?.epoch !== epoch) this.#servers.set(nodeId, { epoch, until: this.#clock.now() + STARTING_MS });
+    else if (this.#servers.get(nodeId)?.epoch !== epoch)
+      this.#servers.set(nodeId, { epoch, until: this.#clock.now() + STARTING_MS });
   }
 }
 

@@ -11,7 +11,13 @@ import { RequestError } from '../relay/openai-error.ts';
 import { endToEndHeaders } from '../relay/relay-method.ts';
 import { type ModelRouter, REQUEST_ENDED } from './model-router.ts';
 import { type GatewayLog, RequestRecord } from './request-record.ts';
-import { createRouting, ROUTING_OPTIONS, type RoutingOptions, type RoutingSettings, readRoutingOptions } from './routing.ts';
+import {
+  createRouting,
+  ROUTING_OPTIONS,
+  type RoutingOptions,
+  type RoutingSettings,
+  readRoutingOptions,
+} from './routing.ts';
 
 /**
  * Returns a standard `fetch` whose requests go to the exposed servers of a cluster, by the rules of a gateway. Only the path and the
@@ -28,11 +34,13 @@ import { createRouting, ROUTING_OPTIONS, type RoutingOptions, type RoutingSettin
  * const openai = new OpenAI({ baseURL: 'http://pool/v1', apiKey: 'none', fetch });
  */
 export function poolFetch(node: ClusterNode | Pool, options: AllowUndefined<RoutingOptions> = {}): typeof fetch {
-  if (!(node instanceof ClusterNode || node instanceof Pool)) throw invalidArgument('node', 'what joinCluster or createPool returns', node);
+  if (!(node instanceof ClusterNode || node instanceof Pool))
+    throw invalidArgument('node', 'what joinCluster or createPool returns', node);
   expectNames('', options, ROUTING_OPTIONS);
   const settings = readRoutingOptions(options as RoutingOptions);
   const pool = new PoolFetch(node instanceof Pool ? routeFromOutside(node, settings) : createRouting(node, settings));
-  return async (input, init) => pool.fetch(new Request(typeof input === 'string' ? new URL(input, ANY_ORIGIN) : input, init));
+  return async (input, init) =>
+    pool.fetch(new Request(typeof input === 'string' ? new URL(input, ANY_ORIGIN) : input, init));
 }
 
 /** A router reads its catalog before it makes a call, so an outside caller must first learn of the workers. */
@@ -44,7 +52,9 @@ function routeFromOutside({ workers, host }: Pool, settings: RoutingSettings): F
       .withWorkers('fetch', { signal: request.signal, timeoutMs: settings.timeoutMs }, () =>
         host.ownCalls.whileOpening(() => router.respond(request)),
       )
-      .catch((error: unknown) => router.refuse(request, new RequestError(503, 'unavailable', { message: RpcError.from(error).message })));
+      .catch((error: unknown) =>
+        router.refuse(request, new RequestError(503, 'unavailable', { message: RpcError.from(error).message })),
+      );
   return { router: { respond, end: (signal) => router.end(signal) }, log };
 }
 
@@ -69,7 +79,8 @@ class PoolFetch {
     for (let request = first, redirects = 0; ; redirects++) {
       const sent: Uint8Array[] = [];
       const response = await this.#send(request, sent);
-      const location = REDIRECTS.has(response.status) && first.redirect !== 'manual' ? response.headers.get('location') : null;
+      const location =
+        REDIRECTS.has(response.status) && first.redirect !== 'manual' ? response.headers.get('location') : null;
       if (location === null)
         return Object.defineProperties(response, { url: { value: request.url }, redirected: { value: redirects > 0 } });
       await response.body?.cancel();
@@ -116,7 +127,10 @@ class PoolFetch {
     return toResponse(content, { ...result, headers: { ...result.headers, 'x-request-id': record.id } });
   }
 
-  async #content({ status, body }: SentResponse, { hasBody, ...ending }: Ending & { readonly hasBody: boolean }): Promise<Content> {
+  async #content(
+    { status, body }: SentResponse,
+    { hasBody, ...ending }: Ending & { readonly hasBody: boolean },
+  ): Promise<Content> {
     if (typeof body === 'object' && 'next' in body) {
       const stream = toStream(body, status, ending);
       this.#dropped.register(stream, ending.end);
@@ -147,7 +161,9 @@ async function* keeping(
     for await (const chunk of chunks ?? []) {
       const bytes = typeof chunk === 'string' ? Buffer.from(chunk) : chunk;
       if (!isBytes(bytes))
-        throw new TypeError(`Expected each chunk of the body to be a Uint8Array or a string, got ${Object.prototype.toString.call(chunk)}`);
+        throw new TypeError(
+          `Expected each chunk of the body to be a Uint8Array or a string, got ${Object.prototype.toString.call(chunk)}`,
+        );
       kept.push(bytes);
       yield bytes;
     }
@@ -181,22 +197,31 @@ function toStream(
       throw aborted.aborted ? aborted.reason : new TypeError('terminated', { cause });
     }
   };
-  return new ReadableStream({ pull, cancel: () => finish() }, { highWaterMark: READ_AHEAD_BYTES, size: ({ length }) => length });
+  return new ReadableStream(
+    { pull, cancel: () => finish() },
+    { highWaterMark: READ_AHEAD_BYTES, size: ({ length }) => length },
+  );
 }
 
 function toResponse(content: Content, { status, headers }: SentResponse): Response {
-  const all = new Headers(Object.entries(headers).flatMap(([name, value]) => [value ?? []].flat().map((text) => [name, String(text)])));
+  const all = new Headers(
+    Object.entries(headers).flatMap(([name, value]) => [value ?? []].flat().map((text) => [name, String(text)])),
+  );
   const response = new Response(content, { status: status > 599 ? 502 : status, headers: all });
   const encoding = all.get('content-encoding');
   if (response.body === null || (encoding !== 'gzip' && encoding !== 'deflate')) return response;
   return new Response(response.body.pipeThrough(new DecompressionStream(encoding)), response);
 }
 
-function redirected(request: Request, { url, status, sent }: { url: URL; status: number; sent: Uint8Array[] }): Request {
+function redirected(
+  request: Request,
+  { url, status, sent }: { url: URL; status: number; sent: Uint8Array[] },
+): Request {
   const { method, signal } = request;
   const isGet = status === 303 ? method !== 'HEAD' : status < 303 && method === 'POST';
   const isElsewhere = url.origin !== new URL(request.url).origin;
-  const isDropped = (name: string): boolean => (isGet && name.startsWith('content-')) || (isElsewhere && CREDENTIALS.includes(name));
+  const isDropped = (name: string): boolean =>
+    (isGet && name.startsWith('content-')) || (isElsewhere && CREDENTIALS.includes(name));
   const headers = [...request.headers].filter(([name]) => !isDropped(name));
   return new Request(url, {
     method: isGet ? 'GET' : method,

@@ -185,7 +185,8 @@ export class PoolRequest {
     const { error, answer, shown } = this.#explain(thrown);
     const { idempotent } = this.#routed.options;
     const hasRun = !thrown.notTaken && this.#policy.runs > 0;
-    const isHarmful = this.#harmed >= 2 || (hasRun && (error.code === 'DEADLINE_EXCEEDED' || !(idempotent || error.retryAfterMs)));
+    const isHarmful =
+      this.#harmed >= 2 || (hasRun && (error.code === 'DEADLINE_EXCEEDED' || !(idempotent || error.retryAfterMs)));
     // The official clients repeat every 5xx and 429 twice, unless they are told not to.
     const advice = isHarmful ? { 'x-should-retry': 'false' } : undefined;
     this.lacksRoute = thrown.code === 'NOT_FOUND' && thrown.notTaken && (answer?.status ?? 404) === 404;
@@ -198,7 +199,11 @@ export class PoolRequest {
   }
 
   /** Finds what to tell the client of the error that ends the request, and records it. */
-  #explain(thrown: RpcError): { readonly error: RpcError; readonly answer: ServerAnswer | undefined; readonly shown: OpenAiError } {
+  #explain(thrown: RpcError): {
+    readonly error: RpcError;
+    readonly answer: ServerAnswer | undefined;
+    readonly shown: OpenAiError;
+  } {
     const { record, options, prompt } = this.#routed;
     if (prompt && this.#harmed > 0) this.#settings.broken.add(prompt, this.#failedServers());
     const error = options.signal.aborted ? thrown : this.#mostTelling(thrown);
@@ -273,7 +278,13 @@ export class PoolRequest {
   async #repeat(error: RpcError): Promise<IteratorResult<Output, void>> {
     const { request, options } = this.#routed;
     try {
-      if (!options.idempotent || this.#reader?.progress !== 0 || !this.#policy.hasRunsLeft || !this.#isServersFault(error)) throw error;
+      if (
+        !options.idempotent ||
+        this.#reader?.progress !== 0 ||
+        !this.#policy.hasRunsLeft ||
+        !this.#isServersFault(error)
+      )
+        throw error;
       this.#items = this.#call(request);
       const { head, output } = await this.#opening();
       if (head.status === 200 && hasType(head, 'text/event-stream')) return { done: false, value: output };
@@ -284,7 +295,9 @@ export class PoolRequest {
   }
 
   #isServersFault(error: RpcError): boolean {
-    return !this.#routed.options.signal.aborted && (refusalOf(error) !== undefined || (outcomeOf(error) ?? 'ok') !== 'ok');
+    return (
+      !this.#routed.options.signal.aborted && (refusalOf(error) !== undefined || (outcomeOf(error) ?? 'ok') !== 'ok')
+    );
   }
 
   /** Returns the first output of the server that takes over. @throws RpcError */
@@ -336,7 +349,12 @@ export class PoolRequest {
     const skips = (status: number, body: Buffer): boolean =>
       options.idempotent && this.#refusals.skips({ worker: target.worker, status, body });
     record.sent(server);
-    const running = { nodeId: target.worker.nodeId, filter, policy: this.#policy, leave: (error: RpcError) => exchange.leave(error) };
+    const running = {
+      nodeId: target.worker.nodeId,
+      filter,
+      policy: this.#policy,
+      leave: (error: RpcError) => exchange.leave(error),
+    };
     const exchange: Exchange = new Exchange(
       this.#send(target, bodyAt ? { ...request, body: bodyAt(target.worker, request.body) } : request),
       {

@@ -4,7 +4,10 @@ import { closingQuote } from '../responses/json-outline.ts';
 import type { ServerAnswer } from '../responses/server-failure.ts';
 
 /** The context that a request with a JSON body needs, given the answers with which servers have refused it. */
-export function contextNeeded(request: { readonly target: string; readonly body: Buffer }, refusals: readonly ServerAnswer[]): number {
+export function contextNeeded(
+  request: { readonly target: string; readonly body: Buffer },
+  refusals: readonly ServerAnswer[],
+): number {
   const said = refusals.map(({ body }) => body.toString('latin1', 0, READ_BYTES)).join();
   const numbers = (pattern: RegExp): number[] => [...said.matchAll(pattern)].map(([, digits]) => Number(digits));
   const { target, body } = request;
@@ -25,7 +28,8 @@ function estimate(json: Buffer): number {
     for (let at = json.indexOf(opening); at >= 0; ) {
       const start = at + opening.length;
       const end = closingQuote(json, start);
-      if (BASE64.test(json.toString('latin1', start, start + 64))) tokens += IMAGE_TOKENS - (end - start) / BYTES_PER_TOKEN;
+      if (BASE64.test(json.toString('latin1', start, start + 64)))
+        tokens += IMAGE_TOKENS - (end - start) / BYTES_PER_TOKEN;
       at = json.indexOf(opening, end);
     }
   return tokens;

@@ -61,7 +61,9 @@ export class Refusals {
   get patience(): Patience {
     if (this.#request.policy.unfit === undefined || this.#awaitsMain) return 'worker';
     if (this.#count < MAX_WAITS || this.#waitedAfter < MAX_WAITS - 1) return 'slot';
-    return this.#ready.some(({ nodeId, tags }) => this.#request.rescuers.has(nodeId) || !isMainServer(tags)) ? 'slot' : 'nothing';
+    return this.#ready.some(({ nodeId, tags }) => this.#request.rescuers.has(nodeId) || !isMainServer(tags))
+      ? 'slot'
+      : 'nothing';
   }
 
   /** The request begins to wait. */
@@ -76,7 +78,9 @@ export class Refusals {
 
   /** The refusals after which this server may cut the request. */
   warningsFor(server: Worker): readonly ServerAnswer[] {
-    return [...this.#refusals, ...this.#tooLarge].filter((refusal) => this.#mayCut(server, refusal)).map(({ answer }) => answer);
+    return [...this.#refusals, ...this.#tooLarge]
+      .filter((refusal) => this.#mayCut(server, refusal))
+      .map(({ answer }) => answer);
   }
 
   /** A server has refused the request. There is no answer if the server does not expose the path. */

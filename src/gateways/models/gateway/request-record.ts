@@ -87,7 +87,8 @@ export class RequestRecord {
     if (outcome !== undefined) this.#meter?.usage?.noteRun(server.server, outcome);
     if (error === undefined || outcome === 'ok') return;
     this.#waitingSince = this.#log.clock.now();
-    if (outcome !== undefined) this.#failure = { server, reason: error.code === 'UNAVAILABLE' ? error.message : error.code };
+    if (outcome !== undefined)
+      this.#failure = { server, reason: error.code === 'UNAVAILABLE' ? error.message : error.code };
   }
 
   /** The client gets the response of this server. */

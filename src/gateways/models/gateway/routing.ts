@@ -54,7 +54,15 @@ export interface RoutingSettings extends RouterSettings {
 
 /** @throws RpcError `INVALID_ARGUMENT` */
 export function readRoutingOptions(options: RoutingOptions): RoutingSettings {
-  const { resume = false, timeoutMs = 0, stallMs = 0, maxBodyBytes = DEFAULT_MAX_BODY_BYTES, models = [], paths = [], logger } = options;
+  const {
+    resume = false,
+    timeoutMs = 0,
+    stallMs = 0,
+    maxBodyBytes = DEFAULT_MAX_BODY_BYTES,
+    models = [],
+    paths = [],
+    logger,
+  } = options;
   if (typeof resume !== 'boolean') throw invalidArgument('resume', 'true or false', resume);
   for (const [name, value] of Object.entries({ timeoutMs, stallMs })) expectInteger(name, value, 0);
   expectInteger('maxBodyBytes', maxBodyBytes, 1);
@@ -70,7 +78,10 @@ export interface Routing {
 }
 
 export function createRouting(node: RouterHost, settings: RoutingSettings): Routing {
-  const { clock, logger } = resolveRuntime({ runtime: node.server.runtime, ...(settings.logger && { logger: settings.logger }) });
+  const { clock, logger } = resolveRuntime({
+    runtime: node.server.runtime,
+    ...(settings.logger && { logger: settings.logger }),
+  });
   const catalog = new Catalog(node.workers, clock, settings.declared);
   new ServerLog(logger, settings.resume).follow(node.workers.registry);
   warnOfUnknownSlots(node.workers.registry, catalog, logger);

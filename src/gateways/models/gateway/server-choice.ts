@@ -15,7 +15,12 @@ export interface InferenceRequest {
 
 /** Where a request goes. A provisional choice may change when the lists of models that are being fetched have arrived. */
 export type ServerChoice = { readonly isProvisional?: boolean } & (
-  | { readonly kind: 'model'; readonly pool: ModelPool; readonly body: ModelBody; readonly fallback: PathPool | undefined }
+  | {
+      readonly kind: 'model';
+      readonly pool: ModelPool;
+      readonly body: ModelBody;
+      readonly fallback: PathPool | undefined;
+    }
   | { readonly kind: 'path'; readonly pool: PathPool }
   | { readonly kind: 'unknownModel'; readonly model: unknown }
   | { readonly kind: 'unreadable'; readonly error: RpcError }
@@ -42,7 +47,11 @@ export function chooseServers(request: InferenceRequest, catalog: KnownServers):
 }
 
 /** A server that has listed the path may take any body. But broken JSON may name a model, so no server of another model may get it. */
-function chooseForUnreadable({ path, bytes, listed }: InferenceRequest, error: RpcError, catalog: KnownServers): ServerChoice {
+function chooseForUnreadable(
+  { path, bytes, listed }: InferenceRequest,
+  error: RpcError,
+  catalog: KnownServers,
+): ServerChoice {
   if (listed === undefined) return { kind: 'unreadable', error };
   const mayNameOtherModel = catalog.models.length > 1 && /^\s*\{/u.test(bytes.toString('utf8', 0, 200));
   const pool = mayNameOtherModel ? catalog.serversOf(path, 'withoutModels') : listed;

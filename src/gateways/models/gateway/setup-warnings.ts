@@ -27,7 +27,10 @@ export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, l
       const names = serverNames(server);
       if (warned.has(names.server) || !fallbacks.some((fallback) => standsInFor(fallback, server))) continue;
       keepRecent(warned, { key: names.server, value: true, limit: MAX_WARNED });
-      logger.warn('the slots of this server are unknown, so a fallback helps only when it fails: give it --capacity', names);
+      logger.warn(
+        'the slots of this server are unknown, so a fallback helps only when it fails: give it --capacity',
+        names,
+      );
     }
   };
   check();
@@ -40,7 +43,10 @@ export function warnOfSharedNames(registry: WorkerRegistry, servers: readonly Di
     const [first, ...others] = servers.filter(({ assumedModels }) => assumedModels.length > 1);
     if (first === undefined || others.length === 0) return;
     unsubscribe();
-    const fields = { servers: namesText([first, ...others].map(({ name }) => name)), models: namesText(first.assumedModels) };
+    const fields = {
+      servers: namesText([first, ...others].map(({ name }) => name)),
+      models: namesText(first.assumedModels),
+    };
     const advice = 'If their models differ, give each a sidecar: rpcnet expose URL --model NAME';
     logger.warn(`several servers list no models, so each gets the requests for every --model. ${advice}`, fields);
   });

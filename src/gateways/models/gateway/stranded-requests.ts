@@ -56,20 +56,25 @@ export class StrandedRequests {
   #check(): void {
     const silent = new Map(this.#registry.workers(isSilent).map(({ nodeId, tags }) => [nodeId, tags]));
     const now = this.#clock.now();
-    this.#silentSince = new Map([...silent.keys()].map((nodeId) => [nodeId, this.#silentSince.get(nodeId) ?? now - SILENT_MS]));
+    this.#silentSince = new Map(
+      [...silent.keys()].map((nodeId) => [nodeId, this.#silentSince.get(nodeId) ?? now - SILENT_MS]),
+    );
     for (const [request, startedAt] of silent.size > 0 ? this.#running : []) {
       const tags = silent.get(request.nodeId);
       if (tags === undefined || !this.#hasReadyServer(request)) continue;
       const quietMs = now - Math.max(startedAt, this.#silentSince.get(request.nodeId) as number);
       if (GONE_TAG in tags) request.leave(serverFailed('broke_off', 'cannot be reached, and has stopped sending'));
-      else if (this.#stallMs > 0 && quietMs >= this.#stallMs) request.leave(serverFailed('stalled', 'is frozen (--stall)'));
+      else if (this.#stallMs > 0 && quietMs >= this.#stallMs)
+        request.leave(serverFailed('stalled', 'is frozen (--stall)'));
     }
     this.#isScheduled = false;
     this.#schedule();
   }
 
   #hasReadyServer({ filter, policy }: RunningRequest): boolean {
-    return this.#registry.poolOf(filter).healthy.some(({ nodeId, tags }) => isServing(tags, MODEL_SERVICE) && !policy.unfit?.has(nodeId));
+    return this.#registry
+      .poolOf(filter)
+      .healthy.some(({ nodeId, tags }) => isServing(tags, MODEL_SERVICE) && !policy.unfit?.has(nodeId));
   }
 }
 

@@ -21,7 +21,8 @@ export const listMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMeth
 export const FRESH_LIST: Uint8Array = Uint8Array.of(1);
 
 /** Takes one of {@link OLLAMA_STATUS_PATHS}, and responds with what the server has there. It needs no slot, so a busy server answers too. */
-export const ollamaStatusMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMethod('rpcnet.models.ollamaStatus');
+export const ollamaStatusMethod: MethodDescriptor<Uint8Array, Uint8Array> =
+  rawUnaryMethod('rpcnet.models.ollamaStatus');
 
 export const OLLAMA_STATUS_PATHS: readonly string[] = ['/api/tags', '/api/ps', '/api/version'];
 
@@ -47,7 +48,8 @@ export function parseModelNames(models: readonly string[]): readonly ListedModel
   if (!Array.isArray(models)) throw invalidArgument('models', 'a list of names', models);
   return models.map((text: unknown) => {
     const [, name, ownName = name] = (typeof text === 'string' && /^([^=]+)(?:=(.+))?$/su.exec(text)) || [];
-    if (name === undefined || ownName === undefined) throw invalidArgument('models', 'names, each as NAME or as PUBLIC=OWN', text);
+    if (name === undefined || ownName === undefined)
+      throw invalidArgument('models', 'names, each as NAME or as PUBLIC=OWN', text);
     return { name, ownName, details: {} };
   });
 }

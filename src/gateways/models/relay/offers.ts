@@ -34,7 +34,8 @@ export class Offers {
     for (const model of models) this.#byName.set(withoutLatest(model.name), model);
     for (const model of models) {
       this.#byName.set(model.name, model);
-      if (isOllamas(model) || model.details.owned_by === 'llamacpp') this.#byLowerCase.set(withoutLatest(model.name.toLowerCase()), model);
+      if (isOllamas(model) || model.details.owned_by === 'llamacpp')
+        this.#byLowerCase.set(withoutLatest(model.name.toLowerCase()), model);
     }
   }
 
@@ -62,7 +63,13 @@ export class Offers {
 
 /** Ollama gives each model a tag after a colon. It takes a name in any case, and without `:latest`. */
 export function isOllamas({ ownName, details: { owned_by: owner, parent } }: ListedModel): boolean {
-  return ownName.includes(':') && owner !== 'vllm' && owner !== 'sglang' && owner !== 'llamacpp' && typeof parent !== 'string';
+  return (
+    ownName.includes(':') &&
+    owner !== 'vllm' &&
+    owner !== 'sglang' &&
+    owner !== 'llamacpp' &&
+    typeof parent !== 'string'
+  );
 }
 
 /** Whether the server is Ollama, and does not only name a model like it. Ollama lists a model's namespace as its owner. */

@@ -5,7 +5,12 @@ import { HTTP_STATUS, HttpError, toPublicError } from '../../http/http-error.ts'
 export interface OpenAiError {
   readonly status: number;
   readonly body: {
-    readonly error: { readonly message: string; readonly type: string; readonly param: string | null; readonly code: string };
+    readonly error: {
+      readonly message: string;
+      readonly type: string;
+      readonly param: string | null;
+      readonly code: string;
+    };
   };
   readonly headers: Readonly<Record<string, string>>;
 }
@@ -15,7 +20,11 @@ export class RequestError extends HttpError {
   readonly openAiCode: string;
   readonly param: string | null;
 
-  constructor(status: number, code: string, details: { message: string; param?: string; headers?: Record<string, string> }) {
+  constructor(
+    status: number,
+    code: string,
+    details: { message: string; param?: string; headers?: Record<string, string> },
+  ) {
     super(status, 'INVALID_ARGUMENT', details);
     this.openAiCode = code;
     this.param = details.param ?? null;
@@ -30,7 +39,8 @@ export function badGateway(what: string): RpcError {
 /** What a client may know of an error: as at the HTTP gateway, nothing that could name workers. */
 export function toOpenAiError(error: RpcError): OpenAiError {
   const { status, message, code } = describe(error);
-  const retryAfter = error.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(error.retryAfterMs / 1_000)) };
+  const retryAfter =
+    error.retryAfterMs === undefined ? {} : { 'retry-after': String(Math.ceil(error.retryAfterMs / 1_000)) };
   const param = error instanceof RequestError ? error.param : null;
   const headers = { ...retryAfter, ...(error instanceof HttpError && error.headers) };
   return { status, body: { error: { message, type: typeOf(status), param, code } }, headers };
@@ -42,11 +52,14 @@ function describe(error: RpcError): { readonly status: number; readonly message:
   if (error.code === 'NOT_FOUND') return { status: 404, message, code: 'not_found' };
   if (error.metadata[BAD_GATEWAY_KEY] !== undefined) return { status: 502, message, code: 'bad_gateway' };
   if (error.code === 'RESOURCE_EXHAUSTED' && !(error instanceof HttpError)) {
-    if (!error.retryable) return { status: 413, message: "The body is larger than this model's worker accepts", code: 'request_too_large' };
-    if (isFromNoHandler(error)) return { status: HTTP_STATUS[error.code], message: 'All servers are busy', code: 'rate_limit_exceeded' };
+    if (!error.retryable)
+      return { status: 413, message: "The body is larger than this model's worker accepts", code: 'request_too_large' };
+    if (isFromNoHandler(error))
+      return { status: HTTP_STATUS[error.code], message: 'All servers are busy', code: 'rate_limit_exceeded' };
   }
   const { status, body } = toPublicError(error);
-  if (status === 503) return { status, message: "No server of this model is available; the gateway's log says why", code: 'unavailable' };
+  if (status === 503)
+    return { status, message: "No server of this model is available; the gateway's log says why", code: 'unavailable' };
   return { status, message: body.message, code: status === 413 ? 'request_too_large' : body.code.toLowerCase() };
 }
 
@@ -56,7 +69,8 @@ export function toErrorBody(status: number, text: string): string {
   if (isObject(body) && isObject(body.error) && typeof body.error.message === 'string') return text;
   const said = isObject(body) ? (body.error ?? body.message ?? body.detail) : undefined;
   const detail = said === undefined ? text.trim() : typeof said === 'string' ? said : JSON.stringify(said);
-  const message = said === undefined ? `The model server responded with ${status}: ${detail.slice(0, MAX_QUOTED)}` : detail;
+  const message =
+    said === undefined ? `The model server responded with ${status}: ${detail.slice(0, MAX_QUOTED)}` : detail;
   return JSON.stringify({ error: { message, type: typeOf(status), param: null, code: 'server_response' } });
 }
 

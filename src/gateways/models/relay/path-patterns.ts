@@ -11,19 +11,25 @@ export function isPathPattern(pattern: string): boolean {
 export function adviceFor(pattern: string): string | undefined {
   const fixed = pattern.replace(/\{[^/]*\}/gu, '_');
   if (/,(?:\/|$|default$)/u.test(fixed)) return 'give each path separately, without commas';
-  if (/\/:\w|\/\[[^/]*\](?:\/|$)|[<>{}]/u.test(fixed)) return 'write {name} for one segment, and a last * for everything below';
+  if (/\/:\w|\/\[[^/]*\](?:\/|$)|[<>{}]/u.test(fixed))
+    return 'write {name} for one segment, and a last * for everything below';
   if (/\\|\/\.\.?(?:\/|$)/u.test(fixed)) return 'write it without backslashes and without the segments . and ..';
   return undefined;
 }
 
 /** Whether the path of a request fits a pattern. No path fits a variable part that a server could resolve to another path. */
 export function matchesPath(pattern: string, path: string): boolean {
-  return pattern === path || matchesEncoded(encodeLetters(pattern.replace(/\/\{\w+(?::path|\.{3})\}$/u, '/*')), encodeLetters(path));
+  return (
+    pattern === path ||
+    matchesEncoded(encodeLetters(pattern.replace(/\/\{\w+(?::path|\.{3})\}$/u, '/*')), encodeLetters(path))
+  );
 }
 
 /** Clients send letters outside ASCII with percent signs, in either case. */
 function encodeLetters(path: string): string {
-  return path.replace(/%[\da-fA-F]{2}|[^\p{ASCII}\p{Cs}]/gu, (text) => (text.startsWith('%') ? text.toUpperCase() : encodeURI(text)));
+  return path.replace(/%[\da-fA-F]{2}|[^\p{ASCII}\p{Cs}]/gu, (text) =>
+    text.startsWith('%') ? text.toUpperCase() : encodeURI(text),
+  );
 }
 
 function matchesEncoded(pattern: string, path: string): boolean {

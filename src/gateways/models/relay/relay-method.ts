@@ -68,13 +68,18 @@ export const relayMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
 };
 
 /** As {@link relayMethod}, for the routes that run no model. It is no part of the service, so its calls take no slot. */
-export const slotlessMethod: MethodDescriptor<RelayedRequest, ResponsePart> = { ...relayMethod, name: 'rpcnet.models.sendSlotless' };
+export const slotlessMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
+  ...relayMethod,
+  name: 'rpcnet.models.sendSlotless',
+};
 
 /** The tag of a worker that has {@link slotlessMethod}. */
 export const SLOTLESS_TAG = 'modelSlotless';
 
 /** The service of a worker that answers relayed requests. */
-export function relayService(handle: (request: RelayedRequest, context: CallContext) => AsyncIterable<ResponsePart>): ServiceRegistration {
+export function relayService(
+  handle: (request: RelayedRequest, context: CallContext) => AsyncIterable<ResponsePart>,
+): ServiceRegistration {
   return { name: MODEL_SERVICE, methods: [{ kind: 'serverStreaming', method: relayMethod, handle }] };
 }
 
@@ -128,9 +133,11 @@ function writeHeaders(headers: HeaderList, writer: ByteWriter): void {
 
 function readHeaders(reader: ByteReader): HeaderList {
   const headers: [string, string][] = [];
-  for (let left = reader.readCount(2, HEADER_MEMORY_BYTES); left > 0; left--) headers.push([reader.readString(), reader.readString()]);
+  for (let left = reader.readCount(2, HEADER_MEMORY_BYTES); left > 0; left--)
+    headers.push([reader.readString(), reader.readString()]);
   return headers;
 }
 
 const HEADER_MEMORY_BYTES = 64;
-const HOP_BY_HOP = /^(?:connection|keep-alive|proxy-.*|te|trailer|transfer-encoding|upgrade|host|expect|content-length|accept-encoding)$/u;
+const HOP_BY_HOP =
+  /^(?:connection|keep-alive|proxy-.*|te|trailer|transfer-encoding|upgrade|host|expect|content-length|accept-encoding)$/u;

@@ -114,7 +114,8 @@ class ListMarks {
   next(from: number): number {
     const bytes = this.#bytes;
     const near = Math.min(from + NEAR_BYTES, bytes.length);
-    for (let at = from; at < near; at++) if (bytes[at] === QUOTE || bytes[at] === OPEN_BRACKET || bytes[at] === CLOSE_BRACKET) return at;
+    for (let at = from; at < near; at++)
+      if (bytes[at] === QUOTE || bytes[at] === OPEN_BRACKET || bytes[at] === CLOSE_BRACKET) return at;
     if (this.#quote < near) this.#quote = this.#find(QUOTE, near);
     if (this.#open < near) this.#open = this.#find(OPEN_BRACKET, near);
     if (this.#close < near) this.#close = this.#find(CLOSE_BRACKET, near);

@@ -91,10 +91,12 @@ export class PassedStream implements StreamReader {
     const { type, response, message } = event;
     const inner = [response, message].find((part) => isObject(part) && isObject(part.usage)) as JsonObject | undefined;
     if (inner || event.usage || event.done) this.tokens = { ...this.tokens, ...tokensIn(inner ?? event) };
-    const error = this.#format.nestedError?.(event) ?? (isNamedError || event.error || type === 'error' ? event : undefined);
+    const error =
+      this.#format.nestedError?.(event) ?? (isNamedError || event.error || type === 'error' ? event : undefined);
     const code = this.#format.errorCode;
     const skips = this.#hasContent ? undefined : this.#skips;
-    const failure = error && failureInEvent(code ? { code } : error, error === event ? data : JSON.stringify(error), skips);
+    const failure =
+      error && failureInEvent(code ? { code } : error, error === event ? data : JSON.stringify(error), skips);
     if (failure) return failure;
     this.isComplete = error !== undefined || (this.#format.isLast?.(event) ?? false);
     if (this.#format.isChunk(event) && !isPrefillProgress(event)) this.chunks++;

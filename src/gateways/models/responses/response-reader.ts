@@ -84,7 +84,8 @@ export class WholeResponse implements ResponseReader {
     const { maxBytes } = this.#options;
     this.chunks.push(bytes);
     this.progress += bytes.length;
-    if (this.progress > maxBytes) this.failure = serverFailed('invalid', `sent a response of more than ${maxBytes} bytes`);
+    if (this.progress > maxBytes)
+      this.failure = serverFailed('invalid', `sent a response of more than ${maxBytes} bytes`);
     else if (this.#outline) this.#outline.add(bytes);
     else if (this.#isChecked && this.progress > PARSED_WHOLE_BYTES) {
       this.#outline = new JsonOutline();
@@ -98,7 +99,8 @@ export class WholeResponse implements ResponseReader {
     if (isFailureStatus(status)) this.failure = serverAnswered({ ...this.#head, body: this.#joined() });
     else if (isRefusalStatus(status) && this.#options.skips?.(status, this.#joined()))
       this.failure = serverRefused({ ...this.#head, body: this.#joined() });
-    else if (this.#isChecked) this.failure = this.#check(this.#outline ? this.#outline.parse() : parseJson(this.#joined().toString()));
+    else if (this.#isChecked)
+      this.failure = this.#check(this.#outline ? this.#outline.parse() : parseJson(this.#joined().toString()));
     if (this.failure) this.chunks.length = 0;
     return '';
   }
@@ -114,7 +116,9 @@ export class WholeResponse implements ResponseReader {
     if (this.#options.expects === 'noChoices' && json.choices !== undefined)
       return serverFailed('invalid', 'responded without the stream that was asked for');
     this.tokens = tokensIn(json);
-    return json.error || json.object === 'error' ? failureInEvent(json, this.#joined(), this.#options.skips) : abortIn(json);
+    return json.error || json.object === 'error'
+      ? failureInEvent(json, this.#joined(), this.#options.skips)
+      : abortIn(json);
   }
 }
 
@@ -138,14 +142,21 @@ export class PassedResponse implements ResponseReader {
 }
 
 /** The counts that a response or an event has: in `usage`, in Ollama's own fields, or in the `timings` that llama.cpp sends unasked. */
-export function tokensIn({ usage, timings, prompt_eval_count: read, eval_count: written }: JsonObject): Partial<TokenCounts> {
+export function tokensIn({
+  usage,
+  timings,
+  prompt_eval_count: read,
+  eval_count: written,
+}: JsonObject): Partial<TokenCounts> {
   if (isObject(usage)) {
     // Anthropic's count leaves out what came from the cache.
     const input = usage.prompt_tokens ?? Number(usage.input_tokens) + Number(usage.cache_read_input_tokens ?? 0);
     return countsOf(input, usage.completion_tokens ?? usage.output_tokens);
   }
   if (read !== undefined) return countsOf(read, written);
-  return isObject(timings) ? countsOf(Number(timings.prompt_n) + Number(timings.cache_n ?? 0), timings.predicted_n) : {};
+  return isObject(timings)
+    ? countsOf(Number(timings.prompt_n) + Number(timings.cache_n ?? 0), timings.predicted_n)
+    : {};
 }
 
 function countsOf(input: unknown, output: unknown): Partial<TokenCounts> {

@@ -74,7 +74,9 @@ export function isRefusalStatus(status: number): boolean {
 /** The failure or the skipped refusal that an error event reports; undefined if the client gets the event. `data` is its text. */
 export function failureInEvent(event: JsonObject, data: string | Buffer, skips?: SkipsRefusal): RpcError | undefined {
   const { code, type } = isObject(event.error) ? event.error : event;
-  const status = /^[45]\d\d$/u.test(String(code)) ? Number(code) : (STATUS_OF_TYPE.get(code) ?? STATUS_OF_TYPE.get(type) ?? 400);
+  const status = /^[45]\d\d$/u.test(String(code))
+    ? Number(code)
+    : (STATUS_OF_TYPE.get(code) ?? STATUS_OF_TYPE.get(type) ?? 400);
   const body = typeof data === 'string' ? Buffer.from(data) : data;
   if (isRefusalStatus(status) && !skips?.(status, body)) return undefined;
   const answer = { status, headers: [['content-type', 'application/json'] as const], body };
@@ -85,7 +87,8 @@ export function failureInEvent(event: JsonObject, data: string | Buffer, skips?:
 export function abortIn({ choices }: JsonObject): RpcError | undefined {
   if (!Array.isArray(choices)) return undefined;
   for (const choice of choices)
-    if (choice?.finish_reason === 'abort' || choice?.finish_reason === 'error') return serverFailed('aborted', 'aborted the request');
+    if (choice?.finish_reason === 'abort' || choice?.finish_reason === 'error')
+      return serverFailed('aborted', 'aborted the request');
   return undefined;
 }
 

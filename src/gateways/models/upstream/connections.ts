@@ -26,7 +26,11 @@ export class Connections {
   /** A health check gets a connection of its own, because a server that has closed its port may still answer on older ones. */
   request(options: RequestOptions, isHealthCheck: boolean): ClientRequest {
     const isTrial = !isHealthCheck && this.#pool === undefined && this.#wasPlain && !this.#isTrying;
-    const pool = isTrial ? new this.#protocol.Agent({ keepAlive: true, timeout: IDLE_MS }) : isHealthCheck ? undefined : this.#pool;
+    const pool = isTrial
+      ? new this.#protocol.Agent({ keepAlive: true, timeout: IDLE_MS })
+      : isHealthCheck
+        ? undefined
+        : this.#pool;
     const request = this.#protocol.request(Object.assign(options, { agent: pool ?? this.#single }));
     // When a server responds before it has read the body, Node.js 20 and 22 report the failed write to a socket without a listener.
     if (!request.reusedSocket) request.once('socket', (socket) => socket.on('error', ignore));
@@ -39,7 +43,8 @@ export class Connections {
       // The agent's timeout is for idle connections, and would be restarted by each token. The agent sets it again after the response.
       socket.setTimeout(0);
       if (!isHealthCheck) this.#wasPlain = isPlain(response);
-      if (pool === undefined || !this.#wasPlain || (isTrial && this.#isTrying)) request.once('close', () => socket.destroy());
+      if (pool === undefined || !this.#wasPlain || (isTrial && this.#isTrying))
+        request.once('close', () => socket.destroy());
       else if (isTrial) this.#try(pool, request, socket);
     });
     return request;
@@ -60,8 +65,14 @@ export class Connections {
 }
 
 /** Whether a response is neither an error nor a stream. */
-function isPlain({ statusCode = 0, headers: { 'content-type': type = '', 'content-length': length } }: IncomingMessage): boolean {
-  return statusCode < 400 && (length === undefined ? type.startsWith('application/json') : !/event-stream|ndjson/iu.test(type));
+function isPlain({
+  statusCode = 0,
+  headers: { 'content-type': type = '', 'content-length': length },
+}: IncomingMessage): boolean {
+  return (
+    statusCode < 400 &&
+    (length === undefined ? type.startsWith('application/json') : !/event-stream|ndjson/iu.test(type))
+  );
 }
 
 function ignore(): void {

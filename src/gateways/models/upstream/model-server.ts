@@ -18,7 +18,13 @@ import { DEFAULT_PATHS, expandPaths, needsModels, ROUTES } from '../dialects/rou
 import { expectPaths } from '../model-node.ts';
 import { LIST_TAG, type ListedModel, listTagOf, OLLAMA_STATUS_PATHS, parseModelNames } from '../relay/model-list.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
-import { endToEndHeaders, type HeaderList, type RelayedRequest, SLOTLESS_TAG, unlistedPath } from '../relay/relay-method.ts';
+import {
+  endToEndHeaders,
+  type HeaderList,
+  type RelayedRequest,
+  SLOTLESS_TAG,
+  unlistedPath,
+} from '../relay/relay-method.ts';
 import { MODELS_PATH, type ServerState, ServerWatch, type WatchOptions } from './server-watch.ts';
 import { Upstream } from './upstream.ts';
 import { UNREACHABLE, UpstreamCall } from './upstream-call.ts';
@@ -80,7 +86,10 @@ export class ModelServer {
     this.#paths = expandPaths(paths);
     this.#models = models && parseModelNames(models);
     this.#listedPaths = paths.filter((path) => path !== DEFAULT_PATHS && !needsModels(path));
-    const keys = [...this.#listedPaths.map((path) => PATH_TAG + path), ...idempotentPaths.map((path) => IDEMPOTENT_TAG + path)];
+    const keys = [
+      ...this.#listedPaths.map((path) => PATH_TAG + path),
+      ...idempotentPaths.map((path) => IDEMPOTENT_TAG + path),
+    ];
     keys.push(SLOTLESS_TAG, ...(fallback ? [FALLBACK_TAG] : []));
     this.fixedTags = { role: 'worker', ...Object.fromEntries(keys.map((key) => [key, ''])) };
   }
@@ -119,7 +128,8 @@ export class ModelServer {
     const send = (): ReturnType<Upstream['send']> => {
       if (!this.#passes(path)) throw unlistedPath(path, this.#paths);
       return upstream.send(request).on('response', ({ statusCode }) => {
-        if (statusCode === 401 && isInference && !upstream.passesCredentials(request)) this.#listener?.onKeyRefused(statusCode);
+        if (statusCode === 401 && isInference && !upstream.passesCredentials(request))
+          this.#listener?.onKeyRefused(statusCode);
       });
     };
     return new UpstreamCall(send, {

@@ -33,8 +33,13 @@ export class ServerLog {
     if (!this.#states.delete(worker.nodeId)) return;
     // An idle pool of `createPool` forgets its workers, which have not gone.
     if (event.kind === 'workerLeft' && event.reason === 'forgotten') return;
-    if (event.kind === 'workerLeft') this.#logger.info('a server is gone', { ...fieldsOf(worker), reason: 'its sidecar has shut down' });
-    else this.#logger.warn('a server is gone', { ...fieldsOf(worker), reason: 'its sidecar or its machine does not respond' });
+    if (event.kind === 'workerLeft')
+      this.#logger.info('a server is gone', { ...fieldsOf(worker), reason: 'its sidecar has shut down' });
+    else
+      this.#logger.warn('a server is gone', {
+        ...fieldsOf(worker),
+        reason: 'its sidecar or its machine does not respond',
+      });
   }
 
   #noteState(worker: Worker): void {
@@ -42,11 +47,13 @@ export class ServerLog {
     const fields = fieldsOf(worker);
     const isReady = isServing(tags, MODEL_SERVICE);
     // A sidecar joins before it has asked its server, and other workers are no servers.
-    if (tags[FAULT_TAG] === undefined && !(fields.models || fields.paths ? isReady || this.#states.has(nodeId) : false)) return;
+    if (tags[FAULT_TAG] === undefined && !(fields.models || fields.paths ? isReady || this.#states.has(nodeId) : false))
+      return;
     const state = isReady ? (NOT_RESPONDING_TAG in tags ? 'silent' : `ready ${fields.models}`) : 'fault';
     if (this.#states.get(nodeId) === state) return;
     this.#states.set(nodeId, state);
-    if (state === 'fault') this.#logger.warn('a server gets no requests until it is ready', { ...fields, reason: tags[FAULT_TAG] });
+    if (state === 'fault')
+      this.#logger.warn('a server gets no requests until it is ready', { ...fields, reason: tags[FAULT_TAG] });
     else if (state === 'silent') this.#logger.warn(`a server ${SILENT}`, fields);
     else this.#logger.info('a server is ready', fields);
     if (isReady && this.#resumes && fields.models && !(CONTINUES_TAG in tags)) this.#warnOfResume(fields);
@@ -55,14 +62,18 @@ export class ServerLog {
   #warnOfResume(fields: ServerFields): void {
     if (this.#warned.has(fields.server)) return;
     keepRecent(this.#warned, { key: fields.server, value: true, limit: MAX_WARNED });
-    const message = 'this server is not known to continue a text, so --resume may garble one: see "Checking a server" in docs/models.md';
+    const message =
+      'this server is not known to continue a text, so --resume may garble one: see "Checking a server" in docs/models.md';
     this.#logger.warn(message, fields);
   }
 }
 
 /** Warns once a minute for each server. */
 export function warnOfRefusedKey(log: ThrottledLog, names: ServerNames, status: number): void {
-  log.note('warn', `a server refuses the key: ${KEY_ADVICE}`, { key: names.server, fields: () => ({ ...names, status }) });
+  log.note('warn', `a server refuses the key: ${KEY_ADVICE}`, {
+    key: names.server,
+    fields: () => ({ ...names, status }),
+  });
 }
 
 /** Completes "a server …". */

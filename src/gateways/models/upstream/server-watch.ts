@@ -55,7 +55,11 @@ export class ServerWatch {
   #isUnreachable = false;
   #isClosed = false;
 
-  constructor(upstream: Upstream, { clock, ...options }: WatchOptions & { readonly clock: Clock }, onChange: (state: ServerState) => void) {
+  constructor(
+    upstream: Upstream,
+    { clock, ...options }: WatchOptions & { readonly clock: Clock },
+    onChange: (state: ServerState) => void,
+  ) {
     this.#upstream = upstream;
     this.#clock = clock;
     this.#options = options;
@@ -123,7 +127,8 @@ export class ServerWatch {
     } catch (error) {
       const { code, name } = error as NodeJS.ErrnoException;
       // A server that computes may respond late. Only its silence is noted.
-      if (code !== 'ABORT_ERR' && name !== 'TimeoutError') this.setUnreachable(`The model server cannot be reached (${code})`);
+      if (code !== 'ABORT_ERR' && name !== 'TimeoutError')
+        this.setUnreachable(`The model server cannot be reached (${code})`);
     }
     if (!this.#isClosed) this.#nextPoll = this.#clock.schedule(POLL_MS, () => void this.refresh(), { unref: true });
   }
@@ -135,7 +140,8 @@ export class ServerWatch {
     // The server may have been restarted as another program, or with other settings.
     const isNew = this.#state.fault !== undefined;
     const slots = capacity === undefined && isNew ? { slots: await this.#readSlots() } : {};
-    if (listing === 'none' || (models !== undefined && !isNew && this.#state.listed === undefined)) return { fault: undefined, ...slots };
+    if (listing === 'none' || (models !== undefined && !isNew && this.#state.listed === undefined))
+      return { fault: undefined, ...slots };
     const listed = health === MODELS_PATH ? checked : await this.#upstream.get(MODELS_PATH);
     const entries = modelsIn(listed.body);
     // A server that has listed its models before still has those, and no others, when the list fails.
@@ -148,7 +154,13 @@ export class ServerWatch {
     this.#listed = text;
     const own = modelsOfEntries(entries ?? []);
     const continues = own.some(({ details }) => CONTINUING_OWNERS.includes(details.owned_by));
-    return { fault: undefined, ...slots, continues, listed: entries && own, models: named?.map((model) => withDetails(model, own)) ?? own };
+    return {
+      fault: undefined,
+      ...slots,
+      continues,
+      listed: entries && own,
+      models: named?.map((model) => withDetails(model, own)) ?? own,
+    };
   }
 
   async #readSlots(): Promise<number | undefined> {
@@ -182,7 +194,8 @@ function statusText(path: string, status: number): string {
   return status === 404 ? `${text}: check the URL, or name another path with --health` : text;
 }
 
-export const KEY_ADVICE = 'give its API key with --api-key-file or RPCNET_SERVER_API_KEY (at a gateway: --server-api-key-file)';
+export const KEY_ADVICE =
+  'give its API key with --api-key-file or RPCNET_SERVER_API_KEY (at a gateway: --server-api-key-file)';
 export const MODELS_PATH = '/v1/models';
 /** The fault of a server before its first health check has ended. */
 const UNASKED = 'The model server has not answered yet';

@@ -83,7 +83,8 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
     if (response.statusCode === 503 && this.#options.refuses503)
       return this.cancel(relayRefusal(REFUSED_WITH_503, { retryAfterMs: RETRY_AFTER_MS }));
     this.#head = { status: response.statusCode as number, headers: this.#options.headersOf(response) };
-    if (this.#options.opensAtOnce && /^text\/event-stream/iu.test(response.headers['content-type'] ?? '')) this.#onData(NO_BYTES);
+    if (this.#options.opensAtOnce && /^text\/event-stream/iu.test(response.headers['content-type'] ?? ''))
+      this.#onData(NO_BYTES);
     response.on('data', this.#onData).on('end', () => {
       if (this.#head) this.#onData(NO_BYTES);
       this.#finish(undefined);
@@ -122,7 +123,10 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
 /** Only the code is passed on: the text of a parser's error may quote what the server sent. */
 function toRelayError({ code = 'unknown', syscall }: NodeJS.ErrnoException): RpcError {
   if (code === 'ECONNREFUSED' || syscall === 'connect' || syscall === 'getaddrinfo')
-    return relayRefusal(`The model server cannot be reached (${code})`, { retryAfterMs: RETRY_AFTER_MS, cause: UNREACHABLE });
+    return relayRefusal(`The model server cannot be reached (${code})`, {
+      retryAfterMs: RETRY_AFTER_MS,
+      cause: UNREACHABLE,
+    });
   return badGateway(code.startsWith('HPE_') ? `sent something that is not HTTP (${code})` : `broke off (${code})`);
 }
 

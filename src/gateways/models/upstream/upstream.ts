@@ -23,12 +23,18 @@ export class Upstream {
   /** A key comes before a password in the URL. Either replaces the client's credentials. @throws RpcError `INVALID_ARGUMENT` */
   constructor(url: string | URL, apiKey: string | undefined) {
     if (!URL.canParse(String(url)) || !/^https?:$/u.test(new URL(url).protocol))
-      throw invalidArgument('the URL of the server', 'one such as http://127.0.0.1:8000', String(url).replace(/[^/].*@/su, '…@'));
+      throw invalidArgument(
+        'the URL of the server',
+        'one such as http://127.0.0.1:8000',
+        String(url).replace(/[^/].*@/su, '…@'),
+      );
     if (apiKey !== undefined && !isKey(apiKey)) throw invalidSecret('apiKey', 'one word of ASCII characters');
     this.#url = new URL(url);
     const { username, password, protocol, pathname, origin } = this.#url;
     const login =
-      username || password ? Buffer.from(`${decodeEscapes(username)}:${decodeEscapes(password)}`).toString('base64') : undefined;
+      username || password
+        ? Buffer.from(`${decodeEscapes(username)}:${decodeEscapes(password)}`).toString('base64')
+        : undefined;
     this.#authorization = apiKey === undefined ? login && `Basic ${login}` : `Bearer ${apiKey}`;
     // People know their server by the base URL of OpenAI clients.
     this.#basePath = pathname.replace(/(?:\/v1)?\/*$/u, '');
@@ -42,21 +48,29 @@ export class Upstream {
     const { hostname, port, protocol } = this.#url;
     const isLocal = LOCAL_HOST.test(hostname);
     const number = Number(port || (protocol === 'https:' ? 443 : 80));
-    return (isLocal && ownHost !== undefined ? formatAddress(ownHost, number) : `${hostname}:${number}`) + this.#basePath;
+    return (
+      (isLocal && ownHost !== undefined ? formatAddress(ownHost, number) : `${hostname}:${number}`) + this.#basePath
+    );
   }
 
   /** Whether a request goes to the server with credentials of its client. */
   passesCredentials({ headers }: RelayedRequest): boolean {
-    return this.#authorization === undefined && headers.some(([name]) => name === 'authorization' || name === 'x-api-key');
+    return (
+      this.#authorization === undefined && headers.some(([name]) => name === 'authorization' || name === 'x-api-key')
+    );
   }
 
   /** Returns a `Location` that points at the server as a path, which leads a client back through the gateway. */
   publicLocation(location: string): string {
     const own = this.#url;
-    const url = /^(?:https?:)?\//iu.test(location) && URL.canParse(location, own.href) ? new URL(location, own) : undefined;
-    const isOwn = url?.port === own.port && (url.hostname === own.hostname || (LOCAL_HOST.test(url.hostname) && own.port !== ''));
+    const url =
+      /^(?:https?:)?\//iu.test(location) && URL.canParse(location, own.href) ? new URL(location, own) : undefined;
+    const isOwn =
+      url?.port === own.port && (url.hostname === own.hostname || (LOCAL_HOST.test(url.hostname) && own.port !== ''));
     if (url === undefined || !isOwn) return location;
-    const path = url.pathname.startsWith(`${this.#basePath}/`) ? url.pathname.slice(this.#basePath.length) : url.pathname;
+    const path = url.pathname.startsWith(`${this.#basePath}/`)
+      ? url.pathname.slice(this.#basePath.length)
+      : url.pathname;
     // Two slashes would name another host.
     return path.replace(/^\/+/u, '/') + url.search + url.hash;
   }
@@ -81,7 +95,8 @@ export class Upstream {
     const request = this.#connections.request(options, signal !== undefined);
     const authorization = this.#authorization;
     try {
-      for (const [name, value] of headers) if (authorization === undefined || name !== 'x-api-key') request.appendHeader(name, value);
+      for (const [name, value] of headers)
+        if (authorization === undefined || name !== 'x-api-key') request.appendHeader(name, value);
       if (authorization !== undefined) request.setHeader('authorization', authorization);
       if (body.length > 0) request.setHeader('content-length', body.length);
     } catch (error) {

@@ -55,7 +55,10 @@ export interface ExposeOptions extends ModelNodeOptions {
  * @example
  * await exposeServer('http://127.0.0.1:8000', { seeds: ['10.0.0.1:4001'], capacity: 16 });
  */
-export async function exposeServer(url: string | URL, options: AllowUndefined<ExposeOptions> = {}): Promise<ClusterNode> {
+export async function exposeServer(
+  url: string | URL,
+  options: AllowUndefined<ExposeOptions> = {},
+): Promise<ClusterNode> {
   const join = nodeOptions(options, OWN_OPTIONS);
   const { capacity } = options;
   const server = new ModelServer(url, options);
@@ -67,7 +70,12 @@ export async function exposeServer(url: string | URL, options: AllowUndefined<Ex
     tags: { ...server.fixedTags, ...join.tags },
     services: [{ ...service, ...(capacity !== undefined && { capacity }) }, ...(join.services ?? [])],
   });
-  node.server.registerMethod({ kind: 'unary', method: listMethod, handle: (request) => server.list(request), isAlwaysTaken: true });
+  node.server.registerMethod({
+    kind: 'unary',
+    method: listMethod,
+    handle: (request) => server.list(request),
+    isAlwaysTaken: true,
+  });
   node.server.registerMethod({ kind: 'serverStreaming', method: slotlessMethod, handle });
   node.server.registerMethod({
     kind: 'unary',
@@ -76,16 +84,26 @@ export async function exposeServer(url: string | URL, options: AllowUndefined<Ex
     isAlwaysTaken: true,
   });
   if (join.initialHealth !== undefined)
-    warnOnce(node.server.runtime.logger, 'the option initialHealth has no effect in exposeServer, which asks the server: leave it out');
+    warnOnce(
+      node.server.runtime.logger,
+      'the option initialHealth has no effect in exposeServer, which asks the server: leave it out',
+    );
   node.server.addCloseTask('connection to the model server', () => server.close());
   showModels(node);
-  follow(server, node, resolveRuntime({ runtime: node.server.runtime, ...(options.logger && { logger: options.logger }) }).logger);
+  follow(
+    server,
+    node,
+    resolveRuntime({ runtime: node.server.runtime, ...(options.logger && { logger: options.logger }) }).logger,
+  );
   return node;
 }
 
 function relay(server: ModelServer, request: RelayedRequest, context: CallContext): UpstreamCall {
   let leaveSignal: (() => void) | undefined;
-  const call = server.relay(request, { isVerbatim: context.metadata[VERBATIM_KEY] !== undefined, onEnd: () => leaveSignal?.() });
+  const call = server.relay(request, {
+    isVerbatim: context.metadata[VERBATIM_KEY] !== undefined,
+    onEnd: () => leaveSignal?.(),
+  });
   // An interceptor may pass a context of its own.
   if (context instanceof HandlerContext) context.whenAborted((error) => call.cancel(error));
   else leaveSignal = onAbort(context.signal, () => call.cancel(abortError(relayMethod.name, context.signal)));
@@ -103,7 +121,9 @@ function follow(server: ModelServer, { cluster, server: own }: ClusterNode, logg
   const onChange = (state: ServerState, all: Tags): void => {
     const { fault, slots } = state;
     // A gateway of commit 2dc8f708 sends chats to every worker with the tag of their model, so this one names its models only in its list.
-    const tags = server.hasOnlyOtherRoutes ? Object.fromEntries(Object.entries(all).filter(([key]) => !key.startsWith(MODEL_TAG))) : all;
+    const tags = server.hasOnlyOtherRoutes
+      ? Object.fromEntries(Object.entries(all).filter(([key]) => !key.startsWith(MODEL_TAG)))
+      : all;
     for (const key of Object.keys(before.tags)) if (!(key in tags)) cluster.removeTag(key);
     cluster.updateTags(tags);
     if (slots !== undefined && slots !== before.state?.slots) own.setCapacity(MODEL_SERVICE, slots);
@@ -118,7 +138,11 @@ function follow(server: ModelServer, { cluster, server: own }: ClusterNode, logg
 }
 
 /** A change in the details of a model gets no line. */
-function logChange(state: ServerState, before: ServerState | undefined, { server, logger }: { server: string; logger: Logger }): void {
+function logChange(
+  state: ServerState,
+  before: ServerState | undefined,
+  { server, logger }: { server: string; logger: Logger },
+): void {
   const { fault, isSilent, models, listed } = state;
   const hasSameNames = String(listed?.map(({ name }) => name)) === String(before?.listed?.map(({ name }) => name));
   const wasReady = before !== undefined && before.fault === undefined && !before.isSilent;
@@ -137,7 +161,10 @@ function warnOfUnlisted({ models, listed }: ServerState, server: string, logger:
   const unlisted = models.map(({ ownName }) => ownName).filter((name) => offers.find(name) === undefined);
   if (unlisted.length === 0) return;
   const fields = { server, model: namesText(unlisted), listed: namesText(listed.map(({ name }) => name)) ?? 'none' };
-  logger.warn('the server does not list this model: check its name, or rename a listed one with --model PUBLIC=OWN', fields);
+  logger.warn(
+    'the server does not list this model: check its name, or rename a listed one with --model PUBLIC=OWN',
+    fields,
+  );
 }
 
 const OWN_OPTIONS: Readonly<Record<Exclude<keyof ExposeOptions, keyof ModelNodeOptions>, true>> = {

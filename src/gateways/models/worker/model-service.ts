@@ -6,7 +6,13 @@ import type { CallContext, ServiceRegistration } from '../../../rpc/service.ts';
 import { DONE } from '../dialects/completion-stream.ts';
 import { CHAT_PATH } from '../dialects/routes.ts';
 import { isObject, type JsonObject, parseJson } from '../relay/openai-error.ts';
-import { type RelayedRequest, type ResponseHead, type ResponsePart, relayService, unlistedPath } from '../relay/relay-method.ts';
+import {
+  type RelayedRequest,
+  type ResponseHead,
+  type ResponsePart,
+  relayService,
+  unlistedPath,
+} from '../relay/relay-method.ts';
 
 /** A message of a conversation. */
 export interface ChatMessage {
@@ -38,7 +44,10 @@ export interface ChatEnd {
 }
 
 /** Yields the text of an answer; each text counts as one token. It should stop when `context.signal` aborts. */
-export type Generate = (request: ChatRequest, context: CallContext) => AsyncIterable<string, Returned> | Iterable<string, Returned>;
+export type Generate = (
+  request: ChatRequest,
+  context: CallContext,
+) => AsyncIterable<string, Returned> | Iterable<string, Returned>;
 
 // biome-ignore lint/suspicious/noConfusingVoidType: a generator without a return statement returns void
 type Returned = ChatEnd | void;
@@ -52,7 +61,8 @@ type Returned = ChatEnd | void;
  * export default modelService(async function* ({ messages, answered }, { signal }) { … });
  */
 export function modelService(generate: Generate): ServiceRegistration {
-  if (typeof generate !== 'function') throw invalidArgument('generate', 'an async generator function that yields text', generate);
+  if (typeof generate !== 'function')
+    throw invalidArgument('generate', 'an async generator function that yields text', generate);
   return relayService((relayed, context) => {
     const request = toChatRequest(relayed);
     const answer = new Answer(request, generate(request, context));
@@ -71,7 +81,11 @@ class Answer {
   constructor(request: ChatRequest, source: ReturnType<Generate>) {
     this.#request = request;
     this.#source = source;
-    this.#identity = { id: `chatcmpl-${randomUUID()}`, created: Math.floor(systemClock.wallNow() / 1_000), model: request.model };
+    this.#identity = {
+      id: `chatcmpl-${randomUUID()}`,
+      created: Math.floor(systemClock.wallNow() / 1_000),
+      model: request.model,
+    };
   }
 
   /** Nothing is sent before the first text, so that an error up to then gets a status of its own. */
@@ -96,7 +110,9 @@ class Answer {
     const choices = [{ index: 0, message: { role: 'assistant', content }, finish_reason: this.#finishReason() }];
     yield {
       head: JSON_BODY,
-      bytes: Buffer.from(JSON.stringify({ ...this.#identity, object: 'chat.completion', choices, usage: this.#usage() })),
+      bytes: Buffer.from(
+        JSON.stringify({ ...this.#identity, object: 'chat.completion', choices, usage: this.#usage() }),
+      ),
     };
   }
 
@@ -136,10 +152,12 @@ function toChatRequest({ target, body: bytes }: RelayedRequest): ChatRequest {
   const maxTokens = body.max_completion_tokens ?? body.max_tokens ?? undefined;
   if (maxTokens !== undefined && !(Number.isSafeInteger(maxTokens) && (maxTokens as number) > 0))
     throw invalidArgument('max_tokens', 'an integer of at least 1', maxTokens);
-  if (temperature !== null && typeof temperature !== 'number') throw invalidArgument('temperature', 'a number', temperature);
+  if (temperature !== null && typeof temperature !== 'number')
+    throw invalidArgument('temperature', 'a number', temperature);
   if ((n ?? 1) !== 1) throw invalidArgument('n', '1 for this model', n);
   const messages = body.messages.map(toMessage);
-  const answered = body.continue_final_message === true && messages.at(-1)?.role === 'assistant' ? messages.pop()?.content : undefined;
+  const answered =
+    body.continue_final_message === true && messages.at(-1)?.role === 'assistant' ? messages.pop()?.content : undefined;
   const settings = { maxTokens: maxTokens as number | undefined, temperature: temperature ?? undefined };
   return { model: String(body.model), messages, answered: answered ?? '', ...settings, body };
 }
@@ -147,8 +165,13 @@ function toChatRequest({ target, body: bytes }: RelayedRequest): ChatRequest {
 function toMessage(message: unknown, index: number): ChatMessage {
   const { role, content = null } = isObject(message) ? message : ({} as JsonObject);
   if (typeof role !== 'string' || !(content === null || typeof content === 'string' || Array.isArray(content)))
-    throw new RpcError('INVALID_ARGUMENT', `messages[${index}] needs a "role", and a "content" that is a text or a list of parts`);
-  const texts = Array.isArray(content) ? content.map((part) => (typeof part?.text === 'string' ? part.text : '')) : [content ?? ''];
+    throw new RpcError(
+      'INVALID_ARGUMENT',
+      `messages[${index}] needs a "role", and a "content" that is a text or a list of parts`,
+    );
+  const texts = Array.isArray(content)
+    ? content.map((part) => (typeof part?.text === 'string' ? part.text : ''))
+    : [content ?? ''];
   return { role, content: texts.join('') };
 }
 

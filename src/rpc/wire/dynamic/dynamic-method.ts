@@ -2,7 +2,13 @@ import { type ByteReader, MalformedBytesError } from '../../../base/util/byte-re
 import type { ByteWriter } from '../../../base/util/byte-writer.ts';
 import { bytesCodec, type Codec, type MethodDescriptor, type MethodLayout } from '../method.ts';
 import type { ServedLayout } from '../method-layout.ts';
-import { type LayoutType, type LayoutTypes, layoutText, readLayoutType, resolveReference } from '../type-layout/layout.ts';
+import {
+  type LayoutType,
+  type LayoutTypes,
+  layoutText,
+  readLayoutType,
+  resolveReference,
+} from '../type-layout/layout.ts';
 import { toDecodeError, toEncodeError } from '../values/mismatch.ts';
 import { emptyCodec } from '../values/scalars.ts';
 import { ValueReader } from './value-reader.ts';
@@ -20,7 +26,9 @@ export function toDynamicMethod({ method, layout }: ServedLayout): MethodDescrip
   if (layout === undefined) return { ...method, request: bytesCodec as Codec<unknown>, response: bytesCodec };
   const types = layoutTypes(layout);
   const codec = (text: string | undefined, root: string): Codec<unknown> =>
-    text === undefined ? (emptyCodec as Codec<unknown>) : new DynamicCodec(readLayoutType(text), types, [method.name, root]);
+    text === undefined
+      ? (emptyCodec as Codec<unknown>)
+      : new DynamicCodec(readLayoutType(text), types, [method.name, root]);
   return {
     ...method,
     request: codec(layout.request, 'request'),

@@ -74,7 +74,10 @@ export function literalJson(literal: LayoutLiteral): unknown {
 
 /** Whether a value of JSON stands for the literal. */
 export function isLiteralJson(literal: LayoutLiteral, value: unknown): boolean {
-  return literal === value || (typeof literal === 'bigint' && (String(literal) === value || literal === toBigint(value, MAX_LONG_DIGITS)));
+  return (
+    literal === value ||
+    (typeof literal === 'bigint' && (String(literal) === value || literal === toBigint(value, MAX_LONG_DIGITS)))
+  );
 }
 
 /** The value that JSON has in place of a scalar, or the JSON itself if it stands for nothing else. */

@@ -45,7 +45,11 @@ export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonl
  * nothing for an unticked one.
  * @throws RpcError `INVALID_ARGUMENT`
  */
-export function readForm(query: Iterable<Field>, form: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
+export function readForm(
+  query: Iterable<Field>,
+  form: Iterable<Field>,
+  layout: MethodLayout,
+): Readonly<Record<string, unknown>> {
   const { root, types } = parsedLayout(layout);
   const fields = withDots(query, root, types);
   const controls = withDots(form, root, types);
@@ -64,10 +68,18 @@ export function readForm(query: Iterable<Field>, form: Iterable<Field>, layout: 
  * fields.
  * @returns undefined when the request has fields
  */
-export function readOneValue(given: FieldValue | undefined, layout: MethodLayout): { readonly value: unknown } | undefined {
+export function readOneValue(
+  given: FieldValue | undefined,
+  layout: MethodLayout,
+): { readonly value: unknown } | undefined {
   const type = requestType(layout);
-  const hasFields = type.kind === 'struct' || type.kind === 'union' || (type.kind === 'composite' && type.name === 'record');
-  if (hasFields || !layout.request.startsWith('any(') || (isAny(type) && given !== undefined && typedText(given)?.includes('=')))
+  const hasFields =
+    type.kind === 'struct' || type.kind === 'union' || (type.kind === 'composite' && type.name === 'record');
+  if (
+    hasFields ||
+    !layout.request.startsWith('any(') ||
+    (isAny(type) && given !== undefined && typedText(given)?.includes('='))
+  )
     return undefined;
   return { value: given === undefined ? undefined : readValue(type, NO_TYPES, given) };
 }
@@ -79,7 +91,10 @@ function withDots(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes)
     const [, first, dotted = '', keys = ''] = /^([^[.]+)(\.[^[]+)?((?:\[[^[\].]+\])*)(?:\[\])?$/u.exec(name) ?? [];
     const isBracketed = parameters.some((one) => one.name === first) && !parameters.some((one) => one.name === name);
     // After a dot, `a[b]` may be the key of a record.
-    return [isBracketed && !(dotted && keys) ? first + dotted + keys.replaceAll('[', '.').replaceAll(']', '') : name, value];
+    return [
+      isBracketed && !(dotted && keys) ? first + dotted + keys.replaceAll('[', '.').replaceAll(']', '') : name,
+      value,
+    ];
   });
 }
 
@@ -102,7 +117,8 @@ function fillAbsent(object: Record<string, unknown>, type: LayoutType, filling: 
   const { types, parents } = filling;
   const bare = withoutNull(type, types);
   const fields = fieldsFor(object, bare, types);
-  const entryType = bare?.kind === 'composite' && ['record', 'map', 'open'].includes(bare.name) ? bare.parts.at(-1) : undefined;
+  const entryType =
+    bare?.kind === 'composite' && ['record', 'map', 'open'].includes(bare.name) ? bare.parts.at(-1) : undefined;
   for (const [name, value] of Object.entries(object)) {
     const inner = parents.has(value) ? (fields.find((one) => one.name === name)?.type ?? entryType) : undefined;
     if (inner !== undefined) fillAbsent(value as Record<string, unknown>, inner, filling);
@@ -117,10 +133,13 @@ function absentValue(type: LayoutType, filling: Filling): unknown {
   const { types, isForm, created } = filling;
   const bare = resolveReference(type, types);
   const control =
-    isForm && bare?.kind === 'composite' && bare.name === 'nullable' ? resolveReference(bare.parts[0] as LayoutType, types) : bare;
+    isForm && bare?.kind === 'composite' && bare.name === 'nullable'
+      ? resolveReference(bare.parts[0] as LayoutType, types)
+      : bare;
   if (isAlwaysList(control, types)) return [];
   if (isForm && isBoolean(control)) return false;
-  const isObject = bare?.kind === 'struct' || (bare?.kind === 'composite' && (bare.name === 'open' || bare.name === 'record'));
+  const isObject =
+    bare?.kind === 'struct' || (bare?.kind === 'composite' && (bare.name === 'open' || bare.name === 'record'));
   if (!isObject || created.includes(bare)) return undefined;
   const object = {};
   fillAbsent(object, bare, { ...filling, created: [...created, bare] });
@@ -128,9 +147,14 @@ function absentValue(type: LayoutType, filling: Filling): unknown {
 }
 
 /** The fields that an object should have. In a union, those of the only member that its literal fields allow. */
-function fieldsFor(object: Record<string, unknown>, type: LayoutType | undefined, types: LayoutTypes): readonly LayoutField[] {
+function fieldsFor(
+  object: Record<string, unknown>,
+  type: LayoutType | undefined,
+  types: LayoutTypes,
+): readonly LayoutField[] {
   if (type?.kind === 'struct') return type.fields;
-  if (type?.kind === 'union') return type.variants.find(({ tag }) => literalJson(tag) === object[type.discriminant])?.fields ?? [];
+  if (type?.kind === 'union')
+    return type.variants.find(({ tag }) => literalJson(tag) === object[type.discriminant])?.fields ?? [];
   if (type?.kind !== 'composite') return [];
   if (type.name === 'open') return fieldsFor(object, withoutNull(type.parts[0] as LayoutType, types), types);
   if (type.name !== 'anyOf' && type.name !== 'choice') return [];
@@ -159,7 +183,8 @@ function toRequest(
   for (const [name, values] of given) {
     const path = name.split('.', MAX_PARTS + 1);
     partCount += path.length;
-    if (partCount > MAX_PARTS) throw invalid(`the names of the fields have more than ${MAX_PARTS} parts; send the request as JSON`);
+    if (partCount > MAX_PARTS)
+      throw invalid(`the names of the fields have more than ${MAX_PARTS} parts; send the request as JSON`);
     if (path.length > MAX_DEPTH)
       throw invalid(`the name of a field has more than ${MAX_DEPTH} parts, and no value may be nested that deep`);
     setIn(request, path, readField(fieldType(root, { types, given }, path), types, [name, values]), parents);
@@ -168,7 +193,11 @@ function toRequest(
 }
 
 /** A single text that begins with `[` is always JSON. Otherwise a list with a mistake would silently become one item. */
-function readField(type: LayoutType, types: LayoutTypes, [name, values]: readonly [string, readonly FieldValue[]]): unknown {
+function readField(
+  type: LayoutType,
+  types: LayoutTypes,
+  [name, values]: readonly [string, readonly FieldValue[]],
+): unknown {
   const bare = withoutNull(type, types);
   const [first = '', ...others] = values;
   if (others.length === 0 && !isAlwaysList(bare, types)) return readValue(type, types, first);
@@ -177,7 +206,8 @@ function readField(type: LayoutType, types: LayoutTypes, [name, values]: readonl
   if (others.length === 0) {
     // The content of a file for a list of bytes is never JSON.
     const text = typedText(first) ?? (isBytes(withoutNull(item, types)) ? '' : textOf(first));
-    if (text.trimStart().startsWith('[') || (text === 'null' && isNullable(type, types))) return readValue(type, types, text);
+    if (text.trimStart().startsWith('[') || (text === 'null' && isNullable(type, types)))
+      return readValue(type, types, text);
   }
   return values.map((value) => readValue(item, types, value));
 }
@@ -190,11 +220,14 @@ function isAlwaysList(type: LayoutType | undefined, types: LayoutTypes): boolean
 /** For a type, or for each member of a union: the type of its items, or `undefined` if it is no list in JSON. */
 function itemTypes(type: LayoutType | undefined, types: LayoutTypes): readonly (LayoutType | undefined)[] {
   const isUnion = type?.kind === 'composite' && (type.name === 'choice' || type.name === 'anyOf');
-  return (isUnion ? type.parts.map((part) => resolveReference(part, types)) : [type]).map((member): LayoutType | undefined => {
-    if (member?.kind === 'composite') return member.name === 'list' || member.name === 'set' ? member.parts[0] : undefined;
-    if (member?.kind !== 'scalar' || !isTypedArrayName(member.name)) return undefined;
-    return { kind: 'scalar', name: member.name.startsWith('Big') ? 'bigint' : 'number' };
-  });
+  return (isUnion ? type.parts.map((part) => resolveReference(part, types)) : [type]).map(
+    (member): LayoutType | undefined => {
+      if (member?.kind === 'composite')
+        return member.name === 'list' || member.name === 'set' ? member.parts[0] : undefined;
+      if (member?.kind !== 'scalar' || !isTypedArrayName(member.name)) return undefined;
+      return { kind: 'scalar', name: member.name.startsWith('Big') ? 'bigint' : 'number' };
+    },
+  );
 }
 
 function isBoolean(type: LayoutType | undefined): boolean {
@@ -246,7 +279,10 @@ function fieldType(
       type = bare.parts.at(-1) as LayoutType;
       return;
     }
-    if (isDescribed(bare) || (bare?.kind === 'composite' && bare.name === 'choice' && describedField(bare, name, types))) {
+    if (
+      isDescribed(bare) ||
+      (bare?.kind === 'composite' && bare.name === 'choice' && describedField(bare, name, types))
+    ) {
       type = describedField(bare, name, types) ?? ANY;
       return;
     }
@@ -254,7 +290,9 @@ function fieldType(
     const field = fields.find((one) => one.name === name);
     if (field === undefined) {
       const known = fields.filter(({ isReserved }) => !isReserved).map((one) => one.name);
-      throw invalid(`no such field: ${prefix}${name}; ${known.length === 0 ? 'there are none' : `expected ${known.join(', ')}`}`);
+      throw invalid(
+        `no such field: ${prefix}${name}; ${known.length === 0 ? 'there are none' : `expected ${known.join(', ')}`}`,
+      );
     }
     // The codec ignores a removed field, whatever it holds.
     type = field.isReserved ? ANY : field.type;
@@ -283,13 +321,19 @@ function describedField(type: LayoutType, name: string, types: LayoutTypes): Lay
 const ANY: LayoutType = { kind: 'scalar', name: 'any' };
 
 /** Variants may have fields of the same name and different types, so those of the variant that was named come first. */
-function fieldsOf(type: LayoutType | undefined, tagOf: (discriminant: string) => string | undefined): readonly LayoutField[] {
+function fieldsOf(
+  type: LayoutType | undefined,
+  tagOf: (discriminant: string) => string | undefined,
+): readonly LayoutField[] {
   if (type?.kind === 'struct') return type.fields;
   if (type?.kind !== 'union') return [];
   const tags: LayoutType = { kind: 'literals', values: type.variants.map(({ tag }) => tag) };
   const named = tagOf(type.discriminant);
   const variants = [...type.variants.filter(({ tag }) => String(literalJson(tag)) === named), ...type.variants];
-  return [{ name: type.discriminant, type: tags, optional: false, isReserved: false }, ...variants.flatMap(({ fields }) => fields)];
+  return [
+    { name: type.discriminant, type: tags, optional: false, isReserved: false },
+    ...variants.flatMap(({ fields }) => fields),
+  ];
 }
 
 function withoutNull(type: LayoutType, types: LayoutTypes): LayoutType | undefined {

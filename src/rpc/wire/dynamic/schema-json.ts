@@ -32,8 +32,10 @@ function fromValue(described: LayoutType | undefined, json: unknown, { resolve, 
   // The codec refuses a value that is nested deeper.
   if (described === undefined || depth > MAX_DEPTH) return json;
   const bare = resolve(described);
-  const type = bare?.kind === 'composite' && UNIONS.has(bare.name) ? memberFor(membersOf(bare, resolve), json, resolve) : bare;
-  if (type?.kind === 'scalar') return isSentAsText(type.name) && isTextOrNumber(json) ? parseScalar(type.name, json) : json;
+  const type =
+    bare?.kind === 'composite' && UNIONS.has(bare.name) ? memberFor(membersOf(bare, resolve), json, resolve) : bare;
+  if (type?.kind === 'scalar')
+    return isSentAsText(type.name) && isTextOrNumber(json) ? parseScalar(type.name, json) : json;
   const inner = { resolve, depth: depth + 1 };
   if (type?.kind === 'struct') return isJsonObject(json) ? fromFields(type, json, inner) : json;
   if (type?.kind !== 'composite') return json;
@@ -51,7 +53,8 @@ function fromFields({ fields }: LayoutStruct, json: Readonly<Record<string, unkn
   let object = json;
   for (const { name, type, optional } of fields) {
     if ((!optional && type.kind === 'scalar' && !isSentAsText(type.name)) || !Object.hasOwn(json, name)) continue;
-    const isUnset = optional && json[name] === null && !membersOf(type, resolve).some((member) => looksLike(member, null, resolve));
+    const isUnset =
+      optional && json[name] === null && !membersOf(type, resolve).some((member) => looksLike(member, null, resolve));
     const value = isUnset ? undefined : fromPart(type, [name, json[name]], place);
     if (value === json[name]) continue;
     // A copy: the JSON may belong to the caller.
@@ -62,7 +65,11 @@ function fromFields({ fields }: LayoutStruct, json: Readonly<Record<string, unkn
   return object;
 }
 
-function fromPart(type: LayoutType | undefined, [step, json]: readonly [string | number, unknown], place: Place): unknown {
+function fromPart(
+  type: LayoutType | undefined,
+  [step, json]: readonly [string | number, unknown],
+  place: Place,
+): unknown {
   try {
     return fromValue(type, json, place);
   } catch (error) {

@@ -16,7 +16,8 @@ export function describeUnknownValue(layout: MethodLayout, request: Uint8Array):
     reader = new ValueReader(new ByteReader(request), resolve);
     reader.readMessage(type);
   } catch (error) {
-    if (reader && error instanceof UnknownValueError) return `${formatPath('', reader.path) || 'request'}: ${error.message}`;
+    if (reader && error instanceof UnknownValueError)
+      return `${formatPath('', reader.path) || 'request'}: ${error.message}`;
   }
   return undefined;
 }
@@ -28,7 +29,10 @@ interface ParsedRequest {
 
 /** Parses a layout once: a peer can send any number of such requests. */
 function parsedRequest(layout: MethodLayout): ParsedRequest {
-  const parsed = PARSED.get(layout) ?? { type: readLayoutType(layout.request), resolve: resolveIn(layoutTypes(layout)) };
+  const parsed = PARSED.get(layout) ?? {
+    type: readLayoutType(layout.request),
+    resolve: resolveIn(layoutTypes(layout)),
+  };
   PARSED.set(layout, parsed);
   return parsed;
 }

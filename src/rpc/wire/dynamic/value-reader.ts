@@ -85,7 +85,8 @@ export class ValueReader {
   #readFields(fields: readonly LayoutField[], object: Record<string, unknown>, depth: number): unknown {
     // A byte for each field, also if it is absent: a layout with thousands of them must not make empty objects slow to read.
     this.#reader.take(fields.length);
-    for (const { name, type, optional } of fields) if (!optional) this.#set(object, name, this.#readField(name, type, depth));
+    for (const { name, type, optional } of fields)
+      if (!optional) this.#set(object, name, this.#readField(name, type, depth));
     const groups = optionalWords(fields);
     if (groups.length === 0) return object;
     const words: number[] = [];
@@ -134,7 +135,10 @@ export class ValueReader {
       case 'record':
         return toObject(this.#readItems(() => [readText(this.#reader), this.#read(first, depth)]));
       case 'map': {
-        const entries = this.#readItems((): [unknown, unknown] => [this.#read(first, depth), this.#read(second, depth)]);
+        const entries = this.#readItems((): [unknown, unknown] => [
+          this.#read(first, depth),
+          this.#read(second, depth),
+        ]);
         const key = this.#resolve(first);
         return key.kind === 'scalar' && key.name === 'string' ? toObject(entries as [string, unknown][]) : entries;
       }

@@ -94,7 +94,8 @@ export class ValueWriter {
     const isExact = keys.length === required.length && required.every(({ name }, index) => name === keys[index]);
     if (!isExact) expectKnownKeys(sorted, keys, discriminant);
     const values = isExact ? Object.values(object) : required.map(({ name }) => ownProperty(object, name));
-    for (let index = 0; index < required.length; index++) this.#writeField(required[index] as PreparedField, values[index], depth);
+    for (let index = 0; index < required.length; index++)
+      this.#writeField(required[index] as PreparedField, values[index], depth);
     if (isExact || bits.size === 0) return;
     const present: PresenceBit[] = [];
     for (const key of keys) {
@@ -184,7 +185,11 @@ export class ValueWriter {
     });
   }
 
-  #writeItem(type: LayoutType, item: unknown, { depth, index }: { readonly depth: number; readonly index: number }): void {
+  #writeItem(
+    type: LayoutType,
+    item: unknown,
+    { depth, index }: { readonly depth: number; readonly index: number },
+  ): void {
     try {
       this.#write(type, item, depth);
     } catch (error) {
@@ -192,7 +197,11 @@ export class ValueWriter {
     }
   }
 
-  #writeEntries(entries: readonly (readonly unknown[])[], [keyType, valueType]: readonly [LayoutType, LayoutType], depth: number): void {
+  #writeEntries(
+    entries: readonly (readonly unknown[])[],
+    [keyType, valueType]: readonly [LayoutType, LayoutType],
+    depth: number,
+  ): void {
     this.#writer.writeVarint(entries.length);
     entries.forEach(([key, value], index) => {
       try {
@@ -209,7 +218,8 @@ export class ValueWriter {
     const start = this.#writer.position;
     const choice = this.#choices.get(parts) ?? this.#addChoice(parts);
     const isObject = typeof value === 'object';
-    const members = choice.refused === value ? [] : ((isObject ? choice.retries.get(value) : undefined) ?? choice.members);
+    const members =
+      choice.refused === value ? [] : ((isObject ? choice.retries.get(value) : undefined) ?? choice.members);
     const errors: ValueMismatch[] = [];
     for (const member of members) {
       if (member.skipsText && typeof value === 'string') continue;
@@ -271,7 +281,10 @@ export class ValueWriter {
     const { required, optional, rest } = tupleParts(parts);
     const isFitting = items.length >= required.length && (rest !== undefined || items.length <= parts.length);
     if (!isFitting)
-      throw mismatch(items, `an array of ${required.length}${rest ? ' or more' : optional.length > 0 ? ` to ${parts.length}` : ''} items`);
+      throw mismatch(
+        items,
+        `an array of ${required.length}${rest ? ' or more' : optional.length > 0 ? ` to ${parts.length}` : ''} items`,
+      );
     required.forEach((type, index) => {
       this.#writeItem(type, items[index], { depth, index });
     });
@@ -356,10 +369,19 @@ const sortedFields = remembered((fields: readonly LayoutField[]): SortedFields =
 });
 
 /** Throws at a field that has never existed: a misspelled name would otherwise be ignored. */
-function expectKnownKeys({ names: known, removed }: SortedFields, keys: readonly string[], discriminant?: string): void {
-  const unknown = keys.find((key) => key !== discriminant && !known.has(key) && !removed.some(({ name }) => name === key));
+function expectKnownKeys(
+  { names: known, removed }: SortedFields,
+  keys: readonly string[],
+  discriminant?: string,
+): void {
+  const unknown = keys.find(
+    (key) => key !== discriminant && !known.has(key) && !removed.some(({ name }) => name === key),
+  );
   if (unknown === undefined) return;
-  throw new ValueMismatch(known.size === 0 ? 'no such field: there are none' : `no such field, only ${[...known].join(', ')}`, [unknown]);
+  throw new ValueMismatch(
+    known.size === 0 ? 'no such field: there are none' : `no such field, only ${[...known].join(', ')}`,
+    [unknown],
+  );
 }
 
 function ownProperty(object: Readonly<Record<string, unknown>>, name: string): unknown {
@@ -382,7 +404,15 @@ function expectPair(value: unknown): readonly unknown[] {
 }
 
 const TEXT: LayoutType = { kind: 'scalar', name: 'string' };
-const SCALAR_BREADTH: Readonly<Record<string, number>> = { date: 1, string: 3, bigint: 4, int64: 4, uint64: 4, bytes: 5, json: 9 };
+const SCALAR_BREADTH: Readonly<Record<string, number>> = {
+  date: 1,
+  string: 3,
+  bigint: 4,
+  int64: 4,
+  uint64: 4,
+  bytes: 5,
+  json: 9,
+};
 
 /** What JSON can only have as an array. */
 const ARRAYS: ReadonlySet<string> = new Set(['list', 'set', 'tuple']);

@@ -17,7 +17,11 @@ import { acceptsAll, type UnionConflict } from './subtypes.ts';
  * Returns every difference between two descriptions of a method; none when both mean the same bytes. Only the generator passes
  * `losesProperties`: its work has no limit, and it refuses no call.
  */
-export function compareLayouts(first: MethodSchema, second: MethodSchema, losesProperties?: UnionConflict): readonly LayoutDifference[] {
+export function compareLayouts(
+  first: MethodSchema,
+  second: MethodSchema,
+  losesProperties?: UnionConflict,
+): readonly LayoutDifference[] {
   return new Comparison(first.types, second.types, losesProperties).methods(first, second);
 }
 
@@ -48,7 +52,11 @@ class Comparison {
 
   methods(first: MethodSchema, second: MethodSchema): readonly LayoutDifference[] {
     if (first.kind !== second.kind) {
-      this.#report('kindChanged', { path: '', type: undefined }, { subject: 'the call kind', first: first.kind, second: second.kind });
+      this.#report(
+        'kindChanged',
+        { path: '', type: undefined },
+        { subject: 'the call kind', first: first.kind, second: second.kind },
+      );
       return this.#differences;
     }
     this.#types(first.request, second.request, { path: 'request', type: undefined });
@@ -62,9 +70,15 @@ class Comparison {
     const place: Place = { path: 'response', type: undefined };
     if (first && second) return this.#types(first, second, place);
     if (!first && !second) return;
-    const given = first ? resolveReference(first, this.#firstTypes) : second && resolveReference(second, this.#secondTypes);
+    const given = first
+      ? resolveReference(first, this.#firstTypes)
+      : second && resolveReference(second, this.#secondTypes);
     if (given?.kind === 'struct') return this.#types(first ?? EMPTY, second ?? EMPTY, place);
-    const texts = { subject: 'the answer', first: first ? layoutText(first) : 'void', second: second ? layoutText(second) : 'void' };
+    const texts = {
+      subject: 'the answer',
+      first: first ? layoutText(first) : 'void',
+      second: second ? layoutText(second) : 'void',
+    };
     this.#report(first ? 'answerRemoved' : 'answerAdded', place, texts);
   }
 
@@ -97,7 +111,10 @@ class Comparison {
     const other = resolveReference(second, this.#secondTypes);
     if (one?.kind === 'scalar' && other?.kind === 'scalar') return this.#scalars(one.name, other.name, place);
     if (one?.kind === 'literals' && other?.kind === 'literals') {
-      return this.#prefix(one.values.map(layoutLiteralText), other.values.map(layoutLiteralText), { place, what: 'literal' });
+      return this.#prefix(one.values.map(layoutLiteralText), other.values.map(layoutLiteralText), {
+        place,
+        what: 'literal',
+      });
     }
     if (one?.kind === 'struct' && other?.kind === 'struct') return this.#fields(one.fields, other.fields, place);
     if (one?.kind === 'union' && other?.kind === 'union') return this.#unions(one, other, place);
@@ -112,7 +129,8 @@ class Comparison {
   #scalars(first: string, second: string, place: Place): void {
     if (first === second) return;
     const family = INTEGER_FAMILIES.find((names) => names.includes(first) && names.includes(second));
-    const change = family === undefined ? 'typeChanged' : family.indexOf(first) < family.indexOf(second) ? 'widened' : 'narrowed';
+    const change =
+      family === undefined ? 'typeChanged' : family.indexOf(first) < family.indexOf(second) ? 'widened' : 'narrowed';
     this.#report(change, place, { subject: place.path, first, second });
   }
 
@@ -125,7 +143,8 @@ class Comparison {
     ];
     const texts = { subject: place.path, first: '', second: '' };
     if (!acceptsAll(other, one)) this.#report('valuesRemoved', place, texts);
-    else if (this.#losesProperties && !acceptsAll(other, one, this.#losesProperties)) this.#report('propertiesLost', place, texts);
+    else if (this.#losesProperties && !acceptsAll(other, one, this.#losesProperties))
+      this.#report('propertiesLost', place, texts);
     else if (!acceptsAll(one, other)) this.#report('valuesAdded', place, texts);
   }
 
@@ -163,8 +182,10 @@ class Comparison {
   #choices(first: LayoutComposite, second: LayoutComposite, place: Place): void {
     const added = second.parts.slice(first.parts.length);
     const removed = first.parts.slice(second.parts.length);
-    for (const part of added) this.#report('variantAdded', place, { subject: layoutText(part), first: '', second: layoutText(part) });
-    for (const part of removed) this.#report('variantRemoved', place, { subject: layoutText(part), first: layoutText(part), second: '' });
+    for (const part of added)
+      this.#report('variantAdded', place, { subject: layoutText(part), first: '', second: layoutText(part) });
+    for (const part of removed)
+      this.#report('variantRemoved', place, { subject: layoutText(part), first: layoutText(part), second: '' });
     this.#partsInPlace(first, second, place);
   }
 
@@ -189,8 +210,10 @@ class Comparison {
       const [one = '', other = ''] = [first[moved], second[moved]];
       return this.#report(`${what}Moved`, place, { subject: one, first: one, second: other });
     }
-    for (const value of second.slice(common)) this.#report(`${what}Added`, place, { subject: value, first: '', second: value });
-    for (const value of first.slice(common)) this.#report(`${what}Removed`, place, { subject: value, first: value, second: '' });
+    for (const value of second.slice(common))
+      this.#report(`${what}Added`, place, { subject: value, first: '', second: value });
+    for (const value of first.slice(common))
+      this.#report(`${what}Removed`, place, { subject: value, first: value, second: '' });
   }
 
   #typeChanged(first: LayoutType, second: LayoutType, place: Place): void {
@@ -209,7 +232,8 @@ class Comparison {
     if (bare.kind === 'struct') return 'an object';
     if (bare.kind === 'union') return 'a union of objects';
     if (isDescribed(bare)) return 'a self-describing value';
-    if (isPart && type.kind === 'reference') return bare.kind === 'literals' ? 'literals' : bare.name.slice(0, MAX_SHOWN_NAME);
+    if (isPart && type.kind === 'reference')
+      return bare.kind === 'literals' ? 'literals' : bare.name.slice(0, MAX_SHOWN_NAME);
     if (bare.kind !== 'composite') return layoutText(bare);
     return `${bare.name}(${bare.parts.map((part) => this.#shown(part, types, true)).join(', ')})`;
   }
@@ -220,7 +244,11 @@ class Comparison {
     this.#report('tooLarge', place, { subject: 'the definition', first: '', second: '' });
   }
 
-  #report(change: LayoutChange, place: Place, texts: { readonly subject: string; readonly first: string; readonly second: string }): void {
+  #report(
+    change: LayoutChange,
+    place: Place,
+    texts: { readonly subject: string; readonly first: string; readonly second: string },
+  ): void {
     const { path, type, typeAt = 0 } = place;
     const within = path.slice(typeAt).replace(/^\./u, '');
     this.#steps++;

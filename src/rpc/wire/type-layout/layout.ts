@@ -28,7 +28,9 @@ export interface LayoutComposite {
  * their content tells apart, and `open({id:string},V)`, an object whose other properties have the type `V`. As objects do, they begin with
  * their length.
  */
-export function isDescribed(type: LayoutType | undefined): type is LayoutComposite & { readonly name: 'anyOf' | 'open' } {
+export function isDescribed(
+  type: LayoutType | undefined,
+): type is LayoutComposite & { readonly name: 'anyOf' | 'open' } {
   return type?.kind === 'composite' && (type.name === 'anyOf' || type.name === 'open');
 }
 
@@ -81,9 +83,13 @@ export interface MethodSchema {
 }
 
 /** Follows references to their type; `undefined` when there is none. */
-export function resolveReference(type: LayoutType, types: LayoutTypes): Exclude<LayoutType, { kind: 'reference' }> | undefined {
+export function resolveReference(
+  type: LayoutType,
+  types: LayoutTypes,
+): Exclude<LayoutType, { kind: 'reference' }> | undefined {
   let current: LayoutType | undefined = type;
-  for (let steps = 0; current?.kind === 'reference'; steps++) current = steps < MAX_STEPS ? types.get(current.name) : undefined;
+  for (let steps = 0; current?.kind === 'reference'; steps++)
+    current = steps < MAX_STEPS ? types.get(current.name) : undefined;
   return current;
 }
 
@@ -155,7 +161,9 @@ function fieldsText(fields: readonly LayoutField[], style: LayoutStyle): string 
 }
 
 function literalText(value: LayoutLiteral, style: LayoutStyle): string {
-  return style === 'readable' && typeof value === 'string' && PLAIN.test(value) ? `'${value}'` : layoutLiteralText(value);
+  return style === 'readable' && typeof value === 'string' && PLAIN.test(value)
+    ? `'${value}'`
+    : layoutLiteralText(value);
 }
 
 function nameText(name: string): string {
@@ -261,7 +269,8 @@ class LayoutReader {
     const text = this.#match(STRING)?.[0];
     if (text !== undefined) return this.#unquote(text);
     const number = this.#match(NUMBER);
-    if (number && number[0].length > MAX_NUMBER_LENGTH) this.#fail(`a number of at most ${MAX_NUMBER_LENGTH} characters`);
+    if (number && number[0].length > MAX_NUMBER_LENGTH)
+      this.#fail(`a number of at most ${MAX_NUMBER_LENGTH} characters`);
     if (number) return number[1] === 'n' ? BigInt(number[0].slice(0, -1)) : Number(number[0]);
     const boolean = this.#match(BOOLEAN)?.[0];
     return boolean === undefined ? undefined : boolean === 'true';
@@ -311,7 +320,9 @@ class LayoutReader {
 
   #fail(expected: string): never {
     const found = this.#text.slice(this.#position, this.#position + 20);
-    throw new LayoutSyntaxError(`expected ${expected} at character ${this.#position + 1}, found ${JSON.stringify(found)}`);
+    throw new LayoutSyntaxError(
+      `expected ${expected} at character ${this.#position + 1}, found ${JSON.stringify(found)}`,
+    );
   }
 }
 

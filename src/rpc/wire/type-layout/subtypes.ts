@@ -1,4 +1,11 @@
-import { isDescribed, type LayoutField, type LayoutStruct, type LayoutType, type LayoutTypes, resolveReference } from './layout.ts';
+import {
+  isDescribed,
+  type LayoutField,
+  type LayoutStruct,
+  type LayoutType,
+  type LayoutTypes,
+  resolveReference,
+} from './layout.ts';
 
 /** A type, and what its references refer to. */
 export interface TypeInTable {
@@ -44,7 +51,11 @@ class SubtypeCheck {
     const sent = resolveReference(sender, this.#senderTypes);
     if (taken === undefined || sent === undefined) return false;
     const sentMembers = unionMembers(sent);
-    if (isDescribed(sent) && this.#conflict?.(allMembers(taken, this.#receiverTypes), allMembers(sent, this.#senderTypes))) return false;
+    if (
+      isDescribed(sent) &&
+      this.#conflict?.(allMembers(taken, this.#receiverTypes), allMembers(sent, this.#senderTypes))
+    )
+      return false;
     if (sentMembers !== undefined) return sentMembers.every((member) => this.accepts(receiver, member, depth + 1));
     const members = unionMembers(taken);
     if (members === undefined) return this.#single(taken, sent, depth + 1);
@@ -64,7 +75,8 @@ class SubtypeCheck {
     return sent.fields.some((field) => {
       if (!field.optional || field.isReserved || kept?.has(field.name) !== false) return false;
       if (this.#steps > MAX_SUBTYPE_STEPS) return true;
-      const takes = (member: LayoutType, fields: readonly LayoutField[]): boolean => this.accepts(member, { ...sent, fields }, depth);
+      const takes = (member: LayoutType, fields: readonly LayoutField[]): boolean =>
+        this.accepts(member, { ...sent, fields }, depth);
       const meant = members.filter((member) => takes(member, required) && fieldsOf(member)?.has(field.name));
       return meant.length > 0 && !meant.some((member) => takes(member, [...required, field]));
     });
@@ -73,14 +85,18 @@ class SubtypeCheck {
   #single(taken: LayoutType, sent: LayoutType, depth: number): boolean {
     if (taken.kind === 'scalar') {
       const name = sent.kind === 'literals' ? typeof sent.values[0] : sent.kind === 'scalar' ? sent.name : '';
-      return name === taken.name || WIDENING.some((names) => names.includes(name) && names.indexOf(name) < names.indexOf(taken.name));
+      return (
+        name === taken.name ||
+        WIDENING.some((names) => names.includes(name) && names.indexOf(name) < names.indexOf(taken.name))
+      );
     }
     if (taken.kind === 'literals') return sent.kind === 'literals' && taken.values[0] === sent.values[0];
     const [takenObject, sentObject] = [objectParts(taken), objectParts(sent)];
     if (takenObject !== undefined && sentObject !== undefined) return this.#objects(takenObject, sentObject, depth);
     if (taken.kind !== 'composite' || sent.kind !== 'composite' || taken.name !== sent.name) return false;
     return (
-      taken.parts.length === sent.parts.length && taken.parts.every((part, i) => this.accepts(part, sent.parts[i] as LayoutType, depth))
+      taken.parts.length === sent.parts.length &&
+      taken.parts.every((part, i) => this.accepts(part, sent.parts[i] as LayoutType, depth))
     );
   }
 
@@ -97,18 +113,25 @@ class SubtypeCheck {
     if (rest === undefined) return sent.rest === undefined && others.every(({ optional }) => optional);
     const isJson = rest.kind === 'scalar' && rest.name === 'json';
     return (
-      isJson || [...others.map(({ type }) => type), ...(sent.rest ? [sent.rest] : [])].every((type) => this.accepts(rest, type, depth))
+      isJson ||
+      [...others.map(({ type }) => type), ...(sent.rest ? [sent.rest] : [])].every((type) =>
+        this.accepts(rest, type, depth),
+      )
     );
   }
 }
 
 /** The members of any kind of union; `undefined` for other types. */
 function unionMembers(type: LayoutType): readonly LayoutType[] | undefined {
-  if (type.kind === 'literals') return type.values.length === 1 ? undefined : type.values.map((value) => ({ ...type, values: [value] }));
+  if (type.kind === 'literals')
+    return type.values.length === 1 ? undefined : type.values.map((value) => ({ ...type, values: [value] }));
   if (type.kind === 'union') {
     return type.variants.map(({ tag, fields }) => ({
       kind: 'struct',
-      fields: [{ name: type.discriminant, type: { kind: 'literals', values: [tag] }, optional: false, isReserved: false }, ...fields],
+      fields: [
+        { name: type.discriminant, type: { kind: 'literals', values: [tag] }, optional: false, isReserved: false },
+        ...fields,
+      ],
     }));
   }
   if (type.kind !== 'composite') return undefined;
@@ -119,7 +142,11 @@ function unionMembers(type: LayoutType): readonly LayoutType[] | undefined {
 
 /** The members of a union and of the unions among them; any other type is its own only member. */
 function allMembers(type: LayoutType, types: LayoutTypes): readonly TypeInTable[] {
-  return unionMembers(resolveReference(type, types) ?? type)?.flatMap((member) => allMembers(member, types)) ?? [{ type, types }];
+  return (
+    unionMembers(resolveReference(type, types) ?? type)?.flatMap((member) => allMembers(member, types)) ?? [
+      { type, types },
+    ]
+  );
 }
 
 interface ObjectParts {
@@ -132,7 +159,10 @@ function objectParts(type: LayoutType): ObjectParts | undefined {
   const [known, rest] = type.kind === 'composite' && type.name === 'open' ? type.parts : [type];
   if (known?.kind === 'composite' && known.name === 'record') return { fields: new Map(), rest: known.parts[0] };
   if (known?.kind !== 'struct') return undefined;
-  return { fields: new Map(known.fields.filter(({ isReserved }) => !isReserved).map((field) => [field.name, field])), rest };
+  return {
+    fields: new Map(known.fields.filter(({ isReserved }) => !isReserved).map((field) => [field.name, field])),
+    rest,
+  };
 }
 
 /** Each holds all values of those before it. */

@@ -110,13 +110,15 @@ class Progress {
 
   /** Where the same keys are; -1 when they are not there. */
   find(keys: readonly string[]): number {
-    for (let slot = 0; slot < this.#latest.length; slot++) if (areSame(this.#latest[slot] as readonly string[], keys)) return slot;
+    for (let slot = 0; slot < this.#latest.length; slot++)
+      if (areSame(this.#latest[slot] as readonly string[], keys)) return slot;
     return -1;
   }
 
   at(slot: number): readonly string[] {
     const keys = this.#latest[slot];
-    if (keys === undefined) throw new MalformedBytesError(`an object refers to the keys of another, but there is no number ${slot}`);
+    if (keys === undefined)
+      throw new MalformedBytesError(`an object refers to the keys of another, but there is no number ${slot}`);
     return keys;
   }
 }
@@ -243,7 +245,8 @@ function readValue(reader: ByteReader, progress: Progress): unknown {
       return readText(reader);
     default:
   }
-  if (progress.kinds === 'json' && kind > RECORD && kind < ALIKE) throw new MalformedBytesError(`a JSON value has no kind ${kind}`);
+  if (progress.kinds === 'json' && kind > RECORD && kind < ALIKE)
+    throw new MalformedBytesError(`a JSON value has no kind ${kind}`);
   if (kind === UNDEFINED) return undefined;
   if (kind === BIGINT) return readBigint(reader);
   checkReadDepth(++progress.depth);
@@ -299,7 +302,11 @@ function decodeKeys(reader: ByteReader, kinds: AnyKinds): KeyList {
   const keys = new Array<string>(count);
   for (let i = 0; i < count; i++) keys[i] = readText(reader);
   for (const key of keys) checkKey(key);
-  return { keys, recordMemory: costOfRecord(keys, kinds), isUnusual: keys.includes('__proto__') || keys.some(isSmallIndex) };
+  return {
+    keys,
+    recordMemory: costOfRecord(keys, kinds),
+    isUnusual: keys.includes('__proto__') || keys.some(isSmallIndex),
+  };
 }
 
 function readRecord(reader: ByteReader, slot: number, progress: Progress): Record<string, unknown> {
@@ -343,7 +350,8 @@ function readSet(reader: ByteReader, progress: Progress): Set<unknown> {
 function readMap(reader: ByteReader, progress: Progress): Map<unknown, unknown> {
   const keys = readItems(reader, progress);
   const values = readItems(reader, progress);
-  if (keys.length !== values.length) throw new MalformedBytesError(`a map has ${keys.length} keys and ${values.length} values`);
+  if (keys.length !== values.length)
+    throw new MalformedBytesError(`a map has ${keys.length} keys and ${values.length} values`);
   checkKeys(reader, keys);
   const map = new Map(keys.map((key, index) => [key, values[index]]));
   checkDistinct(map.size, keys.length);

@@ -28,7 +28,8 @@ export class Failure {
   /** How near the value came to its type. A wrong literal or a missing property suggests that another member of a union was meant. */
   get closeness(): number {
     const isOtherMember = this.path.length > 0 && (this.value === undefined || typeof this.expected !== 'string');
-    const adjustment = this.#createError === outOfLimits ? 0.25 : this.#createError === noSuchField ? -0.25 : isOtherMember ? -0.5 : 0;
+    const adjustment =
+      this.#createError === outOfLimits ? 0.25 : this.#createError === noSuchField ? -0.25 : isOtherMember ? -0.5 : 0;
     return this.path.length + adjustment;
   }
 
@@ -46,11 +47,16 @@ export class Failure {
 /** The failure of the member that was probably meant. Members that fail at the same place are named together. */
 export function closestFailure(value: unknown, failures: readonly Failure[]): Failure {
   const [closest = new Failure(value, 'no value')] = [...failures].sort((a, b) => b.closeness - a.closeness);
-  const alike = failures.filter(({ closeness, path }) => closeness === closest.closeness && String(path) === String(closest.path));
+  const alike = failures.filter(
+    ({ closeness, path }) => closeness === closest.closeness && String(path) === String(closest.path),
+  );
   if (alike.length <= 1 || !closest.isWrongType) return closest;
   const expected = [...new Set(alike.flatMap((failure) => failure.expected))];
-  if (alike.every((failure) => typeof failure.expected !== 'string')) return new Failure(closest.value, expected, { path: closest.path });
-  const words = alike.flatMap((failure) => (typeof failure.expected === 'string' ? [failure.expected] : failure.expected.map(literalWord)));
+  if (alike.every((failure) => typeof failure.expected !== 'string'))
+    return new Failure(closest.value, expected, { path: closest.path });
+  const words = alike.flatMap((failure) =>
+    typeof failure.expected === 'string' ? [failure.expected] : failure.expected.map(literalWord),
+  );
   return new Failure(closest.value, [...new Set(words)].join(' or '), { path: closest.path });
 }
 

@@ -11,7 +11,8 @@ import { isTypedArray } from './typed-arrays.ts';
 /** Returns the value if it is a scalar of this name, and otherwise a {@link Failure}. */
 export function checkScalar(value: unknown, name: string): unknown {
   const check = SCALAR_CHECKS.get(name);
-  if (check === undefined) throw new MalformedBytesError(`the layout has a type that this version does not know: ${name}`);
+  if (check === undefined)
+    throw new MalformedBytesError(`the layout has a type that this version does not know: ${name}`);
   return check[1](value) ? value : new Failure(value, check[0]);
 }
 
@@ -25,7 +26,10 @@ export function hasDeclaredType(value: unknown, name: string): boolean {
 type ScalarCheck = readonly [expected: string, accepts: (value: unknown) => boolean];
 
 function integerCheck(min: number, max: number): ScalarCheck {
-  return [`an integer from ${min} to ${max}`, (value) => Number.isInteger(value) && (value as number) >= min && (value as number) <= max];
+  return [
+    `an integer from ${min} to ${max}`,
+    (value) => Number.isInteger(value) && (value as number) >= min && (value as number) <= max,
+  ];
 }
 
 const SCALAR_CHECKS: ReadonlyMap<string, ScalarCheck> = new Map<string, ScalarCheck>([
@@ -33,15 +37,27 @@ const SCALAR_CHECKS: ReadonlyMap<string, ScalarCheck> = new Map<string, ScalarCh
     name,
     [`a ${name}`, (value) => typeof value === name],
   ]),
-  ...TYPED_ARRAY_NAMES.map((name): [string, ScalarCheck] => [name, [`an instance of ${name}`, (value) => isTypedArray(value, name)]]),
-  ...[8, 16, 32].map((bits): [string, ScalarCheck] => [`int${bits}`, integerCheck(-(2 ** (bits - 1)), 2 ** (bits - 1) - 1)]),
+  ...TYPED_ARRAY_NAMES.map((name): [string, ScalarCheck] => [
+    name,
+    [`an instance of ${name}`, (value) => isTypedArray(value, name)],
+  ]),
+  ...[8, 16, 32].map((bits): [string, ScalarCheck] => [
+    `int${bits}`,
+    integerCheck(-(2 ** (bits - 1)), 2 ** (bits - 1) - 1),
+  ]),
   ...[8, 16, 32].map((bits): [string, ScalarCheck] => [`uint${bits}`, integerCheck(0, 2 ** bits - 1)]),
   ['null', ['null', (value) => value === null]],
   ['bytes', ['a Uint8Array', isBytes]],
   ['date', ['a valid Date', (value) => isDate(value) && !Number.isNaN(value.getTime())]],
   ['float32', ['a number in the range of float32', (value) => typeof value === 'number' && fitsFloat32(value)]],
-  ['int64', ['a bigint from -2^63 to 2^63 - 1', (value) => typeof value === 'bigint' && BigInt.asIntN(64, value) === value]],
-  ['uint64', ['a bigint from 0 to 2^64 - 1', (value) => typeof value === 'bigint' && BigInt.asUintN(64, value) === value]],
+  [
+    'int64',
+    ['a bigint from -2^63 to 2^63 - 1', (value) => typeof value === 'bigint' && BigInt.asIntN(64, value) === value],
+  ],
+  [
+    'uint64',
+    ['a bigint from 0 to 2^64 - 1', (value) => typeof value === 'bigint' && BigInt.asUintN(64, value) === value],
+  ],
 ]);
 
 function fitsFloat32(value: number): boolean {

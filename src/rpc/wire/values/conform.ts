@@ -95,9 +95,13 @@ class Conformer {
       case 'set':
         return isSetObject(value) ? this.#collection(value, first, depth) : new Failure(value, 'a Set');
       case 'map':
-        return isMapObject(value) ? this.#collection(value, { ...type, name: 'tuple' }, depth) : new Failure(value, 'a Map');
+        return isMapObject(value)
+          ? this.#collection(value, { ...type, name: 'tuple' }, depth)
+          : new Failure(value, 'a Map');
       case 'record':
-        return isRecord(value) ? this.#object(value, { fields: [], rest: first }, depth) : new Failure(value, 'a plain object');
+        return isRecord(value)
+          ? this.#object(value, { fields: [], rest: first }, depth)
+          : new Failure(value, 'a plain object');
       case 'open':
         return this.#object(value, { fields: first.kind === 'struct' ? first.fields : [], rest: second }, depth);
       case 'choice':
@@ -134,7 +138,11 @@ class Conformer {
 
   #tuple(value: unknown, { parts }: LayoutComposite, depth: number): unknown {
     const { required, optional, rest } = tupleParts(parts);
-    if (!Array.isArray(value) || value.length < required.length || (rest === undefined && value.length > parts.length)) {
+    if (
+      !Array.isArray(value) ||
+      value.length < required.length ||
+      (rest === undefined && value.length > parts.length)
+    ) {
       const more = rest === undefined ? (optional.length > 0 ? ` to ${parts.length}` : '') : ' or more';
       return new Failure(value, `an array of ${required.length}${more} items`);
     }
@@ -160,7 +168,11 @@ class Conformer {
     const tag = this.check((value as Properties)[discriminant], type, depth);
     if (tag instanceof Failure) return tag.within(discriminant);
     const { fields = [] } = variants[tags.indexOf(tag as LayoutLiteral)] ?? {};
-    return this.#object(value, { fields: [{ name: discriminant, type, optional: false, isReserved: false }, ...fields] }, depth);
+    return this.#object(
+      value,
+      { fields: [{ name: discriminant, type, optional: false, isReserved: false }, ...fields] },
+      depth,
+    );
   }
 
   #object(value: unknown, { fields, rest }: ObjectType, depth: number): unknown {
@@ -188,7 +200,10 @@ class Conformer {
       if (result instanceof Failure && !excused?.has(key)) return result.within(key);
       entries.push([key, result instanceof Failure ? object[key] : result]);
     }
-    const isSame = entries.length === keys.length && isRecord(object) && entries.every(([key, item]) => Object.is(item, object[key]));
+    const isSame =
+      entries.length === keys.length &&
+      isRecord(object) &&
+      entries.every(([key, item]) => Object.is(item, object[key]));
     return isSame ? object : objectOf(entries);
   }
 
@@ -255,7 +270,8 @@ function unite(first: unknown, second: unknown): unknown {
   if (isMapObject(first) && isMapObject(second)) return new Map(unite([...first], [...second]) as [unknown, unknown][]);
   if (!isRecord(first) || !isRecord(second)) return first;
   const entries = new Map(Object.entries(first as Properties));
-  for (const [key, item] of Object.entries(second as Properties)) entries.set(key, entries.has(key) ? unite(entries.get(key), item) : item);
+  for (const [key, item] of Object.entries(second as Properties))
+    entries.set(key, entries.has(key) ? unite(entries.get(key), item) : item);
   return objectOf([...entries]);
 }
 
@@ -298,7 +314,8 @@ function objectOf(entries: readonly (readonly [string, unknown])[]): Properties 
 }
 
 function checkJson(value: unknown, depth: number): unknown {
-  if (value === null || typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean') return value;
+  if (value === null || typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean')
+    return value;
   const isList = Array.isArray(value);
   if (!isList && !isRecord(value)) return new Failure(value, 'a JSON value');
   checkWriteDepth(depth);

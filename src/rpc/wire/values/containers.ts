@@ -27,7 +27,8 @@ export function closeStruct(writer: ByteWriter, start: number): void {
 export function enterStruct(reader: ByteReader): number {
   const length = reader.readVarint();
   const { position, end } = reader;
-  if (length > end - position) throw new MalformedBytesError(`a struct claims ${length} bytes, ${end - position} are left`);
+  if (length > end - position)
+    throw new MalformedBytesError(`a struct claims ${length} bytes, ${end - position} are left`);
   reader.take(OBJECT_MEMORY);
   reader.end = position + length;
   return end;
@@ -209,7 +210,8 @@ export function setEntry<T>(record: Record<string, T>, key: string, value: T, re
   const isIndex = isSmallIndex(key);
   reader?.take(isIndex ? INDEX_MEMORY : ENTRY_MEMORY);
   if (isIndex) makeSparse(record);
-  if (key === '__proto__') Object.defineProperty(record, key, { value, writable: true, enumerable: true, configurable: true });
+  if (key === '__proto__')
+    Object.defineProperty(record, key, { value, writable: true, enumerable: true, configurable: true });
   else record[key] = value;
 }
 

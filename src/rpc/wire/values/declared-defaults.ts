@@ -88,8 +88,11 @@ export class SchemaPosition {
    * The position of an object's entry, or without a key that of the items of a list, Set or Map.
    */
   child(key: string | undefined): SchemaPosition {
-    const declaredKey = key !== undefined && this.#containers.some(({ properties }) => properties.has(key)) ? key : undefined;
-    const child = this.#children.get(declaredKey) ?? new SchemaPosition(this.#containers.flatMap((one) => schemasAt(one, declaredKey)));
+    const declaredKey =
+      key !== undefined && this.#containers.some(({ properties }) => properties.has(key)) ? key : undefined;
+    const child =
+      this.#children.get(declaredKey) ??
+      new SchemaPosition(this.#containers.flatMap((one) => schemasAt(one, declaredKey)));
     this.#children.set(declaredKey, child);
     return child;
   }
@@ -111,7 +114,8 @@ interface Container {
 }
 
 function schemasAt({ name, properties, items }: Container, key: string | undefined): readonly NamedSchema[] {
-  if (key !== undefined && properties.has(key)) return [{ node: properties.get(key), name: key, label: labelOf(name, key) }];
+  if (key !== undefined && properties.has(key))
+    return [{ node: properties.get(key), name: key, label: labelOf(name, key) }];
   return items.map((node) => ({ node, name }));
 }
 
@@ -137,13 +141,17 @@ function describe(node: Description): Description {
 }
 
 function transforms({ out, effect, pipe, morphs }: Description): boolean {
-  if (Array.isArray(pipe)) return pipe.some(({ kind, type }) => kind === 'transformation' && type !== 'readonly' && type !== 'brand');
-  return out !== undefined || morphs !== undefined || (effect !== undefined && (effect as Description).type !== 'refinement');
+  if (Array.isArray(pipe))
+    return pipe.some(({ kind, type }) => kind === 'transformation' && type !== 'readonly' && type !== 'brand');
+  return (
+    out !== undefined || morphs !== undefined || (effect !== undefined && (effect as Description).type !== 'refinement')
+  );
 }
 
 /** A property's own transformation can act as its default. */
 function suppliesValue(description: Description): boolean {
-  const hasDefault = description.default !== undefined || ['defaultValue', 'catchValue', 'fallback'].some((key) => key in description);
+  const hasDefault =
+    description.default !== undefined || ['defaultValue', 'catchValue', 'fallback'].some((key) => key in description);
   return hasDefault || transforms(description);
 }
 
@@ -156,7 +164,10 @@ function innerVisits(description: Description, visit: Visit): readonly Visit[] {
     property: { label: labelOf(visit.name, name), isDeletable: isTransformed },
   }));
   const { wrapped, items } = innerSchemas(visit.node as Description, description);
-  return [...properties.filter(({ node }) => isObject(node)), ...[...wrapped, ...items].map((node) => ({ ...visit, node }))];
+  return [
+    ...properties.filter(({ node }) => isObject(node)),
+    ...[...wrapped, ...items].map((node) => ({ ...visit, node })),
+  ];
 }
 
 /**
@@ -197,7 +208,12 @@ function vendorOf(node: Description): unknown {
   return (node['~standard'] as Description | undefined)?.vendor;
 }
 
-function propertiesOf({ shape, entries, required = [], optional = [] }: Description): readonly (readonly [string, unknown])[] {
+function propertiesOf({
+  shape,
+  entries,
+  required = [],
+  optional = [],
+}: Description): readonly (readonly [string, unknown])[] {
   const byName = resolved(shape) ?? entries;
   if (isRecord(byName)) return Object.entries(byName as Description);
   return [required, optional].flat().map((property) => [String((property as Description).key), property]);

@@ -19,7 +19,11 @@ export interface DefaultSource {
 }
 
 /** Returns `value` with its defaults, or a promise of that if `check` returns one. `checked` is what `check` has made of the value. */
-export function withDefaults(value: unknown, checked: unknown, { check, keepsUndefined, staysAbsent }: DefaultSource): unknown {
+export function withDefaults(
+  value: unknown,
+  checked: unknown,
+  { check, keepsUndefined, staysAbsent }: DefaultSource,
+): unknown {
   if (value === undefined) return keepsUndefined ? value : checked;
   if (!mayHaveGap(value, checked)) return value;
   const lookups: Lookups = new Map();
@@ -43,7 +47,14 @@ type Lookups = Map<unknown, Set<string | symbol>>;
 
 /** Most responses have none, so it calls itself only for objects. */
 function mayHaveGap(value: unknown, checked: unknown): boolean {
-  if (value === checked || typeof value !== 'object' || typeof checked !== 'object' || value === null || checked === null) return false;
+  if (
+    value === checked ||
+    typeof value !== 'object' ||
+    typeof checked !== 'object' ||
+    value === null ||
+    checked === null
+  )
+    return false;
   if (Array.isArray(value)) return Array.isArray(checked) && mayHaveGapInItems(value, checked);
   if (ArrayBuffer.isView(checked)) return false;
   let hasKeys = false;
@@ -53,13 +64,21 @@ function mayHaveGap(value: unknown, checked: unknown): boolean {
     if (own === undefined && (checked as Properties)[key] !== undefined) return true;
     if (typeof own === 'object' && mayHaveGap(own, (checked as Properties)[key])) return true;
   }
-  return !hasKeys && isCollection(value) && isCollection(checked) && mayHaveGapInItems([...value.values()], [...checked.values()]);
+  return (
+    !hasKeys &&
+    isCollection(value) &&
+    isCollection(checked) &&
+    mayHaveGapInItems([...value.values()], [...checked.values()])
+  );
 }
 
 function mayHaveGapInItems(items: readonly unknown[], checked: readonly unknown[]): boolean {
   for (let index = 0; index < items.length; index++) {
     const item = items[index];
-    if (item === undefined ? checked[index] !== undefined : typeof item === 'object' && mayHaveGap(item, checked[index])) return true;
+    if (
+      item === undefined ? checked[index] !== undefined : typeof item === 'object' && mayHaveGap(item, checked[index])
+    )
+      return true;
   }
   return false;
 }
@@ -117,10 +136,17 @@ function fill(value: unknown, checked: unknown, gaps: Gaps): void {
 
 /** What has become of each item. A transformation may sort or filter a list, so items are matched by the properties that have not changed. */
 function pairItems(items: readonly unknown[], others: readonly unknown[]): readonly unknown[] {
-  const keys = new Set(items.flatMap((item) => (isRecord(item) || Array.isArray(item) ? Object.keys(item as object) : [])));
-  const column = (list: readonly unknown[], key: string): string[] => list.map((item) => toText((item as Properties | undefined)?.[key]));
-  const columns = [...keys].slice(0, MAX_COMPARED_KEYS).map((key) => [column(items, key), column(others, key)] as const);
-  const unchanged = columns.filter(([own, other]) => (own.length < other.length ? isWithin(own, other) : isWithin(other, own)));
+  const keys = new Set(
+    items.flatMap((item) => (isRecord(item) || Array.isArray(item) ? Object.keys(item as object) : [])),
+  );
+  const column = (list: readonly unknown[], key: string): string[] =>
+    list.map((item) => toText((item as Properties | undefined)?.[key]));
+  const columns = [...keys]
+    .slice(0, MAX_COMPARED_KEYS)
+    .map((key) => [column(items, key), column(others, key)] as const);
+  const unchanged = columns.filter(([own, other]) =>
+    own.length < other.length ? isWithin(own, other) : isWithin(other, own),
+  );
   const rowOf = (side: 0 | 1, index: number): string => unchanged.map((sides) => sides[side][index]).join();
   const byRow = new Map<string, unknown[]>();
   for (let index = others.length - 1; index >= 0; index--) {
@@ -144,8 +170,10 @@ function isWithin(some: readonly string[], all: readonly string[]): boolean {
 
 /** Describes the start of a value, which may be large or contain itself. */
 function toText(value: unknown, depth = 0): string {
-  if (typeof value !== 'object' || value === null) return typeof value === 'string' ? value.slice(0, 200) : String(value);
-  if (depth === 2 || !(isRecord(value) || Array.isArray(value))) return isDate(value) ? String(value.getTime()) : 'object';
+  if (typeof value !== 'object' || value === null)
+    return typeof value === 'string' ? value.slice(0, 200) : String(value);
+  if (depth === 2 || !(isRecord(value) || Array.isArray(value)))
+    return isDate(value) ? String(value.getTime()) : 'object';
   const parts = Array.isArray(value) ? value : Object.values(value);
   return String(parts.slice(0, MAX_COMPARED_KEYS).map((part) => toText(part, depth + 1)));
 }

@@ -24,7 +24,9 @@ export class DeletableDefaults {
   constructor(schema: object) {
     this.#schema = schema;
     this.#declared = declaredDefaults(schema);
-    this.#hashes = [...this.#declared].filter(([, one]) => one.hasDefault && one.isDeletable).map(([label]) => hashText(label));
+    this.#hashes = [...this.#declared]
+      .filter(([, one]) => one.hasDefault && one.isDeletable)
+      .map(([label]) => hashText(label));
   }
 
   /** Appends the list to a value that can have properties. */
@@ -59,6 +61,9 @@ export class DeletableDefaults {
 
   /** For a path that cannot be followed through the schema, as with a recursive type of arktype. */
   #guessLabel(parents: ValuePath, name: string): string {
-    return labelOf(parents.findLast((parent) => parent !== undefined && this.#declared.get(labelOf(parent, name))?.hasDefault) ?? '', name);
+    return labelOf(
+      parents.findLast((parent) => parent !== undefined && this.#declared.get(labelOf(parent, name))?.hasDefault) ?? '',
+      name,
+    );
   }
 }

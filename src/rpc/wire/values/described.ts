@@ -30,7 +30,9 @@ export class DescribedTypes {
       return conform(value, this.#type(index), this.#table);
     } catch (error) {
       if (!(error instanceof ValueMismatch)) throw error;
-      throw new MalformedBytesError(error.path.length === 0 ? error.message : `${formatPath('', error.path)}: ${error.message}`);
+      throw new MalformedBytesError(
+        error.path.length === 0 ? error.message : `${formatPath('', error.path)}: ${error.message}`,
+      );
     }
   }
 
@@ -39,7 +41,9 @@ export class DescribedTypes {
     return this.#types[index];
   }
 
-  readonly #table: TypeTable = { resolve: (type) => (type.kind === 'reference' ? this.#type(Number(type.name)) : type) };
+  readonly #table: TypeTable = {
+    resolve: (type) => (type.kind === 'reference' ? this.#type(Number(type.name)) : type),
+  };
   readonly #outgoing: TypeTable = { ...this.#table, isOutgoing: true };
 }
 

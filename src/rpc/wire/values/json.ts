@@ -30,14 +30,19 @@ export function readJson(reader: ByteReader): Json {
  * `write` returns what is written. `read` checks the parsed JSON and throws when it is invalid. JSON text takes much memory and time to
  * parse, and no budget limits that, so only responses may have more than the 4,096 bytes that are the default of `limits`.
  */
-export function jsonCodec<T>(write: (value: T) => unknown, read: (json: unknown) => T, limits: JsonLimits = {}): Codec<T> {
+export function jsonCodec<T>(
+  write: (value: T) => unknown,
+  read: (json: unknown) => T,
+  limits: JsonLimits = {},
+): Codec<T> {
   const { maxBytes = 4_096 } = limits;
   return {
     encode(value: T, writer: ByteWriter): void {
       writer.writeRaw(Buffer.from(JSON.stringify(write(value))));
     },
     decode(reader: ByteReader): T {
-      if (reader.remaining > maxBytes) throw new MalformedBytesError(`${reader.remaining} bytes of JSON, the limit is ${maxBytes}`);
+      if (reader.remaining > maxBytes)
+        throw new MalformedBytesError(`${reader.remaining} bytes of JSON, the limit is ${maxBytes}`);
       const bytes = reader.readRest();
       expectModest(bytes, limits);
       const text = bytes.toString();
@@ -66,7 +71,8 @@ function expectModest(bytes: Buffer, { maxKeys = bytes.length, maxWidth = maxKey
   if (width > maxWidth) throw new MalformedBytesError(`the JSON has an object with more than ${maxWidth} keys`);
   if (keyBytes > MAX_KEY_LENGTH) throw keyTooLong(keyBytes);
   if (depth > MAX_DEPTH) throw new MalformedBytesError(`the JSON is nested more than ${MAX_DEPTH} levels deep`);
-  if (containers > MAX_CONTAINERS) throw new MalformedBytesError(`the JSON has more than ${MAX_CONTAINERS} objects and lists`);
+  if (containers > MAX_CONTAINERS)
+    throw new MalformedBytesError(`the JSON has more than ${MAX_CONTAINERS} objects and lists`);
 }
 
 const MAX_DEPTH = 16;
@@ -75,7 +81,8 @@ const MAX_CONTAINERS = 100_000;
 
 /** Returns a property of a JSON object; undefined when it is missing. @throws TypeError when the value is not an object. */
 export function jsonProperty(json: unknown, name: string): unknown {
-  if (typeof json !== 'object' || json === null || Array.isArray(json)) throw new TypeError(`expected an object, got ${describe(json)}`);
+  if (typeof json !== 'object' || json === null || Array.isArray(json))
+    throw new TypeError(`expected an object, got ${describe(json)}`);
   return Object.hasOwn(json, name) ? (json as Record<string, unknown>)[name] : undefined;
 }
 

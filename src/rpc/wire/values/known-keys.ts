@@ -16,7 +16,12 @@ export interface KeyList {
  */
 export class KnownKeys {
   readonly #written: { readonly keys: readonly string[]; readonly bytes: Uint8Array }[] = [];
-  readonly #read: { readonly list: KeyList; readonly bytes: Uint8Array; readonly memory: number; readonly wideBytes: number }[] = [];
+  readonly #read: {
+    readonly list: KeyList;
+    readonly bytes: Uint8Array;
+    readonly memory: number;
+    readonly wideBytes: number;
+  }[] = [];
   readonly #encode: (writer: ByteWriter, keys: readonly string[]) => void;
   readonly #decode: (reader: ByteReader) => KeyList;
 
@@ -49,7 +54,12 @@ export class KnownKeys {
     const list = this.#decode(reader);
     if (!isWorthKeeping(place, reader.position - position)) return list;
     const bytes = new Uint8Array(reader.bytes.subarray(position, reader.position));
-    this.#read[place] = { list, bytes, memory: reader.memoryTaken - memoryTaken, wideBytes: reader.wideTextBytes - wideTextBytes };
+    this.#read[place] = {
+      list,
+      bytes,
+      memory: reader.memoryTaken - memoryTaken,
+      wideBytes: reader.wideTextBytes - wideTextBytes,
+    };
     return list;
   }
 }

@@ -2,7 +2,13 @@
 import type { ByteReader } from '../../../base/util/byte-reader.ts';
 
 /** @deprecated Run `rpcnet-gen` again: its code calls `pattern.test`. */
-export function matchesPattern(_reader: ByteReader, pattern: RegExp, text: string, _cost: number, _name: string): boolean {
+export function matchesPattern(
+  _reader: ByteReader,
+  pattern: RegExp,
+  text: string,
+  _cost: number,
+  _name: string,
+): boolean {
   return pattern.test(text);
 }
 

@@ -45,7 +45,9 @@ export function toEncodeError(method: string, root: string, error: unknown): Rpc
     return new RpcError('INVALID_ARGUMENT', `${method}: ${formatPath(root, error.path)}: ${error.message}`);
   }
   const { message } = RpcError.from(error);
-  return new RpcError('INVALID_ARGUMENT', `${method}: ${root || 'request'}: cannot be encoded: ${message}`, { cause: error });
+  return new RpcError('INVALID_ARGUMENT', `${method}: ${root || 'request'}: cannot be encoded: ${message}`, {
+    cause: error,
+  });
 }
 
 /** The error of a codec's `decode`: names the method, the part, and what is wrong with the bytes. */
@@ -60,8 +62,10 @@ function describeMismatch(value: unknown, expected: Expected): string {
     const got = typeof value === 'string' ? quote(value) : describe(value);
     return `expected ${expected.length === 1 ? '' : 'one of '}${expected.map(literalText).join(', ')}, got ${got}`;
   }
-  if (typeof value === 'bigint' && expected === 'a bigint') return 'expected a bigint of at most 65536 bytes, got a longer one';
-  if (Array.isArray(value) && expected.startsWith('an array of ')) return `expected ${expected}, got one of ${value.length}`;
+  if (typeof value === 'bigint' && expected === 'a bigint')
+    return 'expected a bigint of at most 65536 bytes, got a longer one';
+  if (Array.isArray(value) && expected.startsWith('an array of '))
+    return `expected ${expected}, got one of ${value.length}`;
   return `expected ${expected}, got ${describe(value)}`;
 }
 
@@ -87,9 +91,12 @@ function describeObject(value: object | null): string {
   if (isBytes(value)) return 'a Uint8Array';
   if (isSetObject(value)) return 'a Set';
   if (isMapObject(value)) return 'a Map';
-  if (Object.prototype.toString.call(value) === '[object Date]') return Number.isNaN(Number(value)) ? 'an invalid Date' : 'a Date';
+  if (Object.prototype.toString.call(value) === '[object Date]')
+    return Number.isNaN(Number(value)) ? 'an invalid Date' : 'a Date';
   const maker: unknown = value.constructor;
-  return typeof maker === 'function' && maker !== Object && maker.name !== '' ? `an instance of ${maker.name}` : 'an object';
+  return typeof maker === 'function' && maker !== Object && maker.name !== ''
+    ? `an instance of ${maker.name}`
+    : 'an object';
 }
 
 function literalText(literal: LiteralValue): string {
@@ -133,7 +140,11 @@ export interface TypedErrorOptions extends Omit<RpcErrorOptions, 'details' | 'no
 }
 
 /** Creates a typed error for a handler to throw. */
-export function createTypedError<T>(defaultMessage: string, details: T, options: AllowUndefined<TypedErrorOptions> = {}): TypedError<T> {
+export function createTypedError<T>(
+  defaultMessage: string,
+  details: T,
+  options: AllowUndefined<TypedErrorOptions> = {},
+): TypedError<T> {
   const { code = 'ABORTED', message = defaultMessage, ...rest } = options;
   return new RpcError(code, message, { ...rest, details }) as TypedError<T>;
 }

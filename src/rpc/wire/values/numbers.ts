@@ -1,4 +1,10 @@
-import { type ByteReader, LOW, MalformedBytesError, UnknownValueError, wordAt } from '../../../base/util/byte-reader.ts';
+import {
+  type ByteReader,
+  LOW,
+  MalformedBytesError,
+  UnknownValueError,
+  wordAt,
+} from '../../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../../base/util/byte-writer.ts';
 
 /**
@@ -17,7 +23,8 @@ export function writeBigint(writer: ByteWriter, value: unknown): boolean {
 /** Reads what {@link writeBigint} wrote. */
 export function readBigint(reader: ByteReader): bigint {
   const length = reader.readVarint();
-  if (length > MAX_BIGINT_BYTES) throw new MalformedBytesError(`a bigint claims ${length} bytes, the limit is ${MAX_BIGINT_BYTES}`);
+  if (length > MAX_BIGINT_BYTES)
+    throw new MalformedBytesError(`a bigint claims ${length} bytes, the limit is ${MAX_BIGINT_BYTES}`);
   const start = reader.skip(length);
   reader.take(BIGINT_MEMORY);
   if (length <= 8) return readShort(reader.bytes, start, length);

@@ -106,7 +106,8 @@ export function writeLiteral(writer: ByteWriter, values: readonly LiteralValue[]
 /** Reads what {@link writeLiteral} wrote. */
 export function readLiteral<T extends LiteralValue>(reader: ByteReader, values: readonly T[]): T {
   const value = values[reader.readVarint()];
-  if (value === undefined) throw new UnknownValueError(`expected one of ${values.length} literals, found a higher index`);
+  if (value === undefined)
+    throw new UnknownValueError(`expected one of ${values.length} literals, found a higher index`);
   return value;
 }
 

@@ -90,7 +90,8 @@ function readHalves(reader: ByteReader, bytes: Buffer): string {
     reader.take(HALF_MEMORY);
     const isHigh = second < 0xb0;
     if (isAfterHigh && !isHigh && at === read) throw new MalformedBytesError(NOT_UTF8);
-    text += checkedText(bytes.subarray(read, at)) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
+    text +=
+      checkedText(bytes.subarray(read, at)) + String.fromCharCode(0xd000 | ((second & 0x3f) << 6) | (third & 0x3f));
     isAfterHigh = isHigh;
     read = at + 3;
   }
@@ -138,7 +139,8 @@ function isAscii(bytes: Buffer, start: number, end: number): boolean {
   let at = start;
   for (; at + 8 <= end; at += 8) {
     const a = (bytes[at] as number) | (bytes[at + 1] as number) | (bytes[at + 2] as number) | (bytes[at + 3] as number);
-    const b = (bytes[at + 4] as number) | (bytes[at + 5] as number) | (bytes[at + 6] as number) | (bytes[at + 7] as number);
+    const b =
+      (bytes[at + 4] as number) | (bytes[at + 5] as number) | (bytes[at + 6] as number) | (bytes[at + 7] as number);
     if ((a | b) > 0x7f) return false;
   }
   let rest = 0;

@@ -1,12 +1,14 @@
 import type { LayoutField, LayoutType } from '../type-layout/layout.ts';
 
 /** The optional fields of an object in groups: one presence word stands for each. */
-export const optionalWords: (fields: readonly LayoutField[]) => readonly (readonly LayoutField[])[] = remembered((fields) => {
-  const optional = fields.filter((field) => field.optional);
-  const words: LayoutField[][] = [];
-  for (let i = 0; i < optional.length; i += FIELDS_PER_WORD) words.push(optional.slice(i, i + FIELDS_PER_WORD));
-  return words;
-});
+export const optionalWords: (fields: readonly LayoutField[]) => readonly (readonly LayoutField[])[] = remembered(
+  (fields) => {
+    const optional = fields.filter((field) => field.optional);
+    const words: LayoutField[][] = [];
+    for (let i = 0; i < optional.length; i += FIELDS_PER_WORD) words.push(optional.slice(i, i + FIELDS_PER_WORD));
+    return words;
+  },
+);
 
 /** The types of a tuple's items. */
 export interface TupleParts {
@@ -19,7 +21,9 @@ export interface TupleParts {
 export const tupleParts: (parts: readonly LayoutType[]) => TupleParts = remembered((parts) => {
   const named = (name: string): LayoutType[] =>
     parts.flatMap((part) => (part.kind === 'composite' && part.name === name ? part.parts : []));
-  const required = parts.filter((part) => part.kind !== 'composite' || (part.name !== 'optional' && part.name !== 'rest'));
+  const required = parts.filter(
+    (part) => part.kind !== 'composite' || (part.name !== 'optional' && part.name !== 'rest'),
+  );
   return { required, optional: named('optional'), rest: named('rest')[0] };
 });
 

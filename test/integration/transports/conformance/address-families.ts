@@ -16,7 +16,10 @@ export function testAddressFamilies(bench: TransportBench): void {
   for (const { listen, connect, peer } of hosts) {
     it(`connects to ${connect} where the server listens on ${listen}`, async () => {
       const accepted = new Deferred<Connection>();
-      const listener = await bench.listen({ address: listen, onConnection: (connection) => accepted.resolve(connection) });
+      const listener = await bench.listen({
+        address: listen,
+        onConnection: (connection) => accepted.resolve(connection),
+      });
       const { port } = parseAddress(listener.address)!;
       await bench.connectAndWatch(`${connect}:${port}`);
       assert.match((await within(5000, 'onConnection', accepted.promise)).peer.address, peer);

@@ -1,6 +1,12 @@
 import assert from 'node:assert/strict';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import type { Connection, ConnectOptions, Listener, ListenOptions, Transport } from '../../../../src/base/interfaces/transport.ts';
+import type {
+  Connection,
+  ConnectOptions,
+  Listener,
+  ListenOptions,
+  Transport,
+} from '../../../../src/base/interfaces/transport.ts';
 import { Deferred } from '../../../../src/base/util/wait.ts';
 import { createTestCertificates, type TestCertificates } from '../../../support/test-certificates.ts';
 import { type WatchedConnection, watchConnection, within } from '../../../support/watched-connection.ts';
@@ -63,7 +69,11 @@ export class TransportBench {
   }
 
   connect(address: string, options: Partial<ConnectOptions> = {}, signal?: AbortSignal): Promise<Connection> {
-    return this.subject.transport.connect(address, { alpn: ALPN, ca: this.certificates.authority.cert, ...options }, signal);
+    return this.subject.transport.connect(
+      address,
+      { alpn: ALPN, ca: this.certificates.authority.cert, ...options },
+      signal,
+    );
   }
 
   async connectAndWatch(address: string, options: Partial<ConnectOptions> = {}): Promise<WatchedConnection> {
@@ -74,7 +84,10 @@ export class TransportBench {
 
   async connectPair(options: Partial<ListenOptions> = {}): Promise<WatchedPair> {
     const accepted = new Deferred<WatchedConnection>();
-    const listener = await this.listen({ ...options, onConnection: (connection) => accepted.resolve(watchConnection(connection)) });
+    const listener = await this.listen({
+      ...options,
+      onConnection: (connection) => accepted.resolve(watchConnection(connection)),
+    });
     const client = await this.connectAndWatch(listener.address);
     return { client, server: await within(5000, 'onConnection', accepted.promise), listener };
   }

@@ -34,14 +34,23 @@ export function describeCertificates(bench: TransportBench): void {
       );
     });
 
-    tls('a certificate without its key is refused on both sides, and so is asking for certificates without a ca', async () => {
-      const { cert } = bench.certificates.node;
-      // As from JavaScript: there an option may be present and undefined.
-      const withoutKey = { cert, key: undefined } as unknown as { cert: string };
-      await assert.rejects(bench.listen(withoutKey), rejection('INVALID_ARGUMENT', /Expected key to be/));
-      await assert.rejects(bench.connect('127.0.0.1:9', { cert }), rejection('INVALID_ARGUMENT', /Expected key to be/));
-      await assert.rejects(bench.listen({ clientAuth: 'request' }), rejection('INVALID_ARGUMENT', /Expected ca to be/));
-    });
+    tls(
+      'a certificate without its key is refused on both sides, and so is asking for certificates without a ca',
+      async () => {
+        const { cert } = bench.certificates.node;
+        // As from JavaScript: there an option may be present and undefined.
+        const withoutKey = { cert, key: undefined } as unknown as { cert: string };
+        await assert.rejects(bench.listen(withoutKey), rejection('INVALID_ARGUMENT', /Expected key to be/));
+        await assert.rejects(
+          bench.connect('127.0.0.1:9', { cert }),
+          rejection('INVALID_ARGUMENT', /Expected key to be/),
+        );
+        await assert.rejects(
+          bench.listen({ clientAuth: 'request' }),
+          rejection('INVALID_ARGUMENT', /Expected ca to be/),
+        );
+      },
+    );
   });
 }
 
@@ -81,21 +90,30 @@ function describeServerCertificates(bench: TransportBench, tls: TlsTest): void {
   tls('a self-signed certificate in ca is trusted whatever names it has', async () => {
     const { nameless } = bench.certificates;
     const listener = await bench.listen(nameless);
-    const { connection } = await bench.connectAndWatch(listener.address, { ca: nameless.cert, serverName: 'other.example' });
+    const { connection } = await bench.connectAndWatch(listener.address, {
+      ca: nameless.cert,
+      serverName: 'other.example',
+    });
     assert.equal(connection.peer.certificate?.isSelfSigned, true);
     await exchangeOne(connection);
   });
 
-  tls('a certificate in ca is trusted regardless of its issuer, but other certificates from that issuer are not', async () => {
-    const { authority, node, selfSigned } = bench.certificates;
-    for (const identity of [selfSigned, node]) {
-      const listener = await bench.listen(identity);
-      const { connection } = await bench.connectAndWatch(listener.address, { ca: identity.cert });
-      await exchangeOne(connection);
-    }
-    const other = await bench.listen(await authority.issue({ commonName: 'another node' }));
-    await assert.rejects(bench.connect(other.address, { ca: node.cert }), rejection('UNAUTHENTICATED', /unknown authority/));
-  });
+  tls(
+    'a certificate in ca is trusted regardless of its issuer, but other certificates from that issuer are not',
+    async () => {
+      const { authority, node, selfSigned } = bench.certificates;
+      for (const identity of [selfSigned, node]) {
+        const listener = await bench.listen(identity);
+        const { connection } = await bench.connectAndWatch(listener.address, { ca: identity.cert });
+        await exchangeOne(connection);
+      }
+      const other = await bench.listen(await authority.issue({ commonName: 'another node' }));
+      await assert.rejects(
+        bench.connect(other.address, { ca: node.cert }),
+        rejection('UNAUTHENTICATED', /unknown authority/),
+      );
+    },
+  );
 
   tls('a server is known by an IP address in its certificate, and refused under another one', async () => {
     const listener = await bench.listen();
@@ -198,5 +216,10 @@ const REFUSALS = [
     who: 'stranger',
     reason: /unknown certificate authority/,
   },
-  { title: 'a client whose certificate has expired is refused', clientAuth: 'request', who: 'expired', reason: /expired/ },
+  {
+    title: 'a client whose certificate has expired is refused',
+    clientAuth: 'request',
+    who: 'expired',
+    reason: /expired/,
+  },
 ] as const;

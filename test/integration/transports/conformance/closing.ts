@@ -24,8 +24,16 @@ export function describeClosing(bench: TransportBench): void {
     it('shows the code and the reason of the server to both sides', async () => {
       const { client, server } = await bench.connectPair();
       server.connection.close(0, 'go away');
-      assert.deepEqual(await within(5000, 'onClose of the server', server.closed), { code: 0, reason: 'go away', by: 'local' });
-      assert.deepEqual(await within(5000, 'onClose of the client', client.closed), { code: 0, reason: 'go away', by: 'remote' });
+      assert.deepEqual(await within(5000, 'onClose of the server', server.closed), {
+        code: 0,
+        reason: 'go away',
+        by: 'local',
+      });
+      assert.deepEqual(await within(5000, 'onClose of the client', client.closed), {
+        code: 0,
+        reason: 'go away',
+        by: 'remote',
+      });
     });
 
     it('is heard by a handler that is set after it', async () => {

@@ -94,7 +94,10 @@ export function describeConnecting(bench: TransportBench): void {
 async function connectUntilAccepted(bench: TransportBench, address: string): Promise<void> {
   for (let attempt = 0; ; attempt++) {
     const watched = await bench.connectAndWatch(address);
-    const isAccepted = await Promise.race([exchangeOne(watched.connection).then(() => true), watched.closed.then(() => false)]);
+    const isAccepted = await Promise.race([
+      exchangeOne(watched.connection).then(() => true),
+      watched.closed.then(() => false),
+    ]);
     if (isAccepted) return;
     assert.ok(attempt < 50, 'there is never room again');
   }

@@ -92,7 +92,11 @@ export function describeLanes(bench: TransportBench): void {
     it('may be written from inside onData: 8,000 messages come back', async () => {
       const listener = await bench.listen({ onConnection: (connection) => watchConnection(connection, echoBytes) });
       const { connection } = await bench.connectAndWatch(listener.address);
-      await within(30_000, 'the last echo', exchange(connection, { lanes: 1, messages: 8000, inFlight: 256, maxBytes: 12_000 }));
+      await within(
+        30_000,
+        'the last echo',
+        exchange(connection, { lanes: 1, messages: 8000, inFlight: 256, maxBytes: 12_000 }),
+      );
     });
 
     it('say inside onData when they are full, and when there is room again', async () => {

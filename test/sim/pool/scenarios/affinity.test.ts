@@ -21,10 +21,12 @@ describe('calls with an affinity', () => {
     it(`meet their cache ${name}`, async () => {
       const pool = new Pool();
       const random = seededRandom(3);
-      const text = (length: number) => Array.from({ length }, () => String.fromCharCode(97 + 26 * random.next())).join('');
+      const text = (length: number) =>
+        Array.from({ length }, () => String.fromCharCode(97 + 26 * random.next())).join('');
       const callers: ClusterNode[] = [];
       for (let i = 0; i < gateways; i++) callers.push(await pool.node(`g${i}`, zone ? { workers: { zone } } : {}));
-      for (const nodeId of WORKERS) await pool.worker(nodeId, { capacity, tags: { zone: nodeId < 'w2' ? 'eu' : 'us' } });
+      for (const nodeId of WORKERS)
+        await pool.worker(nodeId, { capacity, tags: { zone: nodeId < 'w2' ? 'eu' : 'us' } });
       await pool.network.advance(1_000);
       const system = text(shared);
       let hits = 0;
@@ -78,4 +80,6 @@ describe('calls with an affinity', () => {
   });
 });
 
-type Scenario = Partial<Record<'gateways' | 'shared' | 'capacity' | 'thinkMs' | 'users' | 'turns' | 'tenants', number> & { zone: string }>;
+type Scenario = Partial<
+  Record<'gateways' | 'shared' | 'capacity' | 'thinkMs' | 'users' | 'turns' | 'tenants', number> & { zone: string }
+>;

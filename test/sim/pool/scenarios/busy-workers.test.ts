@@ -43,7 +43,10 @@ describe('calls above the capacity of all workers', () => {
         await slow(client, 20);
         done[caller]?.push(index);
         const [first = 0, second = 0] = done.map(({ length }) => length);
-        assert.ok(Math.abs(first - second) <= 2, `${first} calls of one caller were served, and ${second} of the other`);
+        assert.ok(
+          Math.abs(first - second) <= 2,
+          `${first} calls of one caller were served, and ${second} of the other`,
+        );
       }),
     );
     await network.run(Promise.all(calls));
@@ -70,7 +73,8 @@ describe('calls above the capacity of all workers', () => {
   it('go by priority, and tenants take turns', async () => {
     const { network, clients } = await started({ workers: 1, capacity: 1 });
     const order: string[] = [];
-    const call = (name: string, options: CallOptions): Promise<void> => slow(clients[0], 20, options).then(() => void order.push(name));
+    const call = (name: string, options: CallOptions): Promise<void> =>
+      slow(clients[0], 20, options).then(() => void order.push(name));
     const calls = [call('first', {})];
     for (const name of ['a1', 'a2', 'a3', 'b1']) calls.push(call(name, { tenant: name.slice(0, 1) }));
     calls.push(call('urgent', { priority: 1 }));
@@ -78,12 +82,20 @@ describe('calls above the capacity of all workers', () => {
     assert.deepEqual(order, ['first', 'urgent', 'a1', 'b1', 'a2', 'a3']);
   });
 
-  for (const options of [{ priority: Number.NaN }, { priority: '1' }, { affinity: null }, { affinity: { prefixOf: 5 } }]) {
+  for (const options of [
+    { priority: Number.NaN },
+    { priority: '1' },
+    { affinity: null },
+    { affinity: { prefixOf: 5 } },
+  ]) {
     it(`do not get in line with ${inspect(options)}`, async () => {
       const { network, clients } = await started({ workers: 1, capacity: 1 });
       const first = slow(clients[0], 20);
       const refused = slow(clients[0], 20, options as CallOptions);
-      await assert.rejects(network.run(refused), { code: 'INVALID_ARGUMENT', message: /^Expected (priority|affinity) to be/ });
+      await assert.rejects(network.run(refused), {
+        code: 'INVALID_ARGUMENT',
+        message: /^Expected (priority|affinity) to be/,
+      });
       await network.run(Promise.all([first, slow(clients[0], 20)]));
     });
   }
@@ -91,7 +103,11 @@ describe('calls above the capacity of all workers', () => {
   it('fail at once when too many wait, with a hint when to retry, and at their deadline', async () => {
     const { network, clients } = await started({ workers: 1, capacity: 1, options: { maxWaitingCalls: 2 } });
     const calls = [slow(clients[0], 500), slow(clients[0], 10), slow(clients[0], 10, { timeoutMs: 100 })];
-    const late = assert.rejects(calls[2] as Promise<void>, { code: 'DEADLINE_EXCEEDED', message: /all workers were busy/, notTaken: true });
+    const late = assert.rejects(calls[2] as Promise<void>, {
+      code: 'DEADLINE_EXCEEDED',
+      message: /all workers were busy/,
+      notTaken: true,
+    });
     await network.advance(10);
     await assert.rejects(slow(clients[0], 10), (error: RpcError) => {
       assert.deepEqual([error.code, error.notTaken], ['RESOURCE_EXHAUSTED', true]);
@@ -133,7 +149,10 @@ describe('the time that a call may wait', () => {
   it('becomes waitForWorkerMs when the busy worker leaves', async () => {
     const { network, clients, workers } = await started({ workers: 1, capacity: 1 });
     void slow(clients[0], 60_000, { timeoutMs: 0 });
-    const failed = assert.rejects(slow(clients[0], 10, { timeoutMs: 0 }), { code: 'UNAVAILABLE', message: /0 workers are known/ });
+    const failed = assert.rejects(slow(clients[0], 10, { timeoutMs: 0 }), {
+      code: 'UNAVAILABLE',
+      message: /0 workers are known/,
+    });
     await network.advance(15_000);
     void workers[0]?.cluster.leave();
     await network.advance(9_900);
@@ -208,7 +227,9 @@ describe('calls above the capacity of a service', () => {
     it(`wait, and those of other services do not (capacity ${isAnnounced ? 'announced' : 'unknown'} to callers)`, async () => {
       const { network, clients, counts } = await startedServices({ capacity: 4, isAnnounced });
       const startedAt = network.clock.now();
-      const calls = Promise.all(clients.flatMap((client) => Array.from({ length: 100 }, () => client.callWorker('Model.run', EMPTY))));
+      const calls = Promise.all(
+        clients.flatMap((client) => Array.from({ length: 100 }, () => client.callWorker('Model.run', EMPTY))),
+      );
       await network.advance(30);
       const before = network.clock.now();
       await network.run(clients[0]?.callWorker('Other.run', EMPTY) as Promise<unknown>);
@@ -247,14 +268,26 @@ describe('a worker that stays full', () => {
 describe('a worker that asks for a pause of a day', () => {
   const DAY_MS = 86_400_000;
 
-  async function paused(because: 'failing' | 'full'): Promise<{ network: TestCluster; client: ClusterClient; call: Promise<void> }> {
+  async function paused(
+    because: 'failing' | 'full',
+  ): Promise<{ network: TestCluster; client: ClusterClient; call: Promise<void> }> {
     const network = new TestCluster();
     const { cluster } = await network.node('g0');
-    const { server } = await network.worker('w0', ['g0:1000'], { maxServerCalls: 1, tuning: { overloadRetryAfterMs: DAY_MS } });
-    server.registerMethod({ kind: 'serverStreaming', method: roomMethod, handle: () => assert.fail('no answer about room') });
+    const { server } = await network.worker('w0', ['g0:1000'], {
+      maxServerCalls: 1,
+      tuning: { overloadRetryAfterMs: DAY_MS },
+    });
+    server.registerMethod({
+      kind: 'serverStreaming',
+      method: roomMethod,
+      handle: () => assert.fail('no answer about room'),
+    });
     await network.advance(2_000);
     if (because === 'full') void slow(new ClusterClient(new WorkerRegistry(cluster)), 500);
-    else server.registerRaw('W.slow', () => Promise.reject(new RpcError('UNAVAILABLE', 'later', { retryAfterMs: DAY_MS })));
+    else
+      server.registerRaw('W.slow', () =>
+        Promise.reject(new RpcError('UNAVAILABLE', 'later', { retryAfterMs: DAY_MS })),
+      );
     await network.advance(100);
     const client = new ClusterClient(new WorkerRegistry(cluster));
     const call = slow(client, 0, { idempotent: true, timeoutMs: 0 });
@@ -301,11 +334,16 @@ async function startedServices({ capacity, isAnnounced }: { capacity: number; is
       return EMPTY;
     };
     const register = (): unknown =>
-      server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity });
+      server.register(
+        { name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] },
+        { capacity },
+      );
     server.registerRaw('Other.run', () => EMPTY);
     if (isAnnounced) register();
     await network.run(server.listen(`${name}:1000`));
-    const cluster = await network.run(server.enableCluster({ nodeId: name, seeds: ['g0:1000'], tags: { role: 'worker' } }));
+    const cluster = await network.run(
+      server.enableCluster({ nodeId: name, seeds: ['g0:1000'], tags: { role: 'worker' } }),
+    );
     if (!isAnnounced) {
       register();
       cluster.removeTag('capacity.Model');
@@ -317,7 +355,9 @@ async function startedServices({ capacity, isAnnounced }: { capacity: number; is
 }
 
 function slow(client: ClusterClient | undefined, ms: number, options: CallOptions = {}): Promise<void> {
-  return (client as ClusterClient).callWorker('W.slow', Buffer.from(String(ms)), undefined, options).then(() => undefined);
+  return (client as ClusterClient)
+    .callWorker('W.slow', Buffer.from(String(ms)), undefined, options)
+    .then(() => undefined);
 }
 
 interface Started {
@@ -326,12 +366,22 @@ interface Started {
   readonly workers: readonly TestNode[];
 }
 
-async function started(pool: { workers: number; capacity: number; clients?: number; options?: ClusterClientOptions }): Promise<Started> {
+async function started(pool: {
+  workers: number;
+  capacity: number;
+  clients?: number;
+  options?: ClusterClientOptions;
+}): Promise<Started> {
   const network = new TestCluster();
   const gateways = [await network.node('g0')];
   for (let i = 1; i < (pool.clients ?? 1); i++) gateways.push(await network.node(`g${i}`, { seeds: ['g0:1000'] }));
   const workers: TestNode[] = [];
-  for (let i = 0; i < pool.workers; i++) workers.push(await network.worker(`w${i}`, ['g0:1000'], { maxServerCalls: pool.capacity }));
+  for (let i = 0; i < pool.workers; i++)
+    workers.push(await network.worker(`w${i}`, ['g0:1000'], { maxServerCalls: pool.capacity }));
   await network.advance(2_000);
-  return { network, clients: gateways.map(({ cluster }) => new ClusterClient(new WorkerRegistry(cluster), pool.options)), workers };
+  return {
+    network,
+    clients: gateways.map(({ cluster }) => new ClusterClient(new WorkerRegistry(cluster), pool.options)),
+    workers,
+  };
 }

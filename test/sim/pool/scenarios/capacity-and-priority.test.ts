@@ -95,7 +95,8 @@ describe('a slower worker', () => {
   it('is used while calls wait', async () => {
     const pool = new Pool();
     const gateway = await pool.node('g0');
-    for (const nodeId of ['a', 'b', 'old1', 'old2']) await pool.worker(nodeId, { capacity: 2, slowness: nodeId.length > 1 ? 10 : 1 });
+    for (const nodeId of ['a', 'b', 'old1', 'old2'])
+      await pool.worker(nodeId, { capacity: 2, slowness: nodeId.length > 1 ? 10 : 1 });
     await pool.play(30, 20_000, () => run(gateway, 100));
     const calls = pool.share('old1', 'old2') * pool.runs.length;
     assert.ok(calls > 0.85 * 4 * 20, `${calls}`);
@@ -104,7 +105,8 @@ describe('a slower worker', () => {
   it('is not measured by the workers of another filter', async () => {
     const pool = new Pool();
     const gateway = await pool.node('g0');
-    for (const nodeId of ['a', 'b', 'c', 'd']) await pool.worker(nodeId, { tags: { model: nodeId === 'a' ? 'small' : 'large' } });
+    for (const nodeId of ['a', 'b', 'c', 'd'])
+      await pool.worker(nodeId, { tags: { model: nodeId === 'a' ? 'small' : 'large' } });
     await pool.play(4, 2_000, () => run(gateway, 20, { filter: 'model=small' }));
     pool.runs.length = 0;
     await pool.network.run(times(3, () => run(gateway, 20_000, { filter: 'model=large', idempotent: true })));

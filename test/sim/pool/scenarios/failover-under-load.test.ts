@@ -42,7 +42,8 @@ describe('idempotent calls in a busy pool', () => {
     void run(gateway, 100_000, { timeoutMs: 0 });
     await pool.network.advance(2_000);
     let runs = 0;
-    const handle = () => (++runs < 3 ? Promise.reject(new RpcError('UNAVAILABLE', 'Not yet')) : Buffer.from('recovered'));
+    const handle = () =>
+      ++runs < 3 ? Promise.reject(new RpcError('UNAVAILABLE', 'Not yet')) : Buffer.from('recovered');
     const methods = [{ kind: 'unary' as const, method: rawMethod('Model.run', 'unary'), handle }];
     await pool.worker('flaky', { services: [{ name: 'Model', methods, capacity: 1 }] });
     await pool.network.advance(2_000);
@@ -57,7 +58,10 @@ describe('idempotent calls in a busy pool', () => {
       for (const nodeId of ['w0', 'w1']) await uploadWorker(pool, nodeId);
       await network.advance(2_000);
       const options = { idempotent: true };
-      const call = kind === 'unary' ? run(gateway, 500, options) : gateway.workers.channel().unary(UPLOAD, PARTS, options).then(String);
+      const call =
+        kind === 'unary'
+          ? run(gateway, 500, options)
+          : gateway.workers.channel().unary(UPLOAD, PARTS, options).then(String);
       await network.advance(100);
       const [frozen, other] = pool.runs[0] === 'w0' ? ['w0', 'w1'] : ['w1', 'w0'];
       network.freeze(frozen);

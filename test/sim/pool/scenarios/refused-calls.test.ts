@@ -20,7 +20,10 @@ describe('a call above the maxCalls of a connection, while the other worker is f
 
   it('keeps the connection busy, with few refusals', async () => {
     const { network, client } = await besideFullWorker({ maxCalls: 40 });
-    await network.run(Promise.all(Array.from({ length: 200 }, () => client.callWorker('W.slow', Buffer.from('200')))), 1_150);
+    await network.run(
+      Promise.all(Array.from({ length: 200 }, () => client.callWorker('W.slow', Buffer.from('200')))),
+      1_150,
+    );
     const { failover } = client.stats().attempts;
     assert.ok(failover < 250, `${failover} refusals`);
   });
@@ -33,7 +36,9 @@ describe('a burst of calls at a worker without a connection', () => {
     await network.worker('w1', ['g:1000'], { maxCalls: 500 });
     await network.advance(2_000);
     const client = new ClusterClient(new WorkerRegistry(cluster));
-    const responses = await network.run(Promise.all(Array.from({ length: 11_000 }, () => client.callWorker('W.who', EMPTY, 'label=w1'))));
+    const responses = await network.run(
+      Promise.all(Array.from({ length: 11_000 }, () => client.callWorker('W.who', EMPTY, 'label=w1'))),
+    );
     assert.deepEqual(new Set(responses.map(String)), new Set(['w1']));
   });
 });
@@ -50,7 +55,9 @@ describe('a worker that refuses a call', () => {
   it('gets it again only after a pause, while the other worker is full', async () => {
     const refusals = refusing(new RpcError('UNAUTHENTICATED', 'not now', { notTaken: true }));
     const { network, client } = await besideFullWorker({}, [refusals.interceptor]);
-    await assert.rejects(network.run(client.callWorker('W.refused', EMPTY, undefined, { timeoutMs: 1_000 })), { code: 'UNAUTHENTICATED' });
+    await assert.rejects(network.run(client.callWorker('W.refused', EMPTY, undefined, { timeoutMs: 1_000 })), {
+      code: 'UNAUTHENTICATED',
+    });
     assert.ok(refusals.count > 1 && refusals.count <= 20, `${refusals.count} refusals`);
   });
 
@@ -81,7 +88,10 @@ async function besideFullWorker(
   await network.advance(2_000);
   let picks = 0;
   // Ends a call that would otherwise loop for ever.
-  const strategy: Strategy = { name: 'first', pick: ([first]) => (++picks < 2_000 && first ? first : assert.fail('the call spins')) };
+  const strategy: Strategy = {
+    name: 'first',
+    pick: ([first]) => (++picks < 2_000 && first ? first : assert.fail('the call spins')),
+  };
   const client = new ClusterClient(new WorkerRegistry(cluster, strategy), { connection: { interceptors } });
   await network.run(client.callWorker('W.who', EMPTY, 'label=w1'));
   void client.callWorker('W.slow', Buffer.from('60000'), 'label=w0', { timeoutMs: 0 });

@@ -73,8 +73,12 @@ describe('a hedged call whose attempts answer in the same turn', () => {
     it(`gives both places back, and keeps the first answer (${kind})`, async () => {
       let gate: Promise<void> | undefined;
       const together: Interceptor = (next) => async (call) => (await Promise.all([next(call), gate]))[0];
-      const { network, client, open, ask, held } = await started({ hedging: true, connection: { interceptors: [together] } });
-      const call = (plan: Plan): Promise<unknown> => (kind === 'unary' ? ask(plan, IDEMPOTENT) : read(open(plan, IDEMPOTENT)));
+      const { network, client, open, ask, held } = await started({
+        hedging: true,
+        connection: { interceptors: [together] },
+      });
+      const call = (plan: Plan): Promise<unknown> =>
+        kind === 'unary' ? ask(plan, IDEMPOTENT) : read(open(plan, IDEMPOTENT));
       for (let i = 0; i < 150; i++) await network.run(call({}));
       const { hedge } = client.stats().attempts;
       gate = network.after(100, undefined);
@@ -95,7 +99,8 @@ describe('the second attempt of a hedged call', () => {
         context.setResponseMetadata({ name: String(index) });
         return Buffer.from(String(index));
       });
-    for (let i = 0; i < 150; i++) await network.run(client.callWorker('W.name', Buffer.alloc(0), undefined, IDEMPOTENT));
+    for (let i = 0; i < 150; i++)
+      await network.run(client.callWorker('W.name', Buffer.alloc(0), undefined, IDEMPOTENT));
     gate = network.after(200, undefined);
     const names: unknown[] = [];
     const options = { ...IDEMPOTENT, onResponseMetadata: ({ name }: Metadata) => void names.push(name) };
@@ -160,15 +165,20 @@ describe('waiting calls with different filters', () => {
     const { network, client } = await started();
     const order: number[] = [];
     const call = (priority: number, waitMs: number): Promise<unknown> =>
-      client.callWorker('W.ask', Buffer.from(JSON.stringify({ waitMs })), (tags) => tags.role === 'worker', { priority });
+      client.callWorker('W.ask', Buffer.from(JSON.stringify({ waitMs })), (tags) => tags.role === 'worker', {
+        priority,
+      });
     const first = [10, 500, 500, 500].map((waitMs) => call(0, waitMs));
-    await network.run(Promise.all([...first, ...[1, 2, 3].map((priority) => call(priority, 10).then(() => order.push(priority)))]));
+    await network.run(
+      Promise.all([...first, ...[1, 2, 3].map((priority) => call(priority, 10).then(() => order.push(priority)))]),
+    );
     assert.deepEqual(order, [3, 2, 1]);
   });
 
   it('part when a worker matches only the one behind', async () => {
     const { network, client, workers } = await started();
-    const call = (model: string): Promise<string> => client.callWorker('W.ask', Buffer.from('{}'), { model }).then(String);
+    const call = (model: string): Promise<string> =>
+      client.callWorker('W.ask', Buffer.from('{}'), { model }).then(String);
     const [ahead, behind] = [call('x'), call('y')];
     workers[0]?.cluster.setTag('model', 'y');
     assert.equal(await network.run(behind, 3_000), 'done');
@@ -201,7 +211,10 @@ describe('the places at workers', () => {
     // Outcomes come in bursts, as after a pause of the process.
     let burst: Promise<void> | undefined;
     const inBursts: Interceptor = (next) => (call) => next(call).finally(() => burst);
-    const { network, client, open, ask, held, workers } = await started({ hedging: true, connection: { interceptors: [inBursts] } });
+    const { network, client, open, ask, held, workers } = await started({
+      hedging: true,
+      connection: { interceptors: [inBursts] },
+    });
     for (let i = 0; i < 150; i++) await network.run(Promise.all([ask({}), read(open({}))]));
     const play = async (): Promise<unknown> => {
       const caller = new AbortController();
@@ -212,7 +225,8 @@ describe('the places at workers', () => {
       network.clock.schedule(pick(0, 10, 30, 60_000, 60_000, 60_000), () => caller.abort());
       if (pick(true, false)) return ask(plan, options);
       const items = open(plan, options);
-      const leave = (): Promise<unknown> => Promise.all([items.next(), network.after(pick(0, 30), 0).then(() => items.return?.())]);
+      const leave = (): Promise<unknown> =>
+        Promise.all([items.next(), network.after(pick(0, 30), 0).then(() => items.return?.())]);
       return pick<() => Promise<unknown>>(
         () => read(items),
         () => items.next(),
@@ -260,14 +274,18 @@ async function started(options?: ClusterClientOptions, strategy?: Strategy) {
   await network.advance(2_000);
   const registry = new CountingRegistry(cluster, strategy);
   const client = new ClusterClient(registry, options);
-  const open = (plan: Plan, call?: CallOptions) => client.channel().stream(FEED, Buffer.from(JSON.stringify(plan)), call);
+  const open = (plan: Plan, call?: CallOptions) =>
+    client.channel().stream(FEED, Buffer.from(JSON.stringify(plan)), call);
   const ask = (plan: Plan, call?: CallOptions) =>
     client.callWorker('W.ask', Buffer.from(JSON.stringify(plan)), undefined, call).then(String);
   return { network, client, workers, open, ask, held: () => registry.held };
 }
 
 async function startWorker(network: TestCluster, nodeId: string): Promise<TestNode> {
-  const node = await network.node(nodeId, { seeds: ['g:1000'], tags: { role: 'worker', 'capacity.W': String(CAPACITY) } });
+  const node = await network.node(nodeId, {
+    seeds: ['g:1000'],
+    tags: { role: 'worker', 'capacity.W': String(CAPACITY) },
+  });
   const follow = async function* (request: Uint8Array, items: readonly string[]): AsyncGenerator<Uint8Array> {
     const { waitMs, gapMs, end }: Plan = JSON.parse(String(request));
     if (waitMs) await network.after(waitMs, undefined);
@@ -278,7 +296,11 @@ async function startWorker(network: TestCluster, nodeId: string): Promise<TestNo
     if (end === 'never') await network.after(30_000, undefined);
     else if (end) throw new RpcError(end, 'As planned');
   };
-  node.server.registerMethod({ kind: 'serverStreaming', method: FEED, handle: (request: Uint8Array) => follow(request, ['1', '2', '3']) });
+  node.server.registerMethod({
+    kind: 'serverStreaming',
+    method: FEED,
+    handle: (request: Uint8Array) => follow(request, ['1', '2', '3']),
+  });
   node.server.registerRaw('W.ask', (request) =>
     follow(request, [])
       .next()

@@ -70,9 +70,17 @@ describe('room that a full worker keeps for a node', () => {
       const network = new TestCluster();
       const join = (nodeId: string, more = {}) => {
         const runtime = network.host(nodeId, { commonName: nodeId, subjectNames: [`DNS:${nodeId}`] });
-        return network.run(joinCluster({ runtime, nodeId, listen: `${nodeId}:1`, seeds: ['worker:1'], ...rule, ...more }));
+        return network.run(
+          joinCluster({ runtime, nodeId, listen: `${nodeId}:1`, seeds: ['worker:1'], ...rule, ...more }),
+        );
       };
-      const methods = [{ kind: 'unary', method: rawMethod('Model.run'), handle: (request: Uint8Array) => network.after(1_000, request) }];
+      const methods = [
+        {
+          kind: 'unary',
+          method: rawMethod('Model.run'),
+          handle: (request: Uint8Array) => network.after(1_000, request),
+        },
+      ];
       await join('worker', { tags: { role: 'worker' }, services: [{ name: 'Model', methods, capacity: 1 }] });
       const [busy, other] = [await join('busy'), await join('other')];
       for (let call = 0; call < 20; call++) void busy.workers.callWorker('Model.run', Buffer.alloc(0));
@@ -93,12 +101,15 @@ describe('room that a full worker keeps for a node', () => {
   ] as const)
     it(`waits for a request that ${what}`, async () => {
       const { network } = await started();
-      const join = (nodeId: string) => network.run(joinCluster({ runtime: network.host(nodeId), nodeId, seeds: ['worker:1000'] }));
+      const join = (nodeId: string) =>
+        network.run(joinCluster({ runtime: network.host(nodeId), nodeId, seeds: ['worker:1000'] }));
       const [busy, other] = [await join('busy'), await join('other')];
       for (let call = 0; call < 100; call++) void busy.workers.callWorker('Model.run', Buffer.from('100'));
       await network.advance(550);
       const delay: Interceptor = (next) => (call) => network.after(delayMs, call).then(next);
-      const client = new ClusterClient(other.workers.registry, { connection: { interceptors: delayMs > 0 ? [delay] : [] } });
+      const client = new ClusterClient(other.workers.registry, {
+        connection: { interceptors: delayMs > 0 ? [delay] : [] },
+      });
       for (let call = 0; call < 3; call++) {
         await network.run(client.callWorker('Model.run', Buffer.alloc(bytes, '0'), undefined, { timeoutMs: 1_000 }));
         await network.advance(250);
@@ -133,7 +144,10 @@ async function started(options: { readonly maxServerCalls?: number } = {}, clust
   const network = new TestCluster();
   const worker = await network.node('worker', { tags: { role: 'worker' }, ...clusterOptions }, options);
   const handle = (request: Uint8Array): Promise<Uint8Array> => network.after(Number(String(request)), request);
-  worker.server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity: 1 });
+  worker.server.register(
+    { name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] },
+    { capacity: 1 },
+  );
   async function* feed(): AsyncGenerator<Uint8Array> {
     for (;;) yield new Uint8Array(0);
   }

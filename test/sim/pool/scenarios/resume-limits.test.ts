@@ -9,7 +9,10 @@ import { Pool } from '../../../support/pool-setup.ts';
 
 for (const caller of ['pool', 'client'] as const) {
   describe(`a resumed upload of a ${caller}`, () => {
-    for (const [name, open] of Object.entries({ iterator: () => ROWS.values(), 'Node.js stream': () => Readable.from(ROWS) }))
+    for (const [name, open] of Object.entries({
+      iterator: () => ROWS.values(),
+      'Node.js stream': () => Readable.from(ROWS),
+    }))
       it(`fails if resume returns the ${name} that was read`, async () => {
         const { network, channels, uploads } = await withJob({ failures: 1 });
         const job = channels[caller].stream(JOB, open(), { idempotent: true, resume: (rows) => rows });
@@ -25,14 +28,18 @@ for (const caller of ['pool', 'client'] as const) {
     }))
       it(`is sent again in full from its ${name}`, async () => {
         const { network, channels, uploads } = await withJob({ failures: 1 });
-        await network.run(countItems(channels[caller].stream(JOB, open(), { idempotent: true, resume: (rows) => rows })));
+        await network.run(
+          countItems(channels[caller].stream(JOB, open(), { idempotent: true, resume: (rows) => rows })),
+        );
         assert.deepEqual(uploads, ['123', '123']);
       });
 
     it('fails if its function returns an iterable with the same iterator', async () => {
       const { network, channels, uploads } = await withJob({ failures: 1 });
       const iterator = ROWS.values();
-      const job = channels[caller].stream(JOB, () => ({ [Symbol.iterator]: () => iterator }), { resume: (rows) => rows });
+      const job = channels[caller].stream(JOB, () => ({ [Symbol.iterator]: () => iterator }), {
+        resume: (rows) => rows,
+      });
       await assert.rejects(network.run(countItems(job)), { code: 'INVALID_ARGUMENT', message: /same stream twice/u });
       assert.deepEqual(uploads, ['123']);
     });
@@ -48,7 +55,10 @@ for (const caller of ['pool', 'client'] as const) {
       const { network, channels, uploads } = await withJob({ failures: 20 });
       const startedAt = network.clock.now();
       const job = channels[caller].stream(JOB, ROWS, { idempotent: true, resume: (rows) => rows });
-      await assert.rejects(network.run(countItems(job)), { code: 'UNAVAILABLE', message: /The disk is full.*without progress/u });
+      await assert.rejects(network.run(countItems(job)), {
+        code: 'UNAVAILABLE',
+        message: /The disk is full.*without progress/u,
+      });
       assert.equal(uploads.length, 5);
       assert.ok(network.clock.now() - startedAt > 10_000, 'it did not back off');
     });
@@ -70,7 +80,9 @@ for (const caller of ['pool', 'client'] as const) {
           throw new RpcError('UNAVAILABLE', 'The feed is gone');
         }
         server.registerMethod({ kind: 'serverStreaming', method: WATCH, handle });
-        const items = channels[caller].stream(WATCH, STATE, { resume: (request, _, count) => (advances ? Buffer.from([count]) : request) });
+        const items = channels[caller].stream(WATCH, STATE, {
+          resume: (request, _, count) => (advances ? Buffer.from([count]) : request),
+        });
         assert.equal(await network.run(countItems(items), 400_000), 7);
       });
 
@@ -88,7 +100,10 @@ for (const caller of ['pool', 'client'] as const) {
           throw new RpcError('UNAVAILABLE', 'The feed is gone');
         },
       });
-      assert.equal(await network.run(countItems(channels[caller].stream(WATCH, STATE, { resume: (request) => request })), 200_000), 13);
+      assert.equal(
+        await network.run(countItems(channels[caller].stream(WATCH, STATE, { resume: (request) => request })), 200_000),
+        13,
+      );
     });
   });
 }

@@ -33,11 +33,16 @@ describe('a stream with `resume`', () => {
       if (begun.length === 1) throw new RpcError('UNAVAILABLE', 'it broke off');
     }
     const method = rawMethod('Model.chat', 'serverStreaming');
-    workers[0]?.server.register({ name: 'Model', methods: [{ kind: 'serverStreaming', method, handle }] }, { capacity: 1 });
+    workers[0]?.server.register(
+      { name: 'Model', methods: [{ kind: 'serverStreaming', method, handle }] },
+      { capacity: 1 },
+    );
     workers[0]?.cluster.setTag('capacity.Model', '1');
     await network.advance(1_000);
     await network.run(
-      Promise.all([...'1234'].map((text) => read(client.channel().stream(method, Buffer.from(text), { resume: (same) => same })))),
+      Promise.all(
+        [...'1234'].map((text) => read(client.channel().stream(method, Buffer.from(text), { resume: (same) => same }))),
+      ),
     );
     assert.deepEqual(begun, [...'12134']);
   });
@@ -51,7 +56,10 @@ describe('a stream with `resume`', () => {
       if (begun.length === 2) throw new RpcError('UNAVAILABLE', 'it broke off');
     }
     const method = rawMethod('Model.chat', 'serverStreaming');
-    workers[0]?.server.register({ name: 'Model', methods: [{ kind: 'serverStreaming', method, handle }] }, { capacity: 1 });
+    workers[0]?.server.register(
+      { name: 'Model', methods: [{ kind: 'serverStreaming', method, handle }] },
+      { capacity: 1 },
+    );
     workers[0]?.cluster.setTag('capacity.Model', '1');
     await network.advance(1_000);
     const chat = (text: string, timeoutMs: number): Promise<unknown> =>
@@ -66,7 +74,9 @@ describe('a stream with `resume`', () => {
     const [silent, full] = workers as [TestNode, TestNode];
     serve(network, silent.server, { silentAfter: 0 });
     const channel = client.channel();
-    const methods = [{ kind: 'serverStreaming', method: count, handle: () => new Promise(() => undefined) as never }] as const;
+    const methods = [
+      { kind: 'serverStreaming', method: count, handle: () => new Promise(() => undefined) as never },
+    ] as const;
     full.server.register({ name: count.name.split('.')[0] as string, methods }, { capacity: 1 });
     void client.channel('label=w1').stream(count, Buffer.from('0')).next();
     await network.advance(3_000);
@@ -151,7 +161,11 @@ describe('a stream with `resume`', () => {
 
   it('ends at its deadline when its function hangs', async () => {
     const { network, client, workers } = await started(1);
-    const reader = read(client.channel().stream(count, Buffer.from('0'), { resume: () => new Promise(() => undefined), timeoutMs: 5_000 }));
+    const reader = read(
+      client
+        .channel()
+        .stream(count, Buffer.from('0'), { resume: () => new Promise(() => undefined), timeoutMs: 5_000 }),
+    );
     await network.advance(1_000);
     void workers[0]?.server.close({ graceMs: 0 });
     await assert.rejects(network.run(reader), { code: 'DEADLINE_EXCEEDED', message: /resume function/ });
@@ -160,7 +174,9 @@ describe('a stream with `resume`', () => {
   it('brings each item once and in order when its workers close one after the other', async () => {
     const { network, client, workers } = await started(4);
     const resumedAfter: string[] = [];
-    const reader = read(client.channel().stream(count, Buffer.from('0'), { resume, onResume: ({ code }) => resumedAfter.push(code) }));
+    const reader = read(
+      client.channel().stream(count, Buffer.from('0'), { resume, onResume: ({ code }) => resumedAfter.push(code) }),
+    );
     const living = new Set(workers);
     while (living.size > 1) {
       await network.advance(1_000);
@@ -177,7 +193,10 @@ describe('a stream with `resume`', () => {
   it('goes on when a worker falls silent, with itemTimeoutMs', async () => {
     const { network, client, workers } = await started(2);
     for (const { server } of workers) serve(network, server, { silentAfter: 50 });
-    const items = await network.run(read(client.channel().stream(count, Buffer.from('0'), { resume, itemTimeoutMs: 500 })), 120_000);
+    const items = await network.run(
+      read(client.channel().stream(count, Buffer.from('0'), { resume, itemTimeoutMs: 500 })),
+      120_000,
+    );
     assert.deepEqual(items, numbersTo(1_000));
   });
 
@@ -198,7 +217,9 @@ describe('a stream with `resume`', () => {
         });
       }
       const items: number[] = [];
-      await assert.rejects(network.run(read(client.channel().stream(count, Buffer.from('0'), { resume }), items)), { code });
+      await assert.rejects(network.run(read(client.channel().stream(count, Buffer.from('0'), { resume }), items)), {
+        code,
+      });
       assert.deepEqual(items, [1]);
       assert.ok(code === 'INVALID_ARGUMENT' ? calls === 1 : calls > 3, `${calls}`);
     }
@@ -216,7 +237,8 @@ describe('a stream with `resume`', () => {
   it('lets a caller replay a stream of requests', async () => {
     const { network, client, workers } = await started(2);
     const echo = rawMethod('W.echo', 'bidirectional');
-    for (const { server } of workers) server.registerMethod({ kind: 'bidirectional', method: echo, handle: (requests) => requests });
+    for (const { server } of workers)
+      server.registerMethod({ kind: 'bidirectional', method: echo, handle: (requests) => requests });
     const from = async function* (first: number): AsyncGenerator<Uint8Array> {
       for (let i = first; i <= 500; i++) {
         await network.after(10, undefined);
@@ -263,7 +285,9 @@ describe('a stream with `resume`', () => {
       for await (const _ of items) times.push(network.clock.now());
     })();
     await network.advance(1_000);
-    await network.run((workers.find(({ server }) => server.inFlight > 0) as TestNode).server.close({ graceMs: 60_000 }));
+    await network.run(
+      (workers.find(({ server }) => server.inFlight > 0) as TestNode).server.close({ graceMs: 60_000 }),
+    );
     await network.run(reader);
     assert.equal(times.length, 1_000);
     const gaps = times.slice(1).map((time, i) => time - (times[i] as number));
@@ -292,12 +316,20 @@ describe('calls at a worker that is expelled', () => {
     serve(network, other.server);
     await network.advance(1_000);
     const director = client.registry.source as ClusterMembership;
-    return { network, outcome, director, w0: workers[0] as TestNode, expel: () => network.run(director.security.expel('w0')) };
+    return {
+      network,
+      outcome,
+      director,
+      w0: workers[0] as TestNode,
+      expel: () => network.run(director.security.expel('w0')),
+    };
   }
   const EXPELLED = { code: 'UNAVAILABLE', message: /"w0" was expelled/, notTaken: false };
 
   it('fail and say why', async () => {
-    const { network, outcome, w0, expel } = await atW0((client) => read(client.channel().stream(count, Buffer.from('0'))));
+    const { network, outcome, w0, expel } = await atW0((client) =>
+      read(client.channel().stream(count, Buffer.from('0'))),
+    );
     await expel();
     await assert.rejects(network.run(outcome, 100), EXPELLED);
     await network.advance(100);
@@ -326,7 +358,9 @@ describe('calls at a worker that is expelled', () => {
   it('go on elsewhere if they can be resumed', async () => {
     const codes: string[] = [];
     const options = { resume, onResume: ({ code }: RpcError) => codes.push(code) };
-    const { network, outcome, expel } = await atW0((client) => read(client.channel().stream(count, Buffer.from('0'), options)));
+    const { network, outcome, expel } = await atW0((client) =>
+      read(client.channel().stream(count, Buffer.from('0'), options)),
+    );
     await expel();
     assert.deepEqual([await network.run(outcome), codes], [numbersTo(1_000), ['UNAVAILABLE']]);
   });
@@ -350,7 +384,9 @@ function serve(network: TestCluster, server: Server, { silentAfter = Number.POSI
   });
 }
 
-async function started(size: number): Promise<{ network: TestCluster; client: ClusterClient; workers: readonly TestNode[] }> {
+async function started(
+  size: number,
+): Promise<{ network: TestCluster; client: ClusterClient; workers: readonly TestNode[] }> {
   const network = new TestCluster();
   const director = await network.node('director', { tuning: { leftRetentionMs: 54_000 } });
   const workers: TestNode[] = [];

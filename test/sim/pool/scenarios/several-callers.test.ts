@@ -33,14 +33,18 @@ describe('a call that workers invite, and then refuse for its priority', () => {
   it('reaches a free worker that its strategy ranks lower', async () => {
     const network = new TestCluster({ latencyMs: 15 });
     const { cluster } = await network.node('g');
-    const methods = [{ kind: 'unary', method: rawMethod('Model.run'), handle: () => new Promise<never>(() => undefined) }] as const;
+    const methods = [
+      { kind: 'unary', method: rawMethod('Model.run'), handle: () => new Promise<never>(() => undefined) },
+    ] as const;
     for (const name of ['a', 'b', 'c']) {
       (await network.worker(name, ['g:1000'])).server.register({ name: 'Model', methods }, { capacity: 'auto' });
       const other = new Client(`${name}:1000`, { runtime: network.host('other') });
       for (let call = 0; call < 7; call++) void other.callRaw('Model.run', Buffer.alloc(0));
     }
     (await network.worker('free', ['g:1000'])).server.registerRaw('Model.run', (request) => request);
-    const client = new ClusterClient(new WorkerRegistry(cluster, { name: 'first', pick: (workers) => workers[0] as never }));
+    const client = new ClusterClient(
+      new WorkerRegistry(cluster, { name: 'first', pick: (workers) => workers[0] as never }),
+    );
     await network.run(client.callWorker('Model.run', Buffer.alloc(0), undefined, { priority: -1, timeoutMs: 3_000 }));
     assert.equal(client.stats().attempts.failover, 3);
   });
@@ -52,8 +56,12 @@ describe('a caller with one call at a time', () => {
     const { cluster } = await network.node('g');
     for (const name of 'stuvwxyz') {
       const { server } = await network.worker(name, ['g:1000']);
-      const handle = (request: Uint8Array): Promise<Uint8Array> => network.after(100 * (0.5 + server.runtime.random.next()), request);
-      server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity: 4 });
+      const handle = (request: Uint8Array): Promise<Uint8Array> =>
+        network.after(100 * (0.5 + server.runtime.random.next()), request);
+      server.register(
+        { name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] },
+        { capacity: 4 },
+      );
     }
     const call = (client: ClusterClient): Promise<unknown> =>
       client.callWorker('Model.run', Buffer.alloc(0), undefined, { timeoutMs: 2_000 });
@@ -88,14 +96,19 @@ async function callFor({ callers, loops, capacity, hasBrokenWorker }: Pool, opti
     running--;
     return request;
   };
-  server.register({ name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] }, { capacity });
+  server.register(
+    { name: 'Model', methods: [{ kind: 'unary', method: rawMethod('Model.run'), handle }] },
+    { capacity },
+  );
   if (hasBrokenWorker) {
     const broken = await network.worker('broken', ['w:1000']);
     broken.server.registerRaw('Model.run', () => Promise.reject(new RpcError('INTERNAL', 'no device')));
   }
   const counts = Array.from({ length: callers }, () => ({ served: 0, failed: 0 }));
   for (const [index, count] of counts.entries()) {
-    const client = new ClusterClient(new WorkerRegistry((await network.node(`g${index}`, { seeds: ['w:1000'] })).cluster));
+    const client = new ClusterClient(
+      new WorkerRegistry((await network.node(`g${index}`, { seeds: ['w:1000'] })).cluster),
+    );
     const call = (): Promise<unknown> =>
       client
         .callWorker('Model.run', Buffer.alloc(0), undefined, options)

@@ -24,7 +24,11 @@ class Scene {
   client!: ClusterClient;
   #count = 0;
 
-  static async start(workers: number, options: ClusterClientOptions = {}, strategy: StrategyName = 'leastConnections'): Promise<Scene> {
+  static async start(
+    workers: number,
+    options: ClusterClientOptions = {},
+    strategy: StrategyName = 'leastConnections',
+  ): Promise<Scene> {
     const scene = new Scene();
     scene.caller = await scene.network.node('caller');
     scene.client = new ClusterClient(new WorkerRegistry(scene.caller.cluster, strategy), options);
@@ -131,7 +135,8 @@ describe('later calls', () => {
       it(`avoid a worker that ${what} (${kind})`, async () => {
         const scene = await Scene.start(4, {}, 'roundRobin');
         scene.quietMs = 5;
-        const one = () => (kind === 'calls' ? scene.call({ timeoutMs: 5_000 }, 5) : scene.watch({ ...RESUME, timeoutMs: 5_000 }));
+        const one = () =>
+          kind === 'calls' ? scene.call({ timeoutMs: 5_000 }, 5) : scene.watch({ ...RESUME, timeoutMs: 5_000 });
         const play = async (count: number) => {
           const outcomes: Promise<string>[] = [];
           for (; outcomes.length < count; await scene.network.advance(100)) outcomes.push(one(), one(), one(), one());
@@ -171,7 +176,10 @@ describe('subscriptions that are quiet', () => {
         for (let check = 0; check < 2; check++) {
           await scene.network.advance(1_000);
           const { retriesLeft, ejectedWorkers, attempts } = scene.client.stats();
-          assert.deepEqual([scene.handlers, retriesLeft >= 100, ejectedWorkers, attempts.hedge, ended], [60, true, [], 0, []]);
+          assert.deepEqual(
+            [scene.handlers, retriesLeft >= 100, ejectedWorkers, attempts.hedge, ended],
+            [60, true, [], 0, []],
+          );
         }
       }
     });
@@ -195,7 +203,11 @@ describe('subscriptions that are quiet', () => {
       const scene = await Scene.start(0);
       scene.quietMs = 1e9;
       let worker = await scene.addWorker('server', []);
-      const outcome = scene.watch(RESUME, 'first', new Client('server:1000', { runtime: scene.network.host('client') }));
+      const outcome = scene.watch(
+        RESUME,
+        'first',
+        new Client('server:1000', { runtime: scene.network.host('client') }),
+      );
       for (let restarts = 0; restarts < 6; restarts++) {
         await scene.network.advance(2_000);
         await scene.network.run(worker.server.close({ graceMs }));

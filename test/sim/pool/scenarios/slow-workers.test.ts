@@ -67,7 +67,11 @@ describe('workers whose calls take 50 ms or 3 s', () => {
 
 describe('hedging', () => {
   it('spreads its calls evenly, and stays within 5 % when calls differ by nature', async () => {
-    const { additional, leastShare, errors } = await measure({ idempotent: true, sickMs: (ms) => ms, options: { hedging: true } });
+    const { additional, leastShare, errors } = await measure({
+      idempotent: true,
+      sickMs: (ms) => ms,
+      options: { hedging: true },
+    });
     assert.ok(additional > 0.02 && additional <= 0.05, `${additional}`);
     assert.ok(leastShare > 0.09, `${leastShare}`);
     assert.equal(errors, 0);
@@ -101,7 +105,9 @@ async function unevenPool({ callers, together, longShare }: UnevenLoad): Promise
   for (let i = 0; i < 4; i++) {
     const { server, nodeId } = await network.worker(`w${i}`, ['director:1000']);
     server.registerRaw('W.work', (request) =>
-      hanging.has(nodeId) ? new Promise(() => undefined) : network.after((next() < longShare ? 3_000 : 50) * (0.5 + next()), request),
+      hanging.has(nodeId)
+        ? new Promise(() => undefined)
+        : network.after((next() < longShare ? 3_000 : 50) * (0.5 + next()), request),
     );
   }
   await network.advance(1_000);
@@ -181,5 +187,11 @@ async function measure({ idempotent = false, sickMs, options, calls = 2_000 }: L
   times.sort((a, b) => a - b);
   const total = [...handled.values()].reduce((sum, count) => sum + count, 0);
   const at = (share: number): number => Math.round(times[Math.floor(share * times.length)] ?? Number.NaN);
-  return { p99: at(0.99), p999: at(0.999), additional: total / calls - 1, leastShare: Math.min(...handled.values()) / total, errors };
+  return {
+    p99: at(0.99),
+    p999: at(0.999),
+    additional: total / calls - 1,
+    leastShare: Math.min(...handled.values()) / total,
+    errors,
+  };
 }

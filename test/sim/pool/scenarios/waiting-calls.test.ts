@@ -95,7 +95,8 @@ class Pool {
     const now = this.#network.clock.now();
     const { ejectedWorkers, waitingCalls } = this.#client.stats();
     for (const worker of this.workers)
-      if (worker.server.inFlight > 0 || ejectedWorkers.includes(worker.nodeId)) worker.idleSince = Math.max(worker.idleSince, now);
+      if (worker.server.inFlight > 0 || ejectedWorkers.includes(worker.nodeId))
+        worker.idleSince = Math.max(worker.idleSince, now);
     const idle = [...this.workers].filter(({ idleSince }) => now - idleSince > LONG_MS);
     // The others were sent to a worker that has crashed.
     if (waitingCalls < this.#waiting.size) return undefined;

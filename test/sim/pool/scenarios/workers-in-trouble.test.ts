@@ -18,7 +18,8 @@ describe('a healthy worker', () => {
   ] as const) {
     it(`is not avoided because of calls with ${what}`, async () => {
       const { network, client, workers, load } = await poolOf(4);
-      for (const { server } of workers) server.registerRaw('W.slow', (ms) => network.after(JSON.parse(String(ms)), EMPTY));
+      for (const { server } of workers)
+        server.registerRaw('W.slow', (ms) => network.after(JSON.parse(String(ms)), EMPTY));
       await load({ callers: 8, ms: 1_000 });
       const honest = load({ callers: 8, ms: 3_000 });
       const avoided = new Set<string>();
@@ -53,10 +54,14 @@ describe('a healthy worker', () => {
     it(`is not avoided because of uploads that ${how}`, async () => {
       const { network, client, workers, load } = await poolOf(4);
       const method = rawMethod('W.upload', 'clientStreaming');
-      const handle = async (items: AsyncIterable<Uint8Array>): Promise<Uint8Array> => network.after(20, await countBytes(items));
+      const handle = async (items: AsyncIterable<Uint8Array>): Promise<Uint8Array> =>
+        network.after(20, await countBytes(items));
       for (const { server } of workers) server.registerMethod({ kind: 'clientStreaming', method, handle });
       const avoided = new Set<string>();
-      const upload = async (items: Iterable<Uint8Array> | AsyncIterable<Uint8Array> = [EMPTY], options = {}): Promise<string> => {
+      const upload = async (
+        items: Iterable<Uint8Array> | AsyncIterable<Uint8Array> = [EMPTY],
+        options = {},
+      ): Promise<string> => {
         for (const nodeId of client.stats().ejectedWorkers) avoided.add(nodeId);
         return String(await client.channel().unary(method, items, { timeoutMs: 500, ...options }));
       };
@@ -65,7 +70,10 @@ describe('a healthy worker', () => {
         const controller = new AbortController();
         async function* items(): AsyncGenerator<Uint8Array> {
           yield EMPTY;
-          const error = await network.after(how === 'stall' ? 600 : 10, new RpcError('UNAVAILABLE', 'another server is down'));
+          const error = await network.after(
+            how === 'stall' ? 600 : 10,
+            new RpcError('UNAVAILABLE', 'another server is down'),
+          );
           if (how === 'fail') throw error;
           controller.abort(error);
         }
@@ -154,7 +162,8 @@ describe('a worker that fails', () => {
         await network.after(kind === 'bidirectional' ? 800 : 400, undefined);
       }
       const call = async (): Promise<string> => {
-        if (kind === 'bidirectional') for await (const _ of client.channel().stream(method, requests(), { timeoutMs: 700 })) break;
+        if (kind === 'bidirectional')
+          for await (const _ of client.channel().stream(method, requests(), { timeoutMs: 700 })) break;
         else await client.channel().unary(method, requests(), { timeoutMs: 700 });
         return '';
       };
@@ -177,7 +186,8 @@ describe('a worker that fails', () => {
             yield Buffer.from(nodeId);
             if (nodeId === 'w0' && how === 'error') throw new RpcError('UNAVAILABLE', 'the model is gone');
             const pauseMs = how === 'silence' ? 5_000 : 80;
-            for (let i = 0; i < 3; i++) yield await pool.network.after(nodeId === 'w0' ? pauseMs : 7, Buffer.from(nodeId));
+            for (let i = 0; i < 3; i++)
+              yield await pool.network.after(nodeId === 'w0' ? pauseMs : 7, Buffer.from(nodeId));
             yield Buffer.from(nodeId);
           },
         });
@@ -352,7 +362,8 @@ describe('a worker that fails one method', () => {
   it('keeps its share of the others', async () => {
     const pool = await poolOf(4);
     const [sick] = pool.workers;
-    for (const { server, nodeId } of pool.workers) server.registerRaw('W.gpu', () => pool.network.after(20, Buffer.from(nodeId)));
+    for (const { server, nodeId } of pool.workers)
+      server.registerRaw('W.gpu', () => pool.network.after(20, Buffer.from(nodeId)));
     sick?.server.registerRaw('W.gpu', () => Promise.reject(new Error('no GPU')));
     const gpu = async (): Promise<string> => String(await pool.client.callWorker('W.gpu', EMPTY));
     const [{ errors }, { answers }] = await Promise.all([
@@ -391,7 +402,10 @@ describe('an upgrade', () => {
     const { answers, errors } = await pool.load({ callers: 5, ms: 8_000, call });
     assert.deepEqual(errors, []);
     assert.deepEqual([...new Set(answers)].sort(), ['w2', 'w3']);
-    await assert.rejects(pool.network.run(pool.client.callWorker('W.never', EMPTY)), { code: 'UNIMPLEMENTED', message: /W\.never/ });
+    await assert.rejects(pool.network.run(pool.client.callWorker('W.never', EMPTY)), {
+      code: 'UNIMPLEMENTED',
+      message: /W\.never/,
+    });
   });
 });
 
@@ -438,7 +452,10 @@ describe('a pool without workers', () => {
 
   it('waits anew for a worker that restarts during a long call', async () => {
     const { network, client } = await poolOf(0);
-    const answer = client.callWorker('W.slow', Buffer.from('20000'), undefined, { timeoutMs: 60_000, idempotent: true });
+    const answer = client.callWorker('W.slow', Buffer.from('20000'), undefined, {
+      timeoutMs: 60_000,
+      idempotent: true,
+    });
     const outcome = answer.then(String, String);
     const first = await network.worker('w0', SEEDS);
     await network.advance(15_000);
@@ -462,7 +479,9 @@ describe('a pool without workers', () => {
   it('lets a caller give up while it waits', async () => {
     const pool = await poolOf(0);
     const caller = new AbortController();
-    const refused = assert.rejects(pool.client.callWorker('W.who', EMPTY, undefined, { signal: caller.signal }), { code: 'CANCELLED' });
+    const refused = assert.rejects(pool.client.callWorker('W.who', EMPTY, undefined, { signal: caller.signal }), {
+      code: 'CANCELLED',
+    });
     await pool.network.advance(100);
     caller.abort();
     await pool.network.run(refused);
@@ -500,7 +519,8 @@ describe('a request that breaks workers', () => {
           throw new RpcError('UNAVAILABLE', 'no GPU');
         });
       }
-      const call = (request: Uint8Array) => pool.client.callWorker('W.work', request, undefined, { idempotent: true, timeoutMs: 100_000 });
+      const call = (request: Uint8Array) =>
+        pool.client.callWorker('W.work', request, undefined, { idempotent: true, timeoutMs: 100_000 });
       for (let i = 0; i < 200; i++) await pool.network.run(call(EMPTY));
       await assert.rejects(pool.network.run(call(Buffer.from('poison')), 100_000), { message });
       assert.equal(hit, most);
@@ -571,12 +591,21 @@ async function poolOf(
   const registry = new WorkerRegistry(director.cluster, strategy);
   await network.advance(1_000);
   const client = new ClusterClient(registry);
-  const load = async ({ callers, ms, callMs = 20, timeoutMs = 30_000, idempotent = false, call }: Load): ReturnType<Pool['load']> => {
+  const load = async ({
+    callers,
+    ms,
+    callMs = 20,
+    timeoutMs = 30_000,
+    idempotent = false,
+    call,
+  }: Load): ReturnType<Pool['load']> => {
     const until = network.clock.now() + ms;
     const answers: string[] = [];
     const errors: string[] = [];
     const one =
-      call ?? (async () => String(await client.callWorker('W.slow', Buffer.from(String(callMs)), undefined, { timeoutMs, idempotent })));
+      call ??
+      (async () =>
+        String(await client.callWorker('W.slow', Buffer.from(String(callMs)), undefined, { timeoutMs, idempotent })));
     const all = Array.from({ length: callers }, async () => {
       while (network.clock.now() < until) {
         await one().then(

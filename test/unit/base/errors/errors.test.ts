@@ -20,9 +20,11 @@ describe('error codes', () => {
 describe('an RpcError', () => {
   it('is retryable by its code unless it says otherwise', () => {
     assert.deepEqual(
-      [new RpcError('UNAVAILABLE', ''), new RpcError('INTERNAL', ''), new RpcError('UNAVAILABLE', '', { retryable: false })].map(
-        (error) => error.retryable,
-      ),
+      [
+        new RpcError('UNAVAILABLE', ''),
+        new RpcError('INTERNAL', ''),
+        new RpcError('UNAVAILABLE', '', { retryable: false }),
+      ].map((error) => error.retryable),
       [true, false, false],
     );
   });
@@ -48,7 +50,8 @@ describe('anything thrown', () => {
   });
 
   it('becomes one also if it cannot be turned into text', () => {
-    for (const thrown of [JSON.parse('{"toString":1}'), Object.create(null)]) assert.equal(RpcError.from(thrown).cause, thrown);
+    for (const thrown of [JSON.parse('{"toString":1}'), Object.create(null)])
+      assert.equal(RpcError.from(thrown).cause, thrown);
     assert.equal(RpcError.from(Object.assign(new Error('x'), { name: 'constructor' })).code, 'INTERNAL');
   });
 });

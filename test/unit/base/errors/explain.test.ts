@@ -17,14 +17,20 @@ describe('an error in a log', () => {
   });
 
   it('has the fields of a plain object', () => {
-    assert.equal(explain({ status: 402, error: { message: 'no quota' } }), '{ status: 402, error: { message: no quota } }');
+    assert.equal(
+      explain({ status: 402, error: { message: 'no quota' } }),
+      '{ status: 402, error: { message: no quota } }',
+    );
   });
 
   it('ends at a cycle, and at a getter that throws', () => {
     const error = new Error('loop');
     error.cause = error;
     assert.match(explain(error), /cause: …$/);
-    assert.match(explain(Object.defineProperty(new Error('odd'), 'cause', { get: () => assert.fail() })), /^Error: odd/);
+    assert.match(
+      explain(Object.defineProperty(new Error('odd'), 'cause', { get: () => assert.fail() })),
+      /^Error: odd/,
+    );
   });
 });
 
@@ -32,6 +38,9 @@ describe('the error that a server sends', () => {
   it('names its method at the client', async () => {
     const handle = () => Promise.reject(new RpcError('NOT_FOUND', 'Not found'));
     const { network, client } = await startPair([{ kind: 'unary', method: rawMethod('Orders.load'), handle }]);
-    await assert.rejects(network.run(client.callRaw('Orders.load', new Uint8Array())), { message: 'Not found', method: 'Orders.load' });
+    await assert.rejects(network.run(client.callRaw('Orders.load', new Uint8Array())), {
+      message: 'Not found',
+      method: 'Orders.load',
+    });
   });
 });

@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { type ConsoleLoggerOptions, createConsoleLogger, type LogLevel } from '../../../../src/base/system/console-logger.ts';
+import {
+  type ConsoleLoggerOptions,
+  createConsoleLogger,
+  type LogLevel,
+} from '../../../../src/base/system/console-logger.ts';
 
 const clock = { wallNow: () => Date.UTC(2026, 0, 2, 3, 4, 5, 678) };
 
@@ -72,7 +76,10 @@ describe('console logger', () => {
     logger.debug('m');
     logger.debug('m');
     assert.equal(lines.length, 1);
-    assert.match(lines[0] as string, /warn RPCNET_LOG is not a log level.*error, warn, info, debug or silent RPCNET_LOG=verbose\n$/);
+    assert.match(
+      lines[0] as string,
+      /warn RPCNET_LOG is not a log level.*error, warn, info, debug or silent RPCNET_LOG=verbose\n$/,
+    );
   });
 
   it('goes on at level warn after an unknown RPCNET_LOG', () => {

@@ -5,7 +5,13 @@ import { Deferred } from '../../../../src/base/util/wait.ts';
 import { FakeClock } from '../../../../src/testing/fake-clock.ts';
 import { FakeProcess } from '../../../support/fake-process.ts';
 
-function start(): { target: FakeProcess; clock: FakeClock; shutdown: ProcessShutdown; closed: Deferred<void>; remove: () => void } {
+function start(): {
+  target: FakeProcess;
+  clock: FakeClock;
+  shutdown: ProcessShutdown;
+  closed: Deferred<void>;
+  remove: () => void;
+} {
   const [target, clock, closed] = [new FakeProcess(), new FakeClock(), new Deferred<void>()];
   const shutdown = new ProcessShutdown(target as unknown as NodeJS.Process, clock);
   return { target, clock, shutdown, closed, remove: shutdown.add(() => closed.promise) };

@@ -14,7 +14,18 @@ describe('an address', () => {
     });
   }
 
-  for (const text of ['', ':1', 'host', 'host:', 'host:65536', 'host:-1', '::1:80', 'a b:1', 'host:1x', 'http://host:1']) {
+  for (const text of [
+    '',
+    ':1',
+    'host',
+    'host:',
+    'host:65536',
+    'host:-1',
+    '::1:80',
+    'a b:1',
+    'host:1x',
+    'http://host:1',
+  ]) {
     it(`is not ${JSON.stringify(text)}`, () => assert.equal(parseAddress(text), undefined));
   }
 });

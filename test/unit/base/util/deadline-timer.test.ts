@@ -180,7 +180,9 @@ describe('deadline timer', () => {
   });
 
   it('calls every entry that is not removed, once and at its time, whatever the order', () => {
-    const plan = fc.array(fc.record({ addAt: fc.nat(100), delay: fc.nat(100), removeAfter: fc.option(fc.nat(150)) }), { maxLength: 60 });
+    const plan = fc.array(fc.record({ addAt: fc.nat(100), delay: fc.nat(100), removeAfter: fc.option(fc.nat(150)) }), {
+      maxLength: 60,
+    });
     fc.assert(
       fc.property(plan, (calls) => {
         const { clock, timer, fired, entry } = setUp();
@@ -189,7 +191,8 @@ describe('deadline timer', () => {
           const deadline = entry(String(index), addAt + delay);
           clock.schedule(addAt, () => timer.add(deadline));
           if (removeAfter !== null) clock.schedule(addAt + removeAfter + 0.5, () => timer.remove(deadline));
-          if (removeAfter === null || removeAfter + 0.5 > delay) expected.push({ name: String(index), now: addAt + delay });
+          if (removeAfter === null || removeAfter + 0.5 > delay)
+            expected.push({ name: String(index), now: addAt + delay });
         });
         clock.advance(1000);
         const byName = (a: { name: string }, b: { name: string }): number => Number(a.name) - Number(b.name);

@@ -84,7 +84,12 @@ describe('nodes that crash and come back under new names', () => {
         detector.noteReachable(`x-${life}`, addressOf(life), bornMs);
         assert.equal(detector.evaluate(bornMs), undefined);
         // The next life begins before the failure of this one is known.
-        if (life > 0) detector.noteLost(`x-${life - 1}`, { nowMs: bornMs + 6000, silentSinceMs: bornMs + 1000, windowMs: WINDOW_MS });
+        if (life > 0)
+          detector.noteLost(`x-${life - 1}`, {
+            nowMs: bornMs + 6000,
+            silentSinceMs: bornMs + 1000,
+            windowMs: WINDOW_MS,
+          });
         assert.equal(detector.evaluate(bornMs + 6000), undefined);
       }
       assert.equal(detector.evaluate(700_000), undefined);
@@ -130,7 +135,8 @@ describe('nodes that were there for a short time', () => {
   test('are missed when they are lost together', () => {
     const detector = new PartitionDetector('a');
     for (const nodeId of ['b', 'c', 'd']) detector.noteReachable(nodeId, `host-${nodeId}:1`, 0);
-    for (const nodeId of ['b', 'c']) detector.noteLost(nodeId, { nowMs: 14_000, silentSinceMs: 8000, windowMs: WINDOW_MS });
+    for (const nodeId of ['b', 'c'])
+      detector.noteLost(nodeId, { nowMs: 14_000, silentSinceMs: 8000, windowMs: WINDOW_MS });
     detector.evaluate(14_000);
     assert.equal(detector.evaluate(44_000)?.kind, 'detected');
   });

@@ -14,16 +14,23 @@ describe('phi is -log10 of the probability that a heartbeat still comes', () => 
     { deviations: 3, tail: 0.0013499 },
   ]) {
     test(`${deviations} deviations beyond the mean`, () => {
-      assert.ok(Math.abs(phiOf(deviations) + Math.log10(tail)) < 0.06, `${phiOf(deviations)} against ${-Math.log10(tail)}`);
+      assert.ok(
+        Math.abs(phiOf(deviations) + Math.log10(tail)) < 0.06,
+        `${phiOf(deviations)} against ${-Math.log10(tail)}`,
+      );
     });
   }
 
   test('it never falls while silence lasts, and is never infinite', () => {
     fc.assert(
-      fc.property(fc.double({ min: -50, max: 1000, noNaN: true }), fc.double({ min: 0, max: 100, noNaN: true }), (deviations, more) => {
-        assert.ok(phiOf(deviations) >= 0 && Number.isFinite(phiOf(deviations)));
-        assert.ok(phiOf(deviations + more) >= phiOf(deviations));
-      }),
+      fc.property(
+        fc.double({ min: -50, max: 1000, noNaN: true }),
+        fc.double({ min: 0, max: 100, noNaN: true }),
+        (deviations, more) => {
+          assert.ok(phiOf(deviations) >= 0 && Number.isFinite(phiOf(deviations)));
+          assert.ok(phiOf(deviations + more) >= phiOf(deviations));
+        },
+      ),
     );
   });
 

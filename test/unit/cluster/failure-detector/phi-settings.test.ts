@@ -30,7 +30,10 @@ describe('the settings of phi', () => {
 
   for (const [options, message] of [
     [{ threshold: 0 }, 'Expected phi.threshold to be a number of at least 0.1, got 0'],
-    [{ threshold: 101 }, 'Expected phi.threshold to be at most 100, because no silence is long enough to reach more, got 101'],
+    [
+      { threshold: 101 },
+      'Expected phi.threshold to be at most 100, because no silence is long enough to reach more, got 101',
+    ],
     [{ windowSize: 1 }, 'Expected phi.windowSize to be an integer of at least 2, got 1'],
     [
       { windowSize: 10_001 },
@@ -39,7 +42,10 @@ describe('the settings of phi', () => {
     [{ minDeviationMs: 0 }, 'Expected phi.minDeviationMs to be a number of at least 1, got 0'],
     [{ acceptablePauseMs: -1 }, 'Expected phi.acceptablePauseMs to be a number of at least 0, got -1'],
     [{ watchCount: 2.5 }, 'Expected phi.watchCount to be an integer of at least 0, got 2.5'],
-    [{ watchCount: 1001 }, 'Expected phi.watchCount to be at most 1000, because each peer costs two datagrams a heartbeat, got 1001'],
+    [
+      { watchCount: 1001 },
+      'Expected phi.watchCount to be at most 1000, because each peer costs two datagrams a heartbeat, got 1001',
+    ],
     [
       { maxConnectedWatched: 1001 },
       'Expected phi.maxConnectedWatched to be at most 1000, because each peer costs two datagrams a heartbeat, got 1001',

@@ -27,7 +27,9 @@ async function start(input, { ownerOf, interceptors, onRun } = {}) {
 
 describe('the key of a call', () => {
   const mapsErrors = (next) => (call) =>
-    next({ ...call, request: `t/${call.request}`, context: {} }).catch(() => Promise.reject(new RpcError('INTERNAL', 'hidden')));
+    next({ ...call, request: `t/${call.request}`, context: {} }).catch(() =>
+      Promise.reject(new RpcError('INTERNAL', 'hidden')),
+    );
   const ways = {
     'an integer': [z.object({ id: z.int() }), {}, (id) => ({ id }), String],
     'a bigint in a field': [
@@ -36,14 +38,27 @@ describe('the key of a call', () => {
       (id) => ({ user: { id: BigInt(id) } }),
       String,
     ],
-    'what the schema makes of it': [z.object({ id: z.string().toLowerCase() }), {}, (id) => ({ id: `R${id}` }), (id) => `r${id}`],
-    'what an interceptor makes of the whole input': [z.string(), { interceptors: [mapsErrors] }, String, (id) => `t/${id}`],
+    'what the schema makes of it': [
+      z.object({ id: z.string().toLowerCase() }),
+      {},
+      (id) => ({ id: `R${id}` }),
+      (id) => `r${id}`,
+    ],
+    'what an interceptor makes of the whole input': [
+      z.string(),
+      { interceptors: [mapsErrors] },
+      String,
+      (id) => `t/${id}`,
+    ],
   };
   for (const [name, [input, options, toRequest, toKey]] of Object.entries(ways))
     it(`can be ${name}`, async () => {
       const { rooms, node, client } = await start(input, options);
       for (let id = 0; id < 12; id++)
-        assert.equal(await rooms.run(client.run(toRequest(id))), (await node.workers.ownerOf('Keyed', toKey(id))).nodeId);
+        assert.equal(
+          await rooms.run(client.run(toRequest(id))),
+          (await node.workers.ownerOf('Keyed', toKey(id))).nodeId,
+        );
     });
 
   it('reaches its owner from an HTTP route, and from a caller whose definition lacks the tag', async () => {
@@ -92,7 +107,15 @@ describe('ownerOf in defineService', () => {
   });
 
   it('refuses anything else, and names the method', () => {
-    const fields = [z.number(), z.boolean(), z.date(), z.string().optional(), z.string().nullable(), z.string().default(''), z.object({})];
+    const fields = [
+      z.number(),
+      z.boolean(),
+      z.date(),
+      z.string().optional(),
+      z.string().nullable(),
+      z.string().default(''),
+      z.object({}),
+    ];
     const others = [
       undefined,
       z.object({}),
@@ -107,7 +130,10 @@ describe('ownerOf in defineService', () => {
 
   it('is refused in threads', async () => {
     const { server } = (await RoomsCluster.start([])).nodes.get('g1');
-    assert.throws(() => server.register(threaded(Rooms, import.meta.url)), /Rooms.say cannot have ownerOf, because it runs in threads/);
+    assert.throws(
+      () => server.register(threaded(Rooms, import.meta.url)),
+      /Rooms.say cannot have ownerOf, because it runs in threads/,
+    );
   });
 });
 
@@ -128,7 +154,8 @@ describe('a standing', () => {
   it('needs each of its properties, in its type', () => {
     assert.deepEqual(parseStanding({ ...standing, later: 1 }), { ...standing, stoodInAt: undefined });
     for (const name of Object.keys(standing))
-      for (const value of [undefined, [null]]) assert.throws(() => parseStanding({ ...standing, [name]: value }), Error, name);
+      for (const value of [undefined, [null]])
+        assert.throws(() => parseStanding({ ...standing, [name]: value }), Error, name);
   });
 
   it('is taken only from the member that it names', async () => {

@@ -41,7 +41,11 @@ describe('a planned change of the owners', () => {
     const stopped = rooms.stop('a', { graceMs: 60_000 });
     assert.equal(distinct(await rooms.run(Promise.all(others.map((key) => rooms.write(key))))), 'b');
     assert.ok(rooms.slowestMs < 1_000);
-    assert.deepEqual(await rooms.run(Promise.all([slow, rooms.write(first, { timeoutMs: 60_000 }), stopped])), ['a', 'b', undefined]);
+    assert.deepEqual(await rooms.run(Promise.all([slow, rooms.write(first, { timeoutMs: 60_000 }), stopped])), [
+      'a',
+      'b',
+      undefined,
+    ]);
     assert.deepEqual(await rooms.run(rooms.audit()), {});
   });
 
@@ -59,7 +63,10 @@ describe('a planned change of the owners', () => {
 
   it('ends a stream without resume with UNAVAILABLE', async () => {
     const rooms = await RoomsCluster.start('a');
-    const ended = assert.rejects(collect(rooms.client.watch({ room: 'x' })), { code: 'UNAVAILABLE', message: /has moved/ });
+    const ended = assert.rejects(collect(rooms.client.watch({ room: 'x' })), {
+      code: 'UNAVAILABLE',
+      message: /has moved/,
+    });
     await rooms.network.advance(100);
     await rooms.run(Promise.all([ended, rooms.stop('a')]));
   });
@@ -98,8 +105,14 @@ describe('a listener of onOwnersChange', () => {
     for (const region of ['eu', 'us'])
       await rooms.run(rooms.worker(region, { tags: { region }, filter: (tags) => tags.region === region }));
     for (const region of ['eu', 'us'])
-      assert.equal(distinct(await rooms.run(rooms.writeAll({ client: rooms.nodes.get('g1').client(Rooms, { region }) }))), region);
-    assert.throws(() => rooms.nodes.get('eu').workers.onOwnersChange('Rooms', () => {}, 'zone=1'), /Rooms has ownerOf.*same filter/);
+      assert.equal(
+        distinct(await rooms.run(rooms.writeAll({ client: rooms.nodes.get('g1').client(Rooms, { region }) }))),
+        region,
+      );
+    assert.throws(
+      () => rooms.nodes.get('eu').workers.onOwnersChange('Rooms', () => {}, 'zone=1'),
+      /Rooms has ownerOf.*same filter/,
+    );
   });
 
   it('of an untagged service runs only at a change, and its rejection is logged', async () => {

@@ -96,7 +96,9 @@ describe('when most nodes only make calls and crash', () => {
       await rooms.network.advance(laterMs);
       rooms.cut(['a']);
       await rooms.network.advance(4_000);
-      const outcomes = await rooms.run(rooms.writeAll({ client: rooms.nodes.get('a').client(Rooms), timeoutMs: 10_000 }));
+      const outcomes = await rooms.run(
+        rooms.writeAll({ client: rooms.nodes.get('a').client(Rooms), timeoutMs: 10_000 }),
+      );
       assert.equal(distinct(outcomes), 'DEADLINE_EXCEEDED');
       assert.equal(rooms.warnings.match(/^a .*calls for keys wait/gm).length, 1);
     });
@@ -119,7 +121,8 @@ describe('a worker', () => {
 
   it('holds its calls when it is cut off from several nodes on one host, just after another has joined there', async () => {
     const rooms = await RoomsCluster.start('a');
-    for (const port of [1, 2, 3]) await rooms.run(rooms.worker(`b${port}`, { runtime: rooms.network.host('b'), listen: `b:${port}` }));
+    for (const port of [1, 2, 3])
+      await rooms.run(rooms.worker(`b${port}`, { runtime: rooms.network.host('b'), listen: `b:${port}` }));
     await rooms.network.advance(3_000);
     await rooms.run(rooms.node('caller', { runtime: rooms.network.host('b'), listen: 'b:4' }));
     await rooms.network.advance(100);
@@ -173,7 +176,9 @@ describe('a worker', () => {
     rooms.cut(['a']);
     await rooms.network.advance(5_000);
     const outcomes = [];
-    await rooms.run(rooms.underLoad(rooms.sleep(90_000), async () => outcomes.push(...(await rooms.writeAll({ client }))), 5_000));
+    await rooms.run(
+      rooms.underLoad(rooms.sleep(90_000), async () => outcomes.push(...(await rooms.writeAll({ client }))), 5_000),
+    );
     assert.ok(!outcomes.includes('a'));
     assert.deepEqual((await rooms.run(Promise.all(rooms.keys.map((room) => client.read({ room }))))).flat(), []);
     await rooms.run(rooms.writeAll());

@@ -73,7 +73,8 @@ describe('a worker at which resumed streams are quiet', () => {
     }
     let items = 0;
     async function read(request: string): Promise<void> {
-      for await (const _ of client.channel().stream(watch, Buffer.from(request), { resume: () => Buffer.from('rest') })) items++;
+      for await (const _ of client.channel().stream(watch, Buffer.from(request), { resume: () => Buffer.from('rest') }))
+        items++;
     }
     for (let i = 0; i < 30; i++) await network.run(read('one'));
     items = 0;
@@ -91,7 +92,10 @@ describe('a worker at which resumed streams are quiet', () => {
 async function twoWorkers() {
   const network = new TestCluster();
   const director = await network.node('director');
-  const workers = [await network.worker('w0', ['director:1000']), await network.worker('w1', ['director:1000'])] as const;
+  const workers = [
+    await network.worker('w0', ['director:1000']),
+    await network.worker('w1', ['director:1000']),
+  ] as const;
   const work = { w0: () => network.after(10, EMPTY), w1: () => network.after(10, EMPTY) };
   const callsAt = { w0: 0, w1: 0 };
   for (const [index, nodeId] of (['w0', 'w1'] as const).entries())

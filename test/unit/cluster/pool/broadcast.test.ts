@@ -40,16 +40,24 @@ describe('a broadcast', () => {
     mesh.network.kill('b');
     const startedAt = mesh.network.clock.now();
     void Cache.client(workers.channel()).run(300, { nodeId: 'a' });
-    assert.deepEqual(show(await mesh.network.run(workers.broadcast(Cache).run(0))), ['a: a', 'b: UNAVAILABLE', 'c: UNAVAILABLE']);
+    assert.deepEqual(show(await mesh.network.run(workers.broadcast(Cache).run(0))), [
+      'a: a',
+      'b: UNAVAILABLE',
+      'c: UNAVAILABLE',
+    ]);
     assert.ok(mesh.network.clock.now() - startedAt < 1_000);
   });
 
   it('asks each worker, also one that has lacked the method a moment ago', async () => {
     const mesh = await Mesh.start();
     const { name, methods } = mesh.implement(Cache, 'a');
-    for (const nodeId of 'ab') await mesh.node(nodeId, { tags: { role: 'worker' }, services: [{ name, methods: methods.slice(1) }] });
+    for (const nodeId of 'ab')
+      await mesh.node(nodeId, { tags: { role: 'worker' }, services: [{ name, methods: methods.slice(1) }] });
     const all = mesh.nodes.seed!.workers.broadcast(Cache);
-    assert.deepEqual(show(await mesh.network.run(all.run(0, { idempotent: true }))), ['a: UNIMPLEMENTED', 'b: UNIMPLEMENTED']);
+    assert.deepEqual(show(await mesh.network.run(all.run(0, { idempotent: true }))), [
+      'a: UNIMPLEMENTED',
+      'b: UNIMPLEMENTED',
+    ]);
     for (const nodeId of 'ab') mesh.nodes[nodeId]!.server.register(mesh.implement(Cache, nodeId));
     assert.deepEqual((await mesh.all(2, () => all.run(0))).flatMap(show), ['a: a', 'b: b', 'a: a', 'b: b']);
   });
@@ -100,9 +108,15 @@ describe('a broadcast', () => {
           else break;
         }
       }
-      assert.equal(await mesh.network.run(read().catch(({ code }) => code)), how === 'aborts' ? 'CANCELLED' : undefined);
+      assert.equal(
+        await mesh.network.run(read().catch(({ code }) => code)),
+        how === 'aborts' ? 'CANCELLED' : undefined,
+      );
       await mesh.network.advance(100);
-      assert.deepEqual([mesh.nodes.a!.server.inFlight, mesh.nodes.b!.server.inFlight, mesh.nodes.seed!.cluster.ownCalls.size], [0, 0, 0]);
+      assert.deepEqual(
+        [mesh.nodes.a!.server.inFlight, mesh.nodes.b!.server.inFlight, mesh.nodes.seed!.cluster.ownCalls.size],
+        [0, 0, 0],
+      );
     });
 
   it('of a stream gives a slow reader the outcomes that arrive last', async () => {
@@ -117,7 +131,11 @@ describe('a broadcast', () => {
   it('passes its metadata and priority to each worker, and takes null for no signal', async () => {
     const mesh = await Mesh.start();
     const seen = (context) => `${context.metadata.user} ${context.callOptions().priority}`;
-    const service = Cache.implement({ run: (_, context) => seen(context), watch: (_, context) => [seen(context)], upload: () => '' });
+    const service = Cache.implement({
+      run: (_, context) => seen(context),
+      watch: (_, context) => [seen(context)],
+      upload: () => '',
+    });
     for (const nodeId of 'ab') await mesh.node(nodeId, { tags: { role: 'worker' }, services: [service] });
     const all = mesh.nodes.seed!.workers.broadcast(Cache);
     const options = { metadata: { user: 'ada' }, priority: 7, signal: null };
@@ -127,7 +145,9 @@ describe('a broadcast', () => {
 
   it('names only public options when one is unknown', async () => {
     const mesh = await Mesh.start('a');
-    const { message } = await mesh.failure(collect(mesh.nodes.seed!.workers.broadcast(Cache).watch(1, { signal: null, timeout: 1 })));
+    const { message } = await mesh.failure(
+      collect(mesh.nodes.seed!.workers.broadcast(Cache).watch(1, { signal: null, timeout: 1 })),
+    );
     assert.match(message, /^Unknown option `timeout`. Known options: timeoutMs, /);
     assert.doesNotMatch(message, /lazySignal|handle|meterName|isRelaying/);
   });

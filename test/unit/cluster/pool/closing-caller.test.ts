@@ -80,7 +80,8 @@ async function closing() {
   const a = await network.worker('a', []);
   const gateway = await network.node('g', { seeds: ['a:1000'] });
   const channel = new ClusterClient(new WorkerRegistry(gateway.cluster)).channel();
-  const who = async (): Promise<string> => String(await network.run(channel.unary(rawMethod('W.who', 'unary'), Buffer.alloc(0))));
+  const who = async (): Promise<string> =>
+    String(await network.run(channel.unary(rawMethod('W.who', 'unary'), Buffer.alloc(0))));
   gateway.server.onClose(() => network.after(30_000, undefined));
   const closed = gateway.server.close({ graceMs: 60_000 });
   await network.advance(3_000);

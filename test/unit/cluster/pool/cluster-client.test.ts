@@ -53,7 +53,10 @@ describe('a cluster client', () => {
       await assert.rejects(network.run(client.callWorker(name, EMPTY)), refusal);
       await assert.rejects(network.run(client.callAllWorkers(name, EMPTY)), refusal);
     }
-    await assert.rejects(network.run(client.channel().stream(rawMethod('rpcnet.admin.tap', 'serverStreaming'), EMPTY).next()), refusal);
+    await assert.rejects(
+      network.run(client.channel().stream(rawMethod('rpcnet.admin.tap', 'serverStreaming'), EMPTY).next()),
+      refusal,
+    );
   });
 
   it('asks all workers at once and gives each one’s answer or error', async () => {
@@ -153,11 +156,14 @@ describe('a cluster client', () => {
         throw new RpcError('UNAVAILABLE', 'no GPU', { notTaken: calls > 1 });
       });
     }
-    const error = await network.run(client.callWorker('W.sick', EMPTY, undefined, { idempotent: true }).catch(RpcError.from));
+    const error = await network.run(
+      client.callWorker('W.sick', EMPTY, undefined, { idempotent: true }).catch(RpcError.from),
+    );
     assert.ok(error instanceof RpcError);
     assert.equal(error.notTaken, false);
     assert.deepEqual([...new Set(error.attempts.map(({ worker }) => worker))].sort(), ['w0', 'w1']);
-    for (const { ms, code } of error.attempts) assert.ok(code === 'UNAVAILABLE' && ms >= 50 && ms < 60, `${code} after ${ms} ms`);
+    for (const { ms, code } of error.attempts)
+      assert.ok(code === 'UNAVAILABLE' && ms >= 50 && ms < 60, `${code} after ${ms} ms`);
   });
 
   it('keeps what was tried from the callers of a handler', async () => {
@@ -178,7 +184,8 @@ describe('a cluster client', () => {
 
   it('tries a call as often as its method says', async () => {
     const { network, client, workers } = await started(2);
-    for (const { server } of workers) server.registerRaw('W.sick', () => Promise.reject(new RpcError('UNAVAILABLE', 'no GPU')));
+    for (const { server } of workers)
+      server.registerRaw('W.sick', () => Promise.reject(new RpcError('UNAVAILABLE', 'no GPU')));
     const method = rawMethod('W.sick', 'unary', { idempotent: true, maxAttempts: 5 });
     const error = await network.run(client.channel().unary(method, EMPTY).catch(RpcError.from));
     assert.equal(error instanceof RpcError && error.attempts.length, 5);
@@ -231,7 +238,11 @@ describe('a cluster client', () => {
           for (let i = 0; i < 5; i++) yield Buffer.from(String(i));
         },
       });
-      server.registerMethod({ kind: 'bidirectional', method: echo, handle: (requests: AsyncIterable<Uint8Array>) => requests });
+      server.registerMethod({
+        kind: 'bidirectional',
+        method: echo,
+        handle: (requests: AsyncIterable<Uint8Array>) => requests,
+      });
     }
     const caller = client.channel('role=worker');
     assert.deepEqual(await network.run(collect(caller.stream(count, EMPTY))), ['0', '1', '2', '3', '4']);
@@ -272,7 +283,9 @@ describe('a cluster client', () => {
   it('does not fail calls that wait for a connection when their worker is no worker any more', async () => {
     const { network, client, workers } = await started(2);
     network.setConditions({ latencyMs: 300 });
-    const calls = Array.from({ length: 10 }, () => client.callWorker('W.who', EMPTY, 'role=worker', { idempotent: true }));
+    const calls = Array.from({ length: 10 }, () =>
+      client.callWorker('W.who', EMPTY, 'role=worker', { idempotent: true }),
+    );
     await network.advance(50);
     workers[1]?.cluster.setTag('role', 'retired');
     const names = await network.run(Promise.all(calls));
@@ -284,7 +297,8 @@ describe('a cluster client', () => {
     let isRunning = true;
     const names: string[] = [];
     const load = Array.from({ length: 8 }, async () => {
-      while (isRunning) names.push(String(await client.callWorker('W.slow', Buffer.from('20'), 'role=worker', { idempotent: true })));
+      while (isRunning)
+        names.push(String(await client.callWorker('W.slow', Buffer.from('20'), 'role=worker', { idempotent: true })));
     });
     await network.advance(300);
     network.crash('w1');
@@ -316,7 +330,10 @@ describe('a cluster client', () => {
     assert.throws(() => new ClusterClient(registry, { retries: 3 } as object), /Unknown option `retries`/);
     const source = { nodes: () => [], subscribe: () => () => undefined };
     const strategy = { name: 'first', pick: <T>([first]: readonly T[]): T => first as T };
-    assert.throws(() => new ClusterClient(new WorkerRegistry(source, strategy)), { code: 'INVALID_ARGUMENT', message: /registry/ });
+    assert.throws(() => new ClusterClient(new WorkerRegistry(source, strategy)), {
+      code: 'INVALID_ARGUMENT',
+      message: /registry/,
+    });
   });
 
   it('leaves nothing open when it is closed', async () => {
@@ -334,7 +351,9 @@ describe('the load of a worker', () => {
     const { network, registry, workers } = await started(2);
     const other = await network.node('other', { seeds });
     const stranger = new ClusterClient(new WorkerRegistry(other.cluster));
-    const calls = Array.from({ length: 4 }, () => stranger.callWorker('W.slow', Buffer.from('8000'), undefined, { affinity: 'one' }));
+    const calls = Array.from({ length: 4 }, () =>
+      stranger.callWorker('W.slow', Buffer.from('8000'), undefined, { affinity: 'one' }),
+    );
     await network.advance(3_000);
     const loads = registry.workers().map((worker) => worker.callsInFlight);
     assert.deepEqual(loads.sort(), [0, 4]);

@@ -21,12 +21,17 @@ describe('a worker that closes', () => {
   it('tells a first call that it was not taken, although packets are lost for a while', async () => {
     const network = new TestCluster();
     const { server } = await network.worker('w0', []);
-    const client = await network.run(Client.connect('w0:1000', { runtime: network.host('client'), whenDisconnected: 'fail' }));
+    const client = await network.run(
+      Client.connect('w0:1000', { runtime: network.host('client'), whenDisconnected: 'fail' }),
+    );
     await network.advance(100);
     network.partition(['w0'], ['client']);
     network.clock.schedule(600, () => network.heal());
     const closed = server.close();
-    await assert.rejects(network.run(client.unary(rawMethod('W.who', 'unary'), Buffer.alloc(0))), { code: 'UNAVAILABLE', notTaken: true });
+    await assert.rejects(network.run(client.unary(rawMethod('W.who', 'unary'), Buffer.alloc(0))), {
+      code: 'UNAVAILABLE',
+      notTaken: true,
+    });
     await network.run(closed);
   });
 });

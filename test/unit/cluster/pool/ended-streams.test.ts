@@ -18,7 +18,10 @@ import { garbageCollector } from '../../../support/collect-garbage.ts';
 import { Cache, Mesh } from '../../../support/mesh.ts';
 
 const echo = rawMethod('Feed.echo');
-const METHODS = { 'a stream': rawMethod('Feed.items', 'serverStreaming'), 'a stream both ways': rawMethod('Feed.both', 'bidirectional') };
+const METHODS = {
+  'a stream': rawMethod('Feed.items', 'serverStreaming'),
+  'a stream both ways': rawMethod('Feed.both', 'bidirectional'),
+};
 const pass: Interceptor = (next) => next;
 /** What the handler does after its three items. */
 const ENDINGS = { 'has ended': 'end', 'has failed': 'fail', 'has timed out': 'hang' };
@@ -52,7 +55,9 @@ describe('a stream that its reader has dropped', () => {
       it(`is still cancelled by its signal while its call runs: ${way}${resume ? ', with resume' : ''}`, async () => {
         const { mesh, channel, contexts, callsInFlight } = await start(way);
         const controller = new AbortController();
-        await mesh.network.run(channel.stream(METHODS['a stream'], HANG, { signal: controller.signal, ...(resume && { resume }) }).next());
+        await mesh.network.run(
+          channel.stream(METHODS['a stream'], HANG, { signal: controller.signal, ...(resume && { resume }) }).next(),
+        );
         await mesh.network.advance(5_000);
         assert.equal(callsInFlight(), way.includes('client') ? 0 : 1);
         controller.abort();
@@ -149,10 +154,14 @@ describe('the reader of a call that is over', () => {
   it('resumes it long after it has failed, from a pool that has gone to sleep, and can cancel it again', async () => {
     const { mesh, channel, contexts, callsInFlight } = await start('a pool');
     const controller = new AbortController();
-    const items = channel.stream(METHODS['a stream'], Buffer.from('fail'), { signal: controller.signal, resume: () => HANG });
+    const items = channel.stream(METHODS['a stream'], Buffer.from('fail'), {
+      signal: controller.signal,
+      resume: () => HANG,
+    });
     await mesh.network.run(items.next());
     await mesh.network.advance(300_000);
-    for (const expected of '231') assert.equal(String(Buffer.from((await mesh.network.run(items.next())).value)), expected);
+    for (const expected of '231')
+      assert.equal(String(Buffer.from((await mesh.network.run(items.next())).value)), expected);
     assert.equal(callsInFlight(), 1);
     controller.abort();
     await mesh.network.advance(100);
@@ -173,7 +182,10 @@ describe('the reader of a call that is over', () => {
   it('does not resume it if its signal has aborted meanwhile', async () => {
     const { mesh, channel, contexts } = await start('an intercepted pool');
     const controller = new AbortController();
-    const items = channel.stream(METHODS['a stream'], Buffer.from('fail'), { signal: controller.signal, resume: () => END });
+    const items = channel.stream(METHODS['a stream'], Buffer.from('fail'), {
+      signal: controller.signal,
+      resume: () => END,
+    });
     await mesh.network.run(items.next());
     await mesh.network.advance(100);
     controller.abort();
@@ -220,7 +232,10 @@ describe('a signal that is null', () => {
       const { mesh, channel } = await start(way);
       for (const method of Object.values(METHODS))
         for (const more of [{}, { resume: (same) => same }]) {
-          const items = channel.stream(method, method.kind === 'bidirectional' ? [END] : END, { signal: null, ...more });
+          const items = channel.stream(method, method.kind === 'bidirectional' ? [END] : END, {
+            signal: null,
+            ...more,
+          });
           assert.deepEqual(await mesh.network.run(rest(items)), ['1', '2', '3']);
         }
     });
@@ -237,7 +252,9 @@ describe("an interceptor's signal", () => {
       })();
     };
     const controller = new AbortController();
-    await mesh.network.run(intercept(channel, [cache]).stream(METHODS['a stream'], END, { signal: controller.signal }).next());
+    await mesh.network.run(
+      intercept(channel, [cache]).stream(METHODS['a stream'], END, { signal: controller.signal }).next(),
+    );
     controller.abort('why');
     assert.equal(signals[0]?.reason, 'why');
   });
@@ -256,7 +273,9 @@ describe("an interceptor's signal", () => {
         const { mesh, channel, contexts } = await start(way);
         const deriving: Interceptor = (next) => (call) => next({ ...call, signal: derive(call.signal as AbortSignal) });
         const controller = new AbortController();
-        await mesh.network.run(intercept(channel, [deriving]).stream(METHODS['a stream'], HANG, { signal: controller.signal }).next());
+        await mesh.network.run(
+          intercept(channel, [deriving]).stream(METHODS['a stream'], HANG, { signal: controller.signal }).next(),
+        );
         await mesh.network.advance(100);
         controller.abort();
         await mesh.network.advance(100);
@@ -273,7 +292,9 @@ describe("an interceptor's signal", () => {
       return items;
     };
     const controller = new AbortController();
-    await mesh.network.run(intercept(channel, [listening]).stream(METHODS['a stream'], END, { signal: controller.signal }).next());
+    await mesh.network.run(
+      intercept(channel, [listening]).stream(METHODS['a stream'], END, { signal: controller.signal }).next(),
+    );
     await mesh.network.advance(100);
     controller.abort();
     assert.equal(aborts, 1);
@@ -292,7 +313,9 @@ describe("an interceptor's signal", () => {
         }
       })();
     const controller = new AbortController();
-    const reading = rest(intercept(channel, [retry]).stream(METHODS['a stream'], Buffer.from('fail'), { signal: controller.signal }));
+    const reading = rest(
+      intercept(channel, [retry]).stream(METHODS['a stream'], Buffer.from('fail'), { signal: controller.signal }),
+    );
     await mesh.network.advance(1_000);
     controller.abort();
     await assert.rejects(mesh.network.run(reading), /it stopped waiting/);
@@ -311,7 +334,10 @@ async function rest(items: AsyncIterable<Uint8Array>): Promise<string[]> {
 async function start(way: (typeof WAYS)[number]) {
   const mesh = await Mesh.start();
   const contexts: CallContext[] = [];
-  async function* handle(request: Uint8Array | AsyncIterator<Uint8Array>, context: CallContext): AsyncGenerator<Uint8Array> {
+  async function* handle(
+    request: Uint8Array | AsyncIterator<Uint8Array>,
+    context: CallContext,
+  ): AsyncGenerator<Uint8Array> {
     contexts.push(context);
     const ending = String(Buffer.from(request instanceof Uint8Array ? request : (await request.next()).value));
     for (const item of '123') yield Buffer.from(item);

@@ -15,6 +15,9 @@ describe('the next call of a handler', () => {
   it('must have the signal and the deadline of the dequeued call', () => {
     const call = handlerCall();
     noteTurn(call, wait);
-    assert.deepEqual([claimTurn(handlerCall()), claimTurn({ ...call, deadlineAt: 2_000 }), claimTurn(call)], [undefined, undefined, wait]);
+    assert.deepEqual(
+      [claimTurn(handlerCall()), claimTurn({ ...call, deadlineAt: 2_000 }), claimTurn(call)],
+      [undefined, undefined, wait],
+    );
   });
 });

@@ -16,7 +16,9 @@ describe('a call that waits in the interceptor of a connection', () => {
     const director = await network.node('director');
     const workers = [await network.worker('w0', ['director:1000']), await network.worker('w1', ['director:1000'])];
     for (const { server } of workers)
-      server.registerRaw('T.echo', (bytes) => bytes).registerMethod({ kind: 'serverStreaming', method: count, handle: countTo });
+      server
+        .registerRaw('T.echo', (bytes) => bytes)
+        .registerMethod({ kind: 'serverStreaming', method: count, handle: countTo });
     await network.advance(1_000);
     const token = new Deferred<void>();
     const authorize: Interceptor = (next) => async (call) => {
@@ -26,9 +28,13 @@ describe('a call that waits in the interceptor of a connection', () => {
       }
       return call.method === count ? items() : token.promise.then(() => next(call));
     };
-    const client = new ClusterClient(new WorkerRegistry(director.cluster), { connection: { interceptors: [authorize] } });
+    const client = new ClusterClient(new WorkerRegistry(director.cluster), {
+      connection: { interceptors: [authorize] },
+    });
     const answers = Promise.all(['a', 'b', 'c', 'd'].map((text) => client.callWorker('T.echo', Buffer.from(text))));
-    const other = new ClusterClient(new WorkerRegistry(director.cluster), { connection: { interceptors: [authorize] } });
+    const other = new ClusterClient(new WorkerRegistry(director.cluster), {
+      connection: { interceptors: [authorize] },
+    });
     const firsts = Promise.all([1, 2, 3, 4].map(() => other.channel().stream(count, Buffer.from('1')).next()));
     await network.advance(100);
     await network.run(workers[0]?.server.close() ?? assert.fail());

@@ -40,7 +40,11 @@ describe('interceptors in a cluster', () => {
       return EMPTY;
     });
     const heard: Metadata[] = [];
-    await network.run(client.callWorker('W.who', EMPTY, undefined, { onResponseMetadata: (metadata) => void heard.push({ ...metadata }) }));
+    await network.run(
+      client.callWorker('W.who', EMPTY, undefined, {
+        onResponseMetadata: (metadata) => void heard.push({ ...metadata }),
+      }),
+    );
     assert.deepEqual(heard, [{ seen: 'secret' }]);
   });
 
@@ -55,7 +59,9 @@ describe('interceptors in a cluster', () => {
     const registry = new WorkerRegistry(director.cluster);
     await network.advance(1_000);
     assert.equal(registry.workerCount(), 1);
-    await assert.rejects(network.run(new ClusterClient(registry).callWorker('W.who', EMPTY)), { code: 'UNAUTHENTICATED' });
+    await assert.rejects(network.run(new ClusterClient(registry).callWorker('W.who', EMPTY)), {
+      code: 'UNAUTHENTICATED',
+    });
   });
 });
 
@@ -73,10 +79,15 @@ describe('a call that waits in an interceptor of its client', () => {
   for (const [place, start] of Object.entries(places)) {
     it(`${place} ends with its timeout or signal, and is not sent later`, async () => {
       const token = new Deferred<void>();
-      const { network, channel, workers } = await start([(next) => (call) => token.promise.then(() => next({ ...call }))]);
+      const { network, channel, workers } = await start([
+        (next) => (call) => token.promise.then(() => next({ ...call })),
+      ]);
       let handled = 0;
       workers[0]?.server.registerRaw('W.who', () => Buffer.alloc(++handled));
-      await assert.rejects(network.run(channel.unary(who, EMPTY), 31_000), { code: 'DEADLINE_EXCEEDED', message: /in an interceptor/ });
+      await assert.rejects(network.run(channel.unary(who, EMPTY), 31_000), {
+        code: 'DEADLINE_EXCEEDED',
+        message: /in an interceptor/,
+      });
       const controller = new AbortController();
       const item = channel.stream(rawMethod('W.watch', 'serverStreaming'), EMPTY, { signal: controller.signal }).next();
       await network.advance(60_000);

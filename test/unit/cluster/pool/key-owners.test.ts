@@ -9,7 +9,9 @@ import { FakeMembership, node } from './routing/fake-membership.ts';
 const KEY = { affinity: { ownerOf: 'key-1' } };
 
 function ownersOf(nodeIds: readonly string[], keys: number): string[] {
-  const registry = new WorkerRegistry(new FakeMembership(...nodeIds.map((nodeId) => node(nodeId, { services: ['Cache'] }))));
+  const registry = new WorkerRegistry(
+    new FakeMembership(...nodeIds.map((nodeId) => node(nodeId, { services: ['Cache'] }))),
+  );
   const owners = new KeyOwners(registry, 'Cache', undefined);
   return Array.from({ length: keys }, (_, index) => owners.ownerOf(`user-${index}`)!.nodeId);
 }
@@ -31,15 +33,26 @@ describe('the owners of keys', () => {
 
   it('are the same for peers, a member and createPool, and are those that ownerOf names', async () => {
     const mesh = await Mesh.start('ab');
-    await mesh.worker('c', { workers: { includeLocal: false, strategy: 'random', prefer: 'region=eu', zone: 'eu' }, capacity: 1 });
+    await mesh.worker('c', {
+      workers: { includeLocal: false, strategy: 'random', prefer: 'region=eu', zone: 'eu' },
+      capacity: 1,
+    });
     await mesh.worker('mail', { service: Mail });
     const { a, c, seed } = mesh.nodes;
-    const asked = await mesh.all(30, async (index) => (await mesh.nodes.seed!.workers.ownerOf('Cache', `key-${index}`))!.nodeId);
+    const asked = await mesh.all(
+      30,
+      async (index) => (await mesh.nodes.seed!.workers.ownerOf('Cache', `key-${index}`))!.nodeId,
+    );
     assert.equal(distinct(asked), 'a,b,c');
     for (const { workers } of [a!, c!, seed!, mesh.pool()]) {
-      assert.deepEqual(await mesh.all(30, async (index) => (await workers.ownerOf('Cache', `key-${index}`))!.nodeId), asked);
       assert.deepEqual(
-        await mesh.all(30, (index) => Cache.client(workers.channel()).run(5, { affinity: { ownerOf: `key-${index}` } })),
+        await mesh.all(30, async (index) => (await workers.ownerOf('Cache', `key-${index}`))!.nodeId),
+        asked,
+      );
+      assert.deepEqual(
+        await mesh.all(30, (index) =>
+          Cache.client(workers.channel()).run(5, { affinity: { ownerOf: `key-${index}` } }),
+        ),
         asked,
       );
     }
@@ -112,7 +125,9 @@ describe('a call to the owner of a key', () => {
     const { mesh, cache } = await start({}, 1);
     const order: string[] = [];
     const calls = [KEY, KEY, { ...KEY, priority: 1 }, { affinity: { ownerOf: 'key-2' } }, {}];
-    await mesh.all(5, (index) => cache.run(index < 3 ? 100 : 10, calls[index]).then((nodeId) => order.push(`${index}${nodeId}`)));
+    await mesh.all(5, (index) =>
+      cache.run(index < 3 ? 100 : 10, calls[index]).then((nodeId) => order.push(`${index}${nodeId}`)),
+    );
     assert.deepEqual(
       [order.slice(0, 2).sort(), order.slice(2)],
       [
@@ -165,7 +180,10 @@ describe('a call to the owner of a key', () => {
     for (let call = 0; call < 40; call++) await mesh.network.run(cache.run(call < 35 ? 5 : 3_000, options));
     mesh.sick.add('b');
     for (let call = 0; call < 5; call++) assert.equal((await mesh.failure(cache.run(0, options))).code, 'UNAVAILABLE');
-    assert.deepEqual([distinct(mesh.runs), workers.stats().attempts.hedge, workers.stats().attempts.retry], ['b', 0, 10]);
+    assert.deepEqual(
+      [distinct(mesh.runs), workers.stats().attempts.hedge, workers.stats().attempts.retry],
+      ['b', 0, 10],
+    );
   });
 
   it('that is idempotent leaves a frozen owner once that is declared failed', async () => {

@@ -16,7 +16,8 @@ describe('a pool beside idle workers of another kind', () => {
         if (filter) server.registerRaw('A.run', fail);
       }
       await network.advance(2_000);
-      for (let i = 0; i < 60; i++) await assert.rejects(network.run(client.callWorker('A.run', EMPTY, filter)), { code: 'INTERNAL' });
+      for (let i = 0; i < 60; i++)
+        await assert.rejects(network.run(client.callWorker('A.run', EMPTY, filter)), { code: 'INTERNAL' });
       assert.deepEqual(client.stats().ejectedWorkers, []);
     });
 
@@ -34,16 +35,23 @@ describe('a pool beside idle workers of another kind', () => {
     await network.advance(6_000);
     const { first, failover } = client.stats().attempts;
     assert.ok(first + failover <= 4, 'the whole queue went to the worker without the method');
-    assert.ok(!(await network.run(Promise.all(calls))).includes('UNIMPLEMENTED'), 'the calls timed out, but said something else');
+    assert.ok(
+      !(await network.run(Promise.all(calls))).includes('UNIMPLEMENTED'),
+      'the calls timed out, but said something else',
+    );
   });
 
   it('gets each of two definitions of a method to the worker that has it', async () => {
     const { network, client, start } = await started();
-    const methods = ['0000000000000001', '0000000000000002'].map((fingerprint) => ({ ...rawMethod('A.run'), fingerprint }));
+    const methods = ['0000000000000001', '0000000000000002'].map((fingerprint) => ({
+      ...rawMethod('A.run'),
+      fingerprint,
+    }));
     for (const [i, method] of methods.entries())
       (await start(`a${i}`, 'a')).server.registerMethod({ kind: 'unary', method, handle: () => EMPTY } as never);
     await network.advance(2_000);
-    for (let i = 0; i < 20; i++) await network.run(Promise.all(methods.map((method) => client.channel().unary(method, EMPTY))));
+    for (let i = 0; i < 20; i++)
+      await network.run(Promise.all(methods.map((method) => client.channel().unary(method, EMPTY))));
   });
 
   it('fails only its call when the filter has become invalid meanwhile', async () => {
@@ -114,7 +122,10 @@ describe('a pool beside idle workers of another kind', () => {
     await network.advance(2_000);
     await network.run(client.callWorker('A.run', EMPTY));
     await network.run(server.close());
-    const failed = assert.rejects(client.callWorker('A.run', EMPTY, undefined, { timeoutMs: 0 }), /No worker has A.run any more/);
+    const failed = assert.rejects(
+      client.callWorker('A.run', EMPTY, undefined, { timeoutMs: 0 }),
+      /No worker has A.run any more/,
+    );
     await network.advance(1_000);
     assert.equal(client.stats().waitingCalls, 1);
     await network.run(failed, 11_000);

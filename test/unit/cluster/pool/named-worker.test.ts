@@ -16,11 +16,16 @@ describe('a call that names its worker', () => {
 
   it('lends its priority to no call of its caller at another worker', async () => {
     const mesh = await Mesh.start('ab', { capacity: 1 });
-    const [x, y] = [Cache.client((await mesh.node('x')).workers.channel()), Cache.client((await mesh.node('y')).workers.channel())];
+    const [x, y] = [
+      Cache.client((await mesh.node('x')).workers.channel()),
+      Cache.client((await mesh.node('y')).workers.channel()),
+    ];
     for (const priority of [0, 10]) x.run(20_000, { nodeId: 'a', priority }).catch(() => undefined);
     const order: string[] = [];
     await mesh.all(20, (index) =>
-      index % 2 ? y.run(50, { ...B, priority: 5 }).then(() => order.push('y')) : x.run(50, B).then(() => order.push('x')),
+      index % 2
+        ? y.run(50, { ...B, priority: 5 }).then(() => order.push('y'))
+        : x.run(50, B).then(() => order.push('x')),
     );
     assert.ok(order.lastIndexOf('y') < 13, order.join(''));
   });
@@ -71,9 +76,19 @@ describe('a call that names its worker', () => {
       'UNAVAILABLE',
       /must include role=worker, and are role=spare/,
     ],
-    ['lacks the service', (mesh) => mesh.worker('b', { service: Mail }), 'UNIMPLEMENTED', /lacks the service Cache, and has Mail/],
+    [
+      'lacks the service',
+      (mesh) => mesh.worker('b', { service: Mail }),
+      'UNIMPLEMENTED',
+      /lacks the service Cache, and has Mail/,
+    ],
     ['is outside the filter', (mesh) => mesh.worker('b'), 'UNAVAILABLE', /does not match the filter region=eu/],
-    ['is not ready', (mesh) => mesh.worker('b', { tags: { region: 'eu' }, initialHealth: 'NOT_SERVING' }), 'UNAVAILABLE', /NOT_SERVING/],
+    [
+      'is not ready',
+      (mesh) => mesh.worker('b', { tags: { region: 'eu' }, initialHealth: 'NOT_SERVING' }),
+      'UNAVAILABLE',
+      /NOT_SERVING/,
+    ],
   ];
   for (const [when, prepare, expected, text] of FAILURES)
     it(`fails with an error that names a worker that ${when}`, async () => {
@@ -102,14 +117,18 @@ describe('a call that names its worker', () => {
   it('is retried only there, and keeps the error of its handler', async () => {
     const mesh = await Mesh.start('ab');
     mesh.sick.add('b');
-    const { message } = await mesh.failure(Cache.client(mesh.nodes.seed!.workers.channel()).run(0, { ...B, idempotent: true }));
+    const { message } = await mesh.failure(
+      Cache.client(mesh.nodes.seed!.workers.channel()).run(0, { ...B, idempotent: true }),
+    );
     assert.deepEqual([message, mesh.runs], ['The disk is gone (gave up: 3 attempts)', ['b', 'b', 'b']]);
   });
 
   it('is refused at once with a wrong id, or with an affinity', async () => {
     const mesh = await Mesh.start('ab');
     for (const options of [{ nodeId: '' }, { nodeId: 7 }, { nodeId: null }, { ...B, affinity: 'key' }]) {
-      const { code, message, ms } = await mesh.failure(Cache.client(mesh.nodes.seed!.workers.channel()).run(0, options as never));
+      const { code, message, ms } = await mesh.failure(
+        Cache.client(mesh.nodes.seed!.workers.channel()).run(0, options as never),
+      );
       assert.deepEqual([code, ms], ['INVALID_ARGUMENT', 0]);
       assert.match(message, /nodeId/);
     }

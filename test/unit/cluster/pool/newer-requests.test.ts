@@ -3,7 +3,14 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { before, describe, it } from 'node:test';
 import { z } from 'zod';
 import { toPublicError } from '../../../../src/gateways/http/http-error.ts';
-import { type Channel, defineService, type Interceptor, RpcError, type ServiceRegistration, stream } from '../../../../src/index.ts';
+import {
+  type Channel,
+  defineService,
+  type Interceptor,
+  RpcError,
+  type ServiceRegistration,
+  stream,
+} from '../../../../src/index.ts';
 import type { AnyMethod } from '../../../../src/rpc/wire/method.ts';
 import { collect, Mesh } from '../../../support/mesh.ts';
 import { type Version, versionsOf } from '../../../support/two-versions.ts';
@@ -37,7 +44,10 @@ describe('a request that only a newer schema accepts', () => {
         const client = New.client(caller === 'pool' ? mesh.pool().workers.channel() : channelOf(mesh));
         assert.deepEqual(await mesh.all(8, () => client.price(GBP)), Array(8).fill('new'));
         assert.deepEqual(await mesh.all(8, () => collect(client.watch(GBP))), Array(8).fill(['new']));
-        assert.deepEqual(await mesh.all(8, () => client.upload(GBP, once('eur', 'usd', 'gbp'))), Array(8).fill('new eur usd gbp'));
+        assert.deepEqual(
+          await mesh.all(8, () => client.upload(GBP, once('eur', 'usd', 'gbp'))),
+          Array(8).fill('new eur usd gbp'),
+        );
         assert.deepEqual(mesh.runs, Array(24).fill('new'));
       });
 
@@ -64,7 +74,11 @@ describe('a request that only a newer schema accepts', () => {
 
   it('waits for a busy new worker, and then fails with its timeout', async () => {
     const mesh = await start({ a: Old });
-    const busy = New.implement({ price: () => new Promise<string>(() => undefined), async *watch() {}, upload: () => '' });
+    const busy = New.implement({
+      price: () => new Promise<string>(() => undefined),
+      async *watch() {},
+      upload: () => '',
+    });
     await mesh.node('new', { services: [{ ...busy, capacity: 1 }], tags: { role: 'worker' } });
     const client = New.client(channelOf(mesh));
     client.price(GBP, { nodeId: 'new' }).catch(() => undefined);
@@ -87,7 +101,11 @@ describe('a request that only a newer schema accepts', () => {
         () => client.upload(GBP, [], options),
       ]) {
         const { code, message, ms } = await mesh.failure(call());
-        assert.deepEqual([code, message.includes('currency'), ms < 200], ['INVALID_ARGUMENT', true, true], `${ms} ms: ${message}`);
+        assert.deepEqual(
+          [code, message.includes('currency'), ms < 200],
+          ['INVALID_ARGUMENT', true, true],
+          `${ms} ms: ${message}`,
+        );
       }
     });
 
@@ -150,7 +168,10 @@ describe('a request that only a newer schema accepts', () => {
   it('moves after a worker of 0.2.0 only if it is idempotent', async () => {
     const mesh = await start({ a: Old, b: Old }, [asReleased]);
     const client = New.client(channelOf(mesh));
-    const errors = [await errorOf(mesh, client.price(GBP)), await errorOf(mesh, client.price(GBP, { idempotent: true }))];
+    const errors = [
+      await errorOf(mesh, client.price(GBP)),
+      await errorOf(mesh, client.price(GBP, { idempotent: true })),
+    ];
     assert.deepEqual(
       errors.map(({ code, notTaken, attempts }) => `${code} ${notTaken} ${attempts.length}`),
       ['INVALID_ARGUMENT false 1', 'INVALID_ARGUMENT false 2'],
@@ -186,7 +207,11 @@ describe("a check of the caller's schema", () => {
       const mesh = await start({ a: Old, b: Old, c: Old });
       for (const call of callsOf(mesh, check)) {
         const { code, message, ms } = await mesh.failure(call());
-        assert.deepEqual([code, message.includes('currency'), ms < 1_100], ['INVALID_ARGUMENT', true, true], `${ms} ms: ${message}`);
+        assert.deepEqual(
+          [code, message.includes('currency'), ms < 1_100],
+          ['INVALID_ARGUMENT', true, true],
+          `${ms} ms: ${message}`,
+        );
       }
     });
 
@@ -232,7 +257,9 @@ describe('a request that only newer generated code can read', () => {
         const [old, next] = versions.map(({ methods }) => methods.buy) as [AnyMethod, AnyMethod];
         const mesh = await Mesh.start();
         const join = (nodeId: string, method: AnyMethod) => {
-          const services = [{ name: 'TestService', methods: [{ kind: 'unary', method, handle: () => nodeId }] } as ServiceRegistration];
+          const services = [
+            { name: 'TestService', methods: [{ kind: 'unary', method, handle: () => nodeId }] } as ServiceRegistration,
+          ];
           return mesh.node(nodeId, { services, server: { interceptors }, tags: { role: 'worker' } });
         };
         const buy = () => channelOf(mesh).unary(next, { order });
@@ -251,10 +278,17 @@ function asReleased(next: Parameters<Interceptor>[0]): ReturnType<Interceptor> {
   return (call) => next(call).catch(({ code, message }: RpcError) => Promise.reject(new RpcError(code, message)));
 }
 
-async function start(workers: Readonly<Record<string, typeof Old>>, interceptors: readonly Interceptor[] = []): Promise<Mesh> {
+async function start(
+  workers: Readonly<Record<string, typeof Old>>,
+  interceptors: readonly Interceptor[] = [],
+): Promise<Mesh> {
   const mesh = await Mesh.start();
   for (const [nodeId, service] of Object.entries(workers))
-    await mesh.node(nodeId, { services: [implement(mesh, service, nodeId)], server: { interceptors }, tags: { role: 'worker' } });
+    await mesh.node(nodeId, {
+      services: [implement(mesh, service, nodeId)],
+      server: { interceptors },
+      tags: { role: 'worker' },
+    });
   return mesh;
 }
 

@@ -25,7 +25,9 @@ describe('a worker that refuses calls because it is full', () => {
   });
 
   it('and is the only one gets the call as soon as it has room', async () => {
-    const { network, client, workers } = await started([{ maxServerCalls: 1, tuning: { overloadRetryAfterMs: 2_000 } }]);
+    const { network, client, workers } = await started([
+      { maxServerCalls: 1, tuning: { overloadRetryAfterMs: 2_000 } },
+    ]);
     const busy = await occupy(network, workers[0]);
     const begun = network.clock.now();
     const call = client.callWorker('W.who', EMPTY, 'role=worker');
@@ -47,7 +49,11 @@ describe('a worker that refuses calls because it is full', () => {
       const calls = [];
       for (let i = 0; i < 600; i++) {
         const request = Buffer.from(String(i < 50 ? firstMs : 100));
-        calls.push(client.callWorker('W.slow', request, 'role=worker', { timeoutMs, tenant: String(i % tenants) }).catch(() => undefined));
+        calls.push(
+          client
+            .callWorker('W.slow', request, 'role=worker', { timeoutMs, tenant: String(i % tenants) })
+            .catch(() => undefined),
+        );
         await network.advance(15);
       }
       const answered = (await network.run(Promise.all(calls))).slice(300).filter((answer) => answer !== undefined);
@@ -85,13 +91,18 @@ describe('a worker that refuses calls because it is full', () => {
   });
 
   it('fails the call with the hint when there is no time to wait for it', async () => {
-    const { network, client, workers } = await started([{ maxServerCalls: 1, tuning: { overloadRetryAfterMs: 2_000 } }]);
+    const { network, client, workers } = await started([
+      { maxServerCalls: 1, tuning: { overloadRetryAfterMs: 2_000 } },
+    ]);
     const busy = await occupy(network, workers[0]);
-    await assert.rejects(network.run(client.callWorker('W.who', EMPTY, 'role=worker', { timeoutMs: 500 })), (error: RpcError) => {
-      assert.deepEqual([error.code, error.notTaken], ['RESOURCE_EXHAUSTED', true]);
-      assert.ok((error.retryAfterMs ?? 0) >= 1_000, String(error.retryAfterMs));
-      return true;
-    });
+    await assert.rejects(
+      network.run(client.callWorker('W.who', EMPTY, 'role=worker', { timeoutMs: 500 })),
+      (error: RpcError) => {
+        assert.deepEqual([error.code, error.notTaken], ['RESOURCE_EXHAUSTED', true]);
+        assert.ok((error.retryAfterMs ?? 0) >= 1_000, String(error.retryAfterMs));
+        return true;
+      },
+    );
     await busy.end();
   });
 
@@ -100,7 +111,10 @@ describe('a worker that refuses calls because it is full', () => {
     workers[0]?.server.registerRaw('W.sick', () => Promise.reject(new RpcError('UNAVAILABLE', 'no GPU')));
     const call = client.callWorker('W.sick', EMPTY, undefined, { idempotent: true, timeoutMs: 1_000 });
     const failed = assert.rejects(call, (error: RpcError) => {
-      assert.deepEqual([...error.attempts.map(({ code }) => code), error.notTaken], ['UNAVAILABLE', 'RESOURCE_EXHAUSTED', false]);
+      assert.deepEqual(
+        [...error.attempts.map(({ code }) => code), error.notTaken],
+        ['UNAVAILABLE', 'RESOURCE_EXHAUSTED', false],
+      );
       return true;
     });
     await network.advance(50);
@@ -128,7 +142,8 @@ describe('a handler that says when to try again', () => {
         throw new RpcError('RESOURCE_EXHAUSTED', 'ten a minute', { retryAfterMs: 60_000 });
       });
     }
-    for (let i = 0; i < 4; i++) await assert.rejects(network.run(client.callWorker('W.quota', EMPTY)), { retryAfterMs: 60_000 });
+    for (let i = 0; i < 4; i++)
+      await assert.rejects(network.run(client.callWorker('W.quota', EMPTY)), { retryAfterMs: 60_000 });
     const who = new Set<string>();
     for (let i = 0; i < 10; i++) who.add(String(await network.run(client.callWorker('W.who', EMPTY))));
     assert.deepEqual([...who].sort(), ['w0', 'w1']);

@@ -17,7 +17,9 @@ import { garbageCollector } from '../../../support/collect-garbage.ts';
 
 const sleep = rawMethod('Work.sleep');
 const count = rawMethod('Work.count', 'serverStreaming');
-const resuming: StreamOptions<Uint8Array, Uint8Array> = { resume: (_request, _last, items) => Buffer.from(String(items)) };
+const resuming: StreamOptions<Uint8Array, Uint8Array> = {
+  resume: (_request, _last, items) => Buffer.from(String(items)),
+};
 
 describe('the streams of a caller', () => {
   it('stop counting when their reader has dropped them', async () => {
@@ -94,9 +96,12 @@ describe('a caller that shuts down', () => {
 
   it('waits for callAllWorkers, and for a cluster client that the program made', async () => {
     for (const call of [
-      (node: ClusterNode) => node.workers.callAllWorkers(sleep.name, Buffer.from('3000')).then(([first]) => String(first?.ok)),
       (node: ClusterNode) =>
-        new ClusterClient(new WorkerRegistry(node.cluster)).callWorker(sleep.name, Buffer.from('3000')).then(() => 'true'),
+        node.workers.callAllWorkers(sleep.name, Buffer.from('3000')).then(([first]) => String(first?.ok)),
+      (node: ClusterNode) =>
+        new ClusterClient(new WorkerRegistry(node.cluster))
+          .callWorker(sleep.name, Buffer.from('3000'))
+          .then(() => 'true'),
     ]) {
       const scene = await start();
       const followed = follow(call(scene.caller));
@@ -177,7 +182,11 @@ describe('a caller that shuts down', () => {
     await scene.run(closed, 1_500);
     assert.deepEqual([loops[0]?.outcome, loops[1]?.outcome, late.outcome], ['CANCELLED', 'CANCELLED', 'CANCELLED']);
     assert.deepEqual([scene.begun.length, scene.warnings()], [2, []]);
-    await assert.rejects(scene.run(loop(1)), { code: 'CANCELLED', notTaken: true, message: /was not sent, because this node is closing/ });
+    await assert.rejects(scene.run(loop(1)), {
+      code: 'CANCELLED',
+      notTaken: true,
+      message: /was not sent, because this node is closing/,
+    });
   });
 
   it('does not wait for streams that were never read, left, aborted or read to their end', async () => {
@@ -275,7 +284,13 @@ class Scene extends TestNetwork {
 
   join(name: string, options: JoinOptions): Promise<ClusterNode> {
     return this.run(
-      joinCluster({ nodeId: name, listen: `${name}:4000`, seeds: name === 'a' ? [] : ['a:4000'], runtime: this.host(name), ...options }),
+      joinCluster({
+        nodeId: name,
+        listen: `${name}:4000`,
+        seeds: name === 'a' ? [] : ['a:4000'],
+        runtime: this.host(name),
+        ...options,
+      }),
     );
   }
 
@@ -284,7 +299,10 @@ class Scene extends TestNetwork {
       { kind: 'unary', method: sleep, handle: (ms: Uint8Array) => this.#sleep(name, Number(String(ms))) },
       { kind: 'serverStreaming', method: count, handle: (from: Uint8Array) => this.#count(name, Number(String(from))) },
     ] as const;
-    return this.join(name, { tags: { role: 'worker' }, services: [{ name: 'Work', methods, capacity: this.capacity }] });
+    return this.join(name, {
+      tags: { role: 'worker' },
+      services: [{ name: 'Work', methods, capacity: this.capacity }],
+    });
   }
 
   call(ms: number, options: CallOptions = {}): Followed {

@@ -15,8 +15,14 @@ async function regions(near: string, capacity?: number) {
 describe('the option prefer', () => {
   it('keeps all calls at the preferred workers, with or without an affinity', async () => {
     const { mesh, workers, cache } = await regions('ab');
-    for (const client of [cache, Cache.client(mesh.pool({ prefer: ({ region }) => region === 'eu' }).workers.channel())])
-      assert.equal(distinct(await mesh.all(40, (index) => client.run(50, index % 2 ? { affinity: `key-${index}` } : {}))), 'a,b');
+    for (const client of [
+      cache,
+      Cache.client(mesh.pool({ prefer: ({ region }) => region === 'eu' }).workers.channel()),
+    ])
+      assert.equal(
+        distinct(await mesh.all(40, (index) => client.run(50, index % 2 ? { affinity: `key-${index}` } : {}))),
+        'a,b',
+      );
     assert.equal(distinct(Array.from({ length: 10 }, () => workers.registry.selectWorker().nodeId)), 'a,b');
   });
 
@@ -46,7 +52,8 @@ describe('the option prefer', () => {
       const { mesh, cache } = await regions(near);
       async function play(calls: number) {
         const outcomes: string[] = [];
-        for (let call = 0; call < calls; call++) outcomes.push(await mesh.network.run(cache.run(50).catch(() => 'failed')));
+        for (let call = 0; call < calls; call++)
+          outcomes.push(await mesh.network.run(cache.run(50).catch(() => 'failed')));
         return outcomes;
       }
       for (const nodeId of near) mesh.sick.add(nodeId);

@@ -50,7 +50,10 @@ describe('the health of a worker', () => {
     const pool = new Pool();
     const gateway = await pool.node('g0');
     await pool.worker('a', { initialHealth: 'NOT_SERVING' });
-    await assert.rejects(pool.network.run(run(gateway, 10)), { code: 'UNAVAILABLE', message: /NOT_SERVING.*waitForWorkerMs/ });
+    await assert.rejects(pool.network.run(run(gateway, 10)), {
+      code: 'UNAVAILABLE',
+      message: /NOT_SERVING.*waitForWorkerMs/,
+    });
   });
 });
 
@@ -59,7 +62,10 @@ describe('a call of a service that no worker has yet', () => {
     const pool = new Pool();
     const gateway = await pool.node('g0');
     const { server } = await pool.worker('a', { services: [] });
-    await assert.rejects(pool.network.run(run(gateway, 10)), { code: 'UNIMPLEMENTED', message: /No worker has Model.run/ });
+    await assert.rejects(pool.network.run(run(gateway, 10)), {
+      code: 'UNIMPLEMENTED',
+      message: /No worker has Model.run/,
+    });
     const calls = times(10, () => run(gateway, 10));
     await pool.network.advance(5_100);
     assert.ok(gateway.workers.stats().waitingCalls >= 9);
@@ -100,7 +106,9 @@ describe('a worker that is out of the pool', () => {
 describe('the option `workers` of joinCluster', () => {
   it('reaches the registry and the client', async () => {
     const pool = new Pool();
-    const gateway = await pool.node('g0', { workers: { strategy: 'roundRobin', workerFilter: 'kind=gpu', defaultTimeoutMs: 500 } });
+    const gateway = await pool.node('g0', {
+      workers: { strategy: 'roundRobin', workerFilter: 'kind=gpu', defaultTimeoutMs: 500 },
+    });
     await pool.worker('a');
     await pool.worker('b', { tags: { kind: 'gpu' } });
     await assert.rejects(pool.network.run(run(gateway, 1_000)), { code: 'DEADLINE_EXCEEDED' });

@@ -12,7 +12,9 @@ import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 describe('a stream of requests that a worker refuses', () => {
   it('goes to the next worker in full', async () => {
     const { network, channel, stored } = await withFullWorker();
-    await network.run(Promise.all([channel.unary(UPLOAD, PARTS.values()), channel.stream(CHAT, PARTS.values()).next()]));
+    await network.run(
+      Promise.all([channel.unary(UPLOAD, PARTS.values()), channel.stream(CHAT, PARTS.values()).next()]),
+    );
     assert.deepEqual(stored, ['123', '123']);
   });
 
@@ -25,7 +27,8 @@ describe('a stream of requests that a worker refuses', () => {
         return next(call);
       };
       const channel = new ClusterClient(client.registry, { connection: { interceptors: [peek] } }).channel();
-      const call = kind === CHAT.kind ? channel.stream(CHAT, PARTS.values()).next() : channel.unary(UPLOAD, PARTS.values());
+      const call =
+        kind === CHAT.kind ? channel.stream(CHAT, PARTS.values()).next() : channel.unary(UPLOAD, PARTS.values());
       await assert.rejects(network.run<unknown>(call), { code: 'RESOURCE_EXHAUSTED', notTaken: true });
       assert.deepEqual(stored, []);
     });
@@ -46,7 +49,8 @@ describe('a stream of requests that a worker refuses', () => {
     const late: Promise<void>[] = [];
     const readOn: Interceptor = (next) => async (call) => {
       const items = (call.request as AsyncIterable<unknown>)[Symbol.asyncIterator]();
-      if (late.length === 0) late.push(network.after(50, undefined).then(async () => assert.ok((await items.next()).done)));
+      if (late.length === 0)
+        late.push(network.after(50, undefined).then(async () => assert.ok((await items.next()).done)));
       else await late[0];
       return next({ ...call, request: { [Symbol.asyncIterator]: () => ({ next: () => items.next() }) } });
     };
@@ -182,7 +186,9 @@ async function withFullWorker() {
 }
 
 function fill(network: TestCluster, first: TestNode): void {
-  const methods = [UPLOAD, CHAT].map((method) => ({ kind: method.kind, method, handle: () => new Promise(() => undefined) }) as never);
+  const methods = [UPLOAD, CHAT].map(
+    (method) => ({ kind: method.kind, method, handle: () => new Promise(() => undefined) }) as never,
+  );
   first.server.register({ name: 'W', methods }, { capacity: 1 });
   void new Client('a:1000', { runtime: network.host('other') }).unary(UPLOAD, PARTS);
 }

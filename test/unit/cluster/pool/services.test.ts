@@ -19,9 +19,12 @@ describe('the services of a node', () => {
   it('reach a subscriber that coalesces events', async () => {
     const mesh = await Mesh.start('a');
     const seen: unknown[] = [];
-    mesh.nodes.seed!.cluster.subscribe((event) => event.kind === 'nodeTagsUpdated' && seen.push(event.node.services, event.previousTags), {
-      coalesceMs: 100,
-    });
+    mesh.nodes.seed!.cluster.subscribe(
+      (event) => event.kind === 'nodeTagsUpdated' && seen.push(event.node.services, event.previousTags),
+      {
+        coalesceMs: 100,
+      },
+    );
     mesh.nodes.a!.server.register(mesh.implement(Mail, 'a'));
     await mesh.network.advance(1_000);
     assert.deepEqual(seen, [['Cache', 'Mail'], { role: 'worker' }]);
@@ -29,7 +32,9 @@ describe('the services of a node', () => {
 
   it('give way to as many tags as a program may have, and the node is then tried for any call', async () => {
     const mesh = await Mesh.start('a');
-    mesh.nodes.a!.cluster.updateTags(Object.fromEntries(Array.from({ length: MAX_TAGS - 1 }, (_, index) => [`tag${index}`, ''])));
+    mesh.nodes.a!.cluster.updateTags(
+      Object.fromEntries(Array.from({ length: MAX_TAGS - 1 }, (_, index) => [`tag${index}`, ''])),
+    );
     await mesh.network.advance(2_000);
     const { cluster, workers } = mesh.nodes.seed!;
     assert.equal(Object.keys(cluster.node('a')!.tags).length, MAX_TAGS);
@@ -43,7 +48,10 @@ describe('the services of a node', () => {
       await mesh.worker('mail', { service: Mail });
       const { workers } = caller === 'a member' ? mesh.nodes.seed! : mesh.pool();
       mesh.network.crash('mail');
-      assert.equal(distinct(await mesh.all(20, () => Cache.client(workers.channel()).run(5, { timeoutMs: 500 }))), 'a,b');
+      assert.equal(
+        distinct(await mesh.all(20, () => Cache.client(workers.channel()).run(5, { timeoutMs: 500 }))),
+        'a,b',
+      );
       assert.deepEqual(workers.stats().attempts, { first: 20, failover: 0, retry: 0, hedge: 0 });
     });
 
@@ -95,7 +103,10 @@ describe('a node that has the service that it calls', () => {
       error: ignore,
       warn: (text: string, fields?: object) => warnings.push(text + JSON.stringify(fields)),
     };
-    const a = await mesh.worker('a', { server: { logger }, ...(includeLocal !== undefined && { workers: { includeLocal } }) });
+    const a = await mesh.worker('a', {
+      server: { logger },
+      ...(includeLocal !== undefined && { workers: { includeLocal } }),
+    });
     return { mesh, warnings, a, cache: Cache.client(a.workers.channel()) };
   }
 

@@ -10,7 +10,8 @@ import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 describe('a filter that throws for a worker', () => {
   it('leaves that worker out, with one warning a minute', async () => {
     const { network, client, warnings } = await started();
-    const call = async (): Promise<string> => String(await network.run(client.callWorker('W.who', EMPTY, (tags) => hasModel(tags))));
+    const call = async (): Promise<string> =>
+      String(await network.run(client.callWorker('W.who', EMPTY, (tags) => hasModel(tags))));
     assert.deepEqual([await call(), await call(), client.registry.workers(hasModel).length], ['w0', 'w0', 1]);
     assert.deepEqual(
       warnings.map(({ node }) => node),
@@ -41,7 +42,10 @@ describe('a filter that throws for a worker', () => {
 describe('a strategy that throws when a second worker is to try a call', () => {
   it('is logged, and the call goes on', async () => {
     let picks = 0;
-    const strategy: Strategy = { name: 'once', pick: ([first]) => (picks++ === 0 && first ? first : assert.fail('no choice')) };
+    const strategy: Strategy = {
+      name: 'once',
+      pick: ([first]) => (picks++ === 0 && first ? first : assert.fail('no choice')),
+    };
     const { network, client, worker, warnings } = await started(strategy);
     const call = client.callWorker('W.slow', Buffer.from('20000'), undefined, { idempotent: true });
     await network.advance(100);
@@ -67,7 +71,12 @@ async function started(
   const network = new TestCluster();
   const warnings: LogFields[] = [];
   const ignore = (): void => undefined;
-  const logger = { debug: ignore, info: ignore, error: ignore, warn: (_: string, fields: LogFields = {}) => void warnings.push(fields) };
+  const logger = {
+    debug: ignore,
+    info: ignore,
+    error: ignore,
+    warn: (_: string, fields: LogFields = {}) => void warnings.push(fields),
+  };
   const { cluster } = await network.node('g', {}, { logger });
   const worker = await network.worker('w0', ['g:1000']);
   await network.worker('w1', ['g:1000']);

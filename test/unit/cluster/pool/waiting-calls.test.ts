@@ -33,7 +33,10 @@ describe('a free slot', () => {
     const tried = [];
     for (const nodeId of ['a', 'b', undefined, 'c']) {
       const key = { service: 'S', nodeId };
-      void waiting.wait({ pool: () => key, priority: 0, tenant: '', begin: () => void tried.push(nodeId) }, { ms: 1_000 });
+      void waiting.wait(
+        { pool: () => key, priority: 0, tenant: '', begin: () => void tried.push(nodeId) },
+        { ms: 1_000 },
+      );
     }
     waiting.dispatch('b');
     assert.deepEqual(tried, ['b', undefined]);
@@ -70,7 +73,10 @@ describe('a waiting call whose strategy throws', () => {
     const waiting = new WaitingCalls(new FakeClock(), 10);
     const pool = {};
     const wait = (begin: () => boolean): Promise<unknown> =>
-      waiting.wait({ pool: () => pool, priority: 0, tenant: '', isBack: false, begin }, { ms: 1_000, signal: undefined });
+      waiting.wait(
+        { pool: () => pool, priority: 0, tenant: '', isBack: false, begin },
+        { ms: 1_000, signal: undefined },
+      );
     const [first, second] = [wait(() => assert.fail('no choice')), wait(() => true)];
     waiting.dispatch();
     await assert.rejects(first, /no choice/);

@@ -109,7 +109,8 @@ describe('a retry', () => {
   for (const isKnown of [false, true])
     it(`waits for a briefly read-only worker beside a sick one, if the caller ${isKnown ? 'knows' : 'has yet to learn'} of the pause`, async () => {
       const { pool, state, caller, good } = await twoWorkers({ workers: FIRST });
-      const call = (options = {}) => caller.workers.channel().unary(unary, Buffer.from('plain'), { idempotent: true, ...options });
+      const call = (options = {}) =>
+        caller.workers.channel().unary(unary, Buffer.from('plain'), { idempotent: true, ...options });
       state.fault = FAULTS.throws;
       good.server.setReadOnly('a test');
       if (isKnown) await assert.rejects(pool.network.run(call({ nodeId: 'good', timeoutMs: 100 })));
@@ -139,7 +140,10 @@ describe('a retry', () => {
   it('without a deadline waits only a few seconds for a worker that stays read-only', async () => {
     const { pool, caller, bad } = await twoWorkers({ workers: { ...FIRST, maxAttempts: 2 } });
     bad.server.setReadOnly('a test');
-    await pool.network.run(caller.workers.channel().unary(unary, Buffer.from('flaky'), { idempotent: true, timeoutMs: 0 }), 5_500);
+    await pool.network.run(
+      caller.workers.channel().unary(unary, Buffer.from('flaky'), { idempotent: true, timeoutMs: 0 }),
+      5_500,
+    );
     assert.deepEqual(pool.runs, ['good', 'good']);
   });
 

@@ -84,9 +84,18 @@ describe('worker registry: who is a worker', () => {
 
   it('refuses an unknown option or strategy', () => {
     const membership = new FakeMembership(node('a'));
-    assert.throws(() => new WorkerRegistry(membership, 'random', { includeSelf: true } as object), /Unknown option `includeSelf`/);
-    assert.throws(() => new WorkerRegistry(membership, 'fastest' as 'random'), /Expected strategy to be .*, got "fastest"/);
-    assert.throws(() => new WorkerRegistry(membership).selectWorker({}, { without: ['a'] } as object), /Unknown option `without`/);
+    assert.throws(
+      () => new WorkerRegistry(membership, 'random', { includeSelf: true } as object),
+      /Unknown option `includeSelf`/,
+    );
+    assert.throws(
+      () => new WorkerRegistry(membership, 'fastest' as 'random'),
+      /Expected strategy to be .*, got "fastest"/,
+    );
+    assert.throws(
+      () => new WorkerRegistry(membership).selectWorker({}, { without: ['a'] } as object),
+      /Unknown option `without`/,
+    );
   });
 
   it('lists workers by tags', () => {
@@ -185,7 +194,12 @@ describe('worker registry: changes', () => {
 
   it('finds out from the snapshot what happened while events were dropped', () => {
     const { membership, events, ids } = setUp([node('a'), node('b'), node('c'), node('d')]);
-    membership.drop(node('a'), node('b', { state: 'failed' }), node('c', { tags: { role: 'worker', zone: 'eu' } }), node('e'));
+    membership.drop(
+      node('a'),
+      node('b', { state: 'failed' }),
+      node('c', { tags: { role: 'worker', zone: 'eu' } }),
+      node('e'),
+    );
     assert.deepEqual(events, ['workerLeft d forgotten', 'workerFailed b', 'workerUpdated c', 'workerJoined e']);
     assert.deepEqual(ids(), ['a', 'c', 'e']);
   });
@@ -216,15 +230,22 @@ describe('worker registry: changes', () => {
 describe("worker registry: with an application's own source", () => {
   for (const strategy of [undefined, 'leastConnections', 'powerOfTwoChoices', 'roundRobin', 'random'] as const)
     it(`${strategy ?? 'the default strategy'} spreads calls over all workers`, () => {
-      const registry = new WorkerRegistry({ nodes: () => [node('a'), node('b'), node('c')], subscribe: () => () => undefined }, strategy);
+      const registry = new WorkerRegistry(
+        { nodes: () => [node('a'), node('b'), node('c')], subscribe: () => () => undefined },
+        strategy,
+      );
       const chosen = new Set(Array.from({ length: 300 }, () => registry.selectWorker().nodeId));
       assert.deepEqual([...chosen].sort(), ['a', 'b', 'c']);
     });
 
   it('a worker that is reported to fail is avoided', () => {
-    const registry = new WorkerRegistry({ nodes: () => [node('a'), node('b'), node('c')], subscribe: () => () => undefined }, 'roundRobin');
+    const registry = new WorkerRegistry(
+      { nodes: () => [node('a'), node('b'), node('c')], subscribe: () => () => undefined },
+      'roundRobin',
+    );
     for (let round = 0; round < 20; round++)
-      for (const worker of registry.workers()) worker.report(worker.nodeId === 'a' ? new RpcError('UNAVAILABLE', 'down') : undefined);
+      for (const worker of registry.workers())
+        worker.report(worker.nodeId === 'a' ? new RpcError('UNAVAILABLE', 'down') : undefined);
     assert.ok(Array.from({ length: 6 }, () => registry.selectWorker().nodeId).every((nodeId) => nodeId !== 'a'));
   });
 });

@@ -9,7 +9,9 @@ describe('a cluster that has as many members as it may have', () => {
     const seed = full();
     const ask = (nodeId: string, epoch: number): unknown => {
       const request = { clusterName: 'default', minVersion: 1, maxVersion: 1, self: recordOf(nodeId, { epoch }) };
-      const answer = seed.take(seed.swim.handleJoinRequest(request, 1, seed.now)).find((effect) => effect.kind === 'replyJoin');
+      const answer = seed
+        .take(seed.swim.handleJoinRequest(request, 1, seed.now))
+        .find((effect) => effect.kind === 'replyJoin');
       return answer?.kind === 'replyJoin' && (answer.reply.kind === 'refused' ? answer.reply.reason : 'accepted');
     };
     assert.equal(ask('d', EPOCH), 'full');
@@ -24,7 +26,10 @@ describe('a cluster that has as many members as it may have', () => {
     engine.effects.length = 0;
     engine.receive('a', aliveOf('d'));
     engine.receive('d', aliveOf('d'));
-    engine.take(engine.swim.handleSyncReply({ sender: recordOf('a'), records: [recordOf('e')], wanted: [], hasMore: true }, 1).effects);
+    engine.take(
+      engine.swim.handleSyncReply({ sender: recordOf('a'), records: [recordOf('e')], wanted: [], hasMore: true }, 1)
+        .effects,
+    );
     assert.equal(engine.swim.nodes().length, 4);
     assert.equal(engine.swim.stats().counters.dropped.membersFull, 3);
     assert.ok(!engine.effects.some((effect) => effect.kind === 'requestSync'));

@@ -5,7 +5,14 @@ import { PartitionDetector } from '../../../../src/cluster/failure-detector/part
 import { PhiDetector } from '../../../../src/cluster/failure-detector/phi.ts';
 import type { MembershipEvent, SwimEffect, SwimTimer, TimerKind } from '../../../../src/cluster/swim/effects.ts';
 import type { MemberRecord } from '../../../../src/cluster/swim/exchange.ts';
-import { type AlivePart, type Datagram, type Part, readDatagram, writeHeader, writePart } from '../../../../src/cluster/swim/messages.ts';
+import {
+  type AlivePart,
+  type Datagram,
+  type Part,
+  readDatagram,
+  writeHeader,
+  writePart,
+} from '../../../../src/cluster/swim/messages.ts';
 import type { NodeState } from '../../../../src/cluster/swim/node-info.ts';
 import { resolveSwimSettings, type SwimSettingsOptions } from '../../../../src/cluster/swim/settings.ts';
 import { Swim, type SwimOptions } from '../../../../src/cluster/swim/swim.ts';
@@ -53,12 +60,19 @@ export class EngineUnderTest {
     return this.receiveFrom({ nodeId: from, epoch: EPOCH, load: 0 }, ...parts);
   }
 
-  receiveFrom(header: { nodeId: string; epoch: number; load: number }, ...parts: readonly Part[]): readonly SwimEffect[] {
+  receiveFrom(
+    header: { nodeId: string; epoch: number; load: number },
+    ...parts: readonly Part[]
+  ): readonly SwimEffect[] {
     return this.receiveAt(addressesOf(header.nodeId).gossipAddress, header, ...parts);
   }
 
   /** A datagram arrives from an address that need not be the sender's. */
-  receiveAt(from: string, header: { nodeId: string; epoch: number; load: number }, ...parts: readonly Part[]): readonly SwimEffect[] {
+  receiveAt(
+    from: string,
+    header: { nodeId: string; epoch: number; load: number },
+    ...parts: readonly Part[]
+  ): readonly SwimEffect[] {
     const writer = new ByteWriter();
     writeHeader(writer, header);
     for (const part of parts) writePart(writer, part);
@@ -96,7 +110,9 @@ export class EngineUnderTest {
 
   /** The kinds of the events about one node, oldest first. */
   told(nodeId: string): string[] {
-    return eventsIn(this.effects).flatMap((event) => ('node' in event && event.node.nodeId === nodeId ? [event.kind] : []));
+    return eventsIn(this.effects).flatMap((event) =>
+      'node' in event && event.node.nodeId === nodeId ? [event.kind] : [],
+    );
   }
 }
 
@@ -110,7 +126,10 @@ export function addressesOf(nodeId: string): { address: string; gossipAddress: s
   return { address: `${nodeId}:1`, gossipAddress: `${nodeId}:2` };
 }
 
-export function aliveOf(nodeId: string, version: { epoch?: number; incarnation?: number; tags?: Record<string, string> } = {}): AlivePart {
+export function aliveOf(
+  nodeId: string,
+  version: { epoch?: number; incarnation?: number; tags?: Record<string, string> } = {},
+): AlivePart {
   return { kind: 'alive', nodeId, epoch: EPOCH, incarnation: 0, tags: {}, ...addressesOf(nodeId), ...version };
 }
 

@@ -89,7 +89,9 @@ for (const { name, codec, values } of [
   { name: 'a sync reply', codec: syncReplyCodec as Codec<unknown>, values: syncReplies },
 ]) {
   test(`${name} is read back as it was written`, () => {
-    fc.assert(fc.property(values, (value) => assert.deepEqual(codec.decode(new ByteReader(encode(codec, value))), value)));
+    fc.assert(
+      fc.property(values, (value) => assert.deepEqual(codec.decode(new ByteReader(encode(codec, value))), value)),
+    );
   });
 
   test(`${name} made of junk is malformed, and nothing else`, () => {

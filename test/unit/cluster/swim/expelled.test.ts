@@ -23,7 +23,11 @@ describe('a node that was expelled', () => {
 
   test('gets no answer, and nothing it says is used', () => {
     const engine = expelled();
-    const effects = engine.receive('b', { kind: 'ping', sequence: 1, targetId: 'me', targetEpoch: EPOCH }, aliveOf('c'));
+    const effects = engine.receive(
+      'b',
+      { kind: 'ping', sequence: 1, targetId: 'me', targetEpoch: EPOCH },
+      aliveOf('c'),
+    );
     assert.deepEqual(sentIn(effects), []);
     assert.equal(engine.stateOf('c'), undefined);
     assert.equal(engine.swim.stats().counters.dropped.expelled, 1);
@@ -33,7 +37,12 @@ describe('a node that was expelled', () => {
     const engine = expelled();
     engine.receive('a', aliveOf('b', { incarnation: 9 }), aliveOf('b', { epoch: EPOCH + 9 }));
     engine.receive('a', { kind: 'suspect', nodeId: 'b', epoch: EPOCH, incarnation: 20, from: 'a' });
-    const reply = { sender: recordOf('a'), records: [recordOf('b', { epoch: EPOCH + 10 })], wanted: [], hasMore: false };
+    const reply = {
+      sender: recordOf('a'),
+      records: [recordOf('b', { epoch: EPOCH + 10 })],
+      wanted: [],
+      hasMore: false,
+    };
     engine.take(engine.swim.handleSyncReply(reply, 0).effects);
     assert.equal(engine.stateOf('b'), 'left');
     assert.deepEqual(engine.told('b'), ['nodeJoined', 'nodeLeft']);

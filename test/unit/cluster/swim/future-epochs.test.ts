@@ -15,7 +15,14 @@ describe('a name', () => {
     engine.receive('b', { ...aliveOf('a', highest), address: 'elsewhere:1' });
     engine.receiveFrom({ nodeId: 'a', epoch: MAX_EPOCH, load: 0 }, aliveOf('a', highest));
     engine.swim.handleSyncRequest(
-      { clusterName: 'default', sender: recordOf('b'), page: 0, pages: 1, digest: undefined, records: [recordOf('a', highest)] },
+      {
+        clusterName: 'default',
+        sender: recordOf('b'),
+        page: 0,
+        pages: 1,
+        digest: undefined,
+        records: [recordOf('a', highest)],
+      },
       engine.now,
     );
     const { epoch, state, address } = engine.swim.node('a') ?? {};
@@ -62,7 +69,11 @@ describe('a name', () => {
 
   it('whose node hears that it has moved is claimed back at once, at the old address', () => {
     const observer = new EngineUnderTest().meet('a', 'b');
-    const effects = observer.receive('b', { ...aliveOf('a', { epoch: EPOCH + 5 }), address: 'thief:1', gossipAddress: 'thief:2' });
+    const effects = observer.receive('b', {
+      ...aliveOf('a', { epoch: EPOCH + 5 }),
+      address: 'thief:1',
+      gossipAddress: 'thief:2',
+    });
     assert.equal(partsIn(effects, 'youAre', 'a')[0]?.epoch, EPOCH + 5);
   });
 });
@@ -73,7 +84,10 @@ describe('a node whose clock is wrong', () => {
     const late = new EngineUnderTest({ epoch: EPOCH + 1_000 * DAY_MS });
     join(late, seed);
     assertAbove(EPOCH, late.swim.node('me')?.epoch);
-    seed.receiveFrom({ nodeId: 'me', epoch: late.swim.node('me')?.epoch ?? 0, load: 0 }, aliveOf('me', late.swim.node('me')));
+    seed.receiveFrom(
+      { nodeId: 'me', epoch: late.swim.node('me')?.epoch ?? 0, load: 0 },
+      aliveOf('me', late.swim.node('me')),
+    );
     assert.equal(seed.stateOf('me'), 'alive');
   });
 
@@ -124,7 +138,9 @@ describe('what a node believes to be the time', () => {
 
 function join(newcomer: EngineUnderTest, seed: EngineUnderTest): void {
   const request = newcomer.swim.createJoinRequest();
-  const answer = seed.take(seed.swim.handleJoinRequest(request, 1, seed.now)).find((effect) => effect.kind === 'replyJoin');
+  const answer = seed
+    .take(seed.swim.handleJoinRequest(request, 1, seed.now))
+    .find((effect) => effect.kind === 'replyJoin');
   assert.ok(answer?.kind === 'replyJoin');
   newcomer.take(newcomer.swim.handleJoinReply(answer.reply, request, newcomer.now));
 }

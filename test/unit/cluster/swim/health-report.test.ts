@@ -31,7 +31,8 @@ describe('the health of this node', () => {
     accuse(engine);
     engine.effects.length = 0;
     engine.pass(900, 'probe');
-    for (const { sequence } of partsIn(engine.effects, 'ping', 'a').slice(0, 1)) engine.receive('a', { kind: 'ack', sequence });
+    for (const { sequence } of partsIn(engine.effects, 'ping', 'a').slice(0, 1))
+      engine.receive('a', { kind: 'ack', sequence });
     assert.equal(engine.swim.stats().healthScore, 1);
     engine.pass(5000, 'localHealth');
     assert.deepEqual(told(engine), []);
@@ -50,7 +51,9 @@ describe('the health of this node', () => {
 });
 
 function told(engine: EngineUnderTest): { score: number; max: number }[] {
-  return eventsIn(engine.effects).flatMap((event) => (event.kind === 'localHealth' ? [{ score: event.score, max: event.max }] : []));
+  return eventsIn(engine.effects).flatMap((event) =>
+    event.kind === 'localHealth' ? [{ score: event.score, max: event.max }] : [],
+  );
 }
 
 /** Another node suspects this one, which has to refute it. */

@@ -35,7 +35,10 @@ describe('a ping', () => {
       effects.filter((effect) => effect.kind === 'requestSync').map((effect) => effect.reason),
       ['unknownSender'],
     );
-    assert.equal(engine.receive('stranger', ping('me', EPOCH)).filter((effect) => effect.kind === 'requestSync').length, 0);
+    assert.equal(
+      engine.receive('stranger', ping('me', EPOCH)).filter((effect) => effect.kind === 'requestSync').length,
+      0,
+    );
     assert.equal(engine.swim.node('stranger'), undefined);
   });
 
@@ -105,7 +108,9 @@ test('a member from which nothing was heard is pinged with an announcement, so t
   engine.receive('a', aliveOf('far'));
   engine.pass(3000, 'probe', 'heartbeat');
   assert.equal(partsIn(engine.effects, 'ping', 'far').length > 0, true);
-  for (const datagram of sentIn(engine.effects).filter(({ to, parts }) => to === 'far:2' && parts[0]?.kind === 'ping')) {
+  for (const datagram of sentIn(engine.effects).filter(
+    ({ to, parts }) => to === 'far:2' && parts[0]?.kind === 'ping',
+  )) {
     assert.ok(datagram.parts.some((part) => part.kind === 'alive' && part.nodeId === 'me'));
   }
   engine.receive('far');
@@ -178,7 +183,8 @@ describe('this node, hearing about itself', () => {
 
   test('ignores what was refuted before, and what is about an earlier life', () => {
     const engine = new EngineUnderTest().meet('a');
-    for (let i = 0; i < 3; i++) engine.receive('a', { kind: 'suspect', nodeId: 'me', epoch: EPOCH, incarnation: 0, from: 'b' });
+    for (let i = 0; i < 3; i++)
+      engine.receive('a', { kind: 'suspect', nodeId: 'me', epoch: EPOCH, incarnation: 0, from: 'b' });
     engine.receive('a', { kind: 'failed', nodeId: 'me', epoch: EPOCH - 1, incarnation: 99, from: 'b' });
     assert.equal(engine.swim.node('me')?.incarnation, 1);
     assert.equal(engine.swim.stats().counters.refutations, 1);
@@ -229,7 +235,15 @@ test('one datagram is never answered with more than one to the sender and three 
 
 test('one datagram that says many times how this node is seen is refuted once', () => {
   const engine = new EngineUnderTest().meet('a');
-  const claim = { kind: 'youAre', nodeId: 'me', state: 'suspect', epoch: EPOCH, incarnation: 0, address: '', gossipAddress: '' } as const;
+  const claim = {
+    kind: 'youAre',
+    nodeId: 'me',
+    state: 'suspect',
+    epoch: EPOCH,
+    incarnation: 0,
+    address: '',
+    gossipAddress: '',
+  } as const;
   const effects = engine.receive('a', ...Array.from({ length: 60 }, () => claim));
   assert.equal(sentIn(effects).length, 1);
   assert.equal(reasonsIn(effects).filter((reason) => reason === 'secondYouAre').length, 59);
@@ -237,7 +251,14 @@ test('one datagram that says many times how this node is seen is refuted once', 
 
 test('what was meant for another node and is replayed here changes nothing', () => {
   const engine = new EngineUnderTest().meet('a', 'b');
-  const claim = { kind: 'youAre', nodeId: 'b', state: 'suspect', epoch: EPOCH + 1, incarnation: 0, ...addressesOf('b') } as const;
+  const claim = {
+    kind: 'youAre',
+    nodeId: 'b',
+    state: 'suspect',
+    epoch: EPOCH + 1,
+    incarnation: 0,
+    ...addressesOf('b'),
+  } as const;
   const effects = engine.receive('a', claim, { kind: 'rival', nodeId: 'b', address: 'elsewhere:1' });
   assert.deepEqual([sentIn(effects), reasonsIn(effects)], [[], ['wrongTarget', 'wrongTarget']]);
 });
@@ -315,7 +336,10 @@ test('a timer that was replaced or is handed in twice does nothing', () => {
   assert.deepEqual(engine.swim.handleTimer(scheduled.timer, 1000), []);
 });
 
-function ping(targetId: string, targetEpoch: number): { kind: 'ping'; sequence: number; targetId: string; targetEpoch: number } {
+function ping(
+  targetId: string,
+  targetEpoch: number,
+): { kind: 'ping'; sequence: number; targetId: string; targetEpoch: number } {
   return { kind: 'ping', sequence: 5, targetId, targetEpoch };
 }
 

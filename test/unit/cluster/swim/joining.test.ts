@@ -5,7 +5,16 @@ import type { JoinReply, JoinRequest, MemberRecord } from '../../../../src/clust
 import { DIRECT_GREETINGS } from '../../../../src/cluster/swim/join.ts';
 import type { NodeInfo } from '../../../../src/cluster/swim/node-info.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
-import { addressesOf, aliveOf, assertAbove, EngineUnderTest, EPOCH, partsIn, recordOf, sentIn } from './engine-under-test.ts';
+import {
+  addressesOf,
+  aliveOf,
+  assertAbove,
+  EngineUnderTest,
+  EPOCH,
+  partsIn,
+  recordOf,
+  sentIn,
+} from './engine-under-test.ts';
 
 describe('a seed', () => {
   test('accepts a newcomer, knows it from then on and tells it who is there', () => {
@@ -26,7 +35,11 @@ describe('a seed', () => {
     { what: 'of another cluster', request: { clusterName: 'other' }, reason: 'clusterName' },
     { what: 'of a newer protocol', request: { minVersion: 2, maxVersion: 3 }, reason: 'protocolVersion' },
     { what: 'that is itself', request: { self: recordOf('me') }, reason: 'self' },
-    { what: 'with its own name', request: { self: recordOf('me', { address: 'elsewhere:1' }) }, reason: 'nameConflict' },
+    {
+      what: 'with its own name',
+      request: { self: recordOf('me', { address: 'elsewhere:1' }) },
+      reason: 'nameConflict',
+    },
   ] as const) {
     test(`refuses a newcomer ${what}`, () => {
       const seed = new EngineUnderTest();
@@ -82,7 +95,11 @@ describe('a name that is held by a node at another address', () => {
     const effects = seed.swim.handleReliablePingResult(sequence, { kind: 'answered', ...recordOf('a') }, seed.now);
     const [reply] = repliesIn(effects);
     assert.equal(reply?.kind === 'refused' && reply.reason, 'nameConflict');
-    assert.ok(effects.some((effect) => effect.kind === 'nameConflict' && !effect.isLocal && effect.otherAddress === 'elsewhere:1'));
+    assert.ok(
+      effects.some(
+        (effect) => effect.kind === 'nameConflict' && !effect.isLocal && effect.otherAddress === 'elsewhere:1',
+      ),
+    );
     assert.equal(seed.swim.node('a')?.address, 'a:1');
   });
 
@@ -91,7 +108,11 @@ describe('a name that is held by a node at another address', () => {
     const reliable = ask(seed, request).find((effect) => effect.kind === 'sendReliablePing');
     assert.ok(reliable?.kind === 'sendReliablePing' && reliable.address === 'a:1');
     const effects = seed.take(
-      seed.swim.handleReliablePingResult(reliable.token, { kind: 'answered', nodeId: 'a', epoch: EPOCH, incarnation: 0 }, 1),
+      seed.swim.handleReliablePingResult(
+        reliable.token,
+        { kind: 'answered', nodeId: 'a', epoch: EPOCH, incarnation: 0 },
+        1,
+      ),
     );
     assert.equal(repliesIn(effects)[0]?.kind, 'refused');
   });
@@ -116,7 +137,13 @@ describe('a name that is held by a node at another address', () => {
   test('goes to the newcomer if there is no answer within the probe timeout', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const reliable = ask(seed, request).find((effect) => effect.kind === 'sendReliablePing');
-    seed.take(seed.swim.handleReliablePingResult(reliable?.kind === 'sendReliablePing' ? reliable.token : 0, { kind: 'failed' }, 1));
+    seed.take(
+      seed.swim.handleReliablePingResult(
+        reliable?.kind === 'sendReliablePing' ? reliable.token : 0,
+        { kind: 'failed' },
+        1,
+      ),
+    );
     seed.pass(500, 'nameCheck');
     accepted(seed.effects);
     assert.equal(seed.swim.node('a')?.address, 'elsewhere:1');
@@ -220,7 +247,9 @@ describe('a newcomer', () => {
 
   test('asks for the rest when not all members fitted', () => {
     const effects = answer(new EngineUnderTest(), replyOf({ hasMore: true }));
-    assert.ok(effects.some((effect) => effect.kind === 'requestSync' && effect.nodeId === 'seed' && effect.reason === 'joined'));
+    assert.ok(
+      effects.some((effect) => effect.kind === 'requestSync' && effect.nodeId === 'seed' && effect.reason === 'joined'),
+    );
   });
 
   test('changes nothing when it is refused', () => {
@@ -276,7 +305,8 @@ describe('in a large cluster', () => {
   test('a newcomer exchanges views while it goes on learning of others, and then no more', () => {
     const engine = new EngineUnderTest();
     answer(engine, replyOf({ members: crowd }));
-    const syncs = (): number => engine.effects.filter((effect) => effect.kind === 'requestSync' && effect.reason === 'joined').length;
+    const syncs = (): number =>
+      engine.effects.filter((effect) => effect.kind === 'requestSync' && effect.reason === 'joined').length;
     engine.receive('member-1', aliveOf('late-1'));
     engine.pass(1000, 'greeting');
     assert.equal(syncs(), 1);
@@ -291,14 +321,17 @@ describe('in a large cluster', () => {
   test('a newcomer does not pass on what it learns from an exchange', () => {
     const engine = new EngineUnderTest();
     answer(engine, replyOf());
-    engine.take(engine.swim.handleSyncReply({ sender: recordOf('seed'), records: crowd, wanted: [], hasMore: false }, 0).effects);
+    engine.take(
+      engine.swim.handleSyncReply({ sender: recordOf('seed'), records: crowd, wanted: [], hasMore: false }, 0).effects,
+    );
     assert.equal(engine.swim.nodes().length, 302);
     assert.ok(engine.swim.stats().newsWaiting <= 1);
   });
 
   function crowded(count: number): EngineUnderTest {
     const engine = new EngineUnderTest().meet('a');
-    for (let i = 0; i < count; i += 10) engine.receive('a', ...crowd.slice(i, i + 10).map((record) => aliveOf(record.nodeId)));
+    for (let i = 0; i < count; i += 10)
+      engine.receive('a', ...crowd.slice(i, i + 10).map((record) => aliveOf(record.nodeId)));
     return engine;
   }
 });
@@ -325,7 +358,11 @@ function ask(seed: EngineUnderTest, request: JoinRequest): readonly SwimEffect[]
 }
 
 /** Passes a seed's answer to the engine: by default to its present request. */
-function answer(engine: EngineUnderTest, reply: JoinReply, request = engine.swim.createJoinRequest()): readonly SwimEffect[] {
+function answer(
+  engine: EngineUnderTest,
+  reply: JoinReply,
+  request = engine.swim.createJoinRequest(),
+): readonly SwimEffect[] {
   return engine.take(engine.swim.handleJoinReply(reply, request, engine.now));
 }
 

@@ -3,7 +3,12 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { ByteReader, MalformedBytesError } from '../../../../src/base/util/byte-reader.ts';
 import { ByteWriter } from '../../../../src/base/util/byte-writer.ts';
-import { type TagsReply, type TagsRequest, tagsReplyCodec, tagsRequestCodec } from '../../../../src/cluster/swim/exchange.ts';
+import {
+  type TagsReply,
+  type TagsRequest,
+  tagsReplyCodec,
+  tagsRequestCodec,
+} from '../../../../src/cluster/swim/exchange.ts';
 import {
   decodeTags,
   encodeTags,
@@ -41,7 +46,8 @@ test('tags as large as they may be travel, and one byte more is refused', () => 
   assert.deepEqual(decodeTags(encodeTags(longest)), longest);
   assert.throws(() => expectTags({ a: 'x'.repeat(MAX_TAG_BYTES - 3) }), {
     code: 'INVALID_ARGUMENT',
-    message: 'Expected tags to be at most 16384 bytes in all, because every node of the cluster keeps them, got "16385 bytes"',
+    message:
+      'Expected tags to be at most 16384 bytes in all, because every node of the cluster keeps them, got "16385 bytes"',
   });
 });
 
@@ -78,13 +84,18 @@ test('up to 512 bytes of tags stand in announcements, and more are referred to',
 
 test('an announcement refers to large tags, and what newer versions add to it is skipped', () => {
   fc.assert(
-    fc.property(references, fc.integer({ min: 2, max: 255 }), fc.uint8Array({ maxLength: 40 }), (tagsReference, type, body) => {
-      const writer = new ByteWriter();
-      writeAnnouncedTags(writer, { tags: {}, tagsReference });
-      writer.writeUint8(type);
-      writer.writeBytes(body);
-      assert.deepEqual(readAnnouncedTags(new ByteReader(writer.take())), { tags: {}, tagsReference });
-    }),
+    fc.property(
+      references,
+      fc.integer({ min: 2, max: 255 }),
+      fc.uint8Array({ maxLength: 40 }),
+      (tagsReference, type, body) => {
+        const writer = new ByteWriter();
+        writeAnnouncedTags(writer, { tags: {}, tagsReference });
+        writer.writeUint8(type);
+        writer.writeBytes(body);
+        assert.deepEqual(readAnnouncedTags(new ByteReader(writer.take())), { tags: {}, tagsReference });
+      },
+    ),
   );
 });
 

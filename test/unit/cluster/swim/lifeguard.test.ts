@@ -6,7 +6,10 @@ import { EngineUnderTest, EPOCH, partsIn, sentIn } from './engine-under-test.ts'
 
 /** What each part of Lifeguard changes, in numbers: once with it and once without. */
 const EFFECTS: Readonly<
-  Record<LifeguardPart, { readonly what: string; readonly on: unknown; readonly off: unknown; measure(made: MakeEngine): unknown }>
+  Record<
+    LifeguardPart,
+    { readonly what: string; readonly on: unknown; readonly off: unknown; measure(made: MakeEngine): unknown }
+  >
 > = {
   healthScore: {
     what: 'the score after a suspicion that had to be refuted',

@@ -39,7 +39,9 @@ describe('loads that are followed', () => {
     engine.take(engine.swim.followLoads(['a'], engine.now));
     engine.effects.length = 0;
     for (const nodeId of ['a', 'b']) for (const load of [3, 3]) engine.receiveFrom({ nodeId, epoch: EPOCH, load });
-    const reports = engine.effects.flatMap((effect) => (effect.kind === 'loadChanged' ? [`${effect.nodeId} ${effect.load}`] : []));
+    const reports = engine.effects.flatMap((effect) =>
+      effect.kind === 'loadChanged' ? [`${effect.nodeId} ${effect.load}`] : [],
+    );
     assert.deepEqual(reports, ['a 3', 'a 3', 'b 3']);
   });
 

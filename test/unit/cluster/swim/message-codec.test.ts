@@ -18,7 +18,13 @@ const HEADER: DatagramHeader = { nodeId: 'sender', epoch: 1_700_000_000_000, loa
 const version = { nodeId: nodeIds, epoch: epochs, incarnation: uint32s };
 const parts: fc.Arbitrary<Part> = fc.oneof(
   plain({ kind: fc.constantFrom('ack' as const, 'nack' as const), sequence: uint32s }),
-  plain({ kind: fc.constant('alive' as const), ...version, address: addresses, gossipAddress: addresses, tags: tagSets }),
+  plain({
+    kind: fc.constant('alive' as const),
+    ...version,
+    address: addresses,
+    gossipAddress: addresses,
+    tags: tagSets,
+  }),
   plain({ kind: fc.constantFrom('suspect' as const, 'failed' as const), ...version, from: nodeIds }),
   plain({ kind: fc.constant('left' as const), ...version }),
   plain({ kind: fc.constant('rival' as const), nodeId: nodeIds, address: addresses }),
@@ -32,7 +38,13 @@ const claims: fc.Arbitrary<Part> = plain({
 });
 const pings: fc.Arbitrary<Part> = fc.oneof(
   plain({ kind: fc.constant('ping' as const), sequence: uint32s, targetId: nodeIds, targetEpoch: epochs }),
-  plain({ kind: fc.constant('pingRequest' as const), sequence: uint32s, targetId: nodeIds, targetEpoch: epochs, timeoutMs: fc.nat() }),
+  plain({
+    kind: fc.constant('pingRequest' as const),
+    sequence: uint32s,
+    targetId: nodeIds,
+    targetEpoch: epochs,
+    timeoutMs: fc.nat(),
+  }),
 );
 
 test('what is written is read back', () => {
@@ -61,7 +73,8 @@ test('no bytes behind a good header make it throw, and nothing impossible comes 
   fc.assert(
     fc.property(junk, (bytes) => {
       const read = readGood(Buffer.concat([datagram(HEADER, []), bytes]));
-      for (const part of read.parts) if ('nodeId' in part) assert.ok(part.nodeId.length > 0 && Buffer.byteLength(part.nodeId) <= 128);
+      for (const part of read.parts)
+        if ('nodeId' in part) assert.ok(part.nodeId.length > 0 && Buffer.byteLength(part.nodeId) <= 128);
     }),
     { numRuns: 2000 },
   );
@@ -72,7 +85,8 @@ test('a datagram with flipped bits never makes it throw', () => {
   fc.assert(
     fc.property(fc.array(parts, { minLength: 1, maxLength: 5 }), bits, (all, flips) => {
       const bytes = datagram(HEADER, all);
-      for (const [place, bit] of flips) bytes[place % bytes.length] = (bytes[place % bytes.length] as number) ^ (1 << bit);
+      for (const [place, bit] of flips)
+        bytes[place % bytes.length] = (bytes[place % bytes.length] as number) ^ (1 << bit);
       readDatagram(bytes);
     }),
     { numRuns: 1000 },
@@ -116,19 +130,31 @@ describe('a datagram', () => {
 
   test('may have parts of a newer version: they are skipped by their length', () => {
     const unknown = Buffer.from([200, 3, 0, 1, 2, 3]);
-    const bytes = Buffer.concat([datagram(HEADER, [ack]), unknown, datagram(HEADER, [ack]).subarray(datagram(HEADER, []).length)]);
+    const bytes = Buffer.concat([
+      datagram(HEADER, [ack]),
+      unknown,
+      datagram(HEADER, [ack]).subarray(datagram(HEADER, []).length),
+    ]);
     assert.deepEqual(readGood(bytes), { header: HEADER, parts: [ack, ack], dropped: ['unknownPart'] });
   });
 
   test('with a broken part keeps the others', () => {
     const broken = Buffer.from([1, 2, 0, 9, 9]);
-    const bytes = Buffer.concat([datagram(HEADER, [ack]), broken, datagram(HEADER, [ack]).subarray(datagram(HEADER, []).length)]);
+    const bytes = Buffer.concat([
+      datagram(HEADER, [ack]),
+      broken,
+      datagram(HEADER, [ack]).subarray(datagram(HEADER, []).length),
+    ]);
     assert.deepEqual(readGood(bytes), { header: HEADER, parts: [ack, ack], dropped: ['malformedPart'] });
   });
 
   test('that was cut off keeps what is complete', () => {
     const bytes = datagram(HEADER, [ack, ping]);
-    assert.deepEqual(readGood(bytes.subarray(0, bytes.length - 2)), { header: HEADER, parts: [ack], dropped: ['malformedPart'] });
+    assert.deepEqual(readGood(bytes.subarray(0, bytes.length - 2)), {
+      header: HEADER,
+      parts: [ack],
+      dropped: ['malformedPart'],
+    });
   });
 
   test('whose part was extended by a newer version is read without the extension', () => {
@@ -158,7 +184,15 @@ describe('a datagram', () => {
 
   test('with a key named like a property of all objects keeps it as a tag', () => {
     const tags = JSON.parse('{"__proto__":"x","constructor":"y"}') as Record<string, string>;
-    const alive: Part = { kind: 'alive', nodeId: 'n', epoch: 1, incarnation: 0, address: 'h:1', gossipAddress: 'h:2', tags };
+    const alive: Part = {
+      kind: 'alive',
+      nodeId: 'n',
+      epoch: 1,
+      incarnation: 0,
+      address: 'h:1',
+      gossipAddress: 'h:2',
+      tags,
+    };
     assert.deepEqual(readGood(datagram(HEADER, [alive])).parts, [alive]);
   });
 });

@@ -3,13 +3,23 @@ import { describe, test } from 'node:test';
 import { EngineUnderTest, EPOCH, eventsIn, partsIn, recordOf } from './engine-under-test.ts';
 
 const newcomer = recordOf('a', { epoch: EPOCH + 7, address: 'elsewhere:1', gossipAddress: 'elsewhere:2' });
-const conflict = { kind: 'nameConflict', nodeId: 'a', ownerAddress: 'a:1', rivalAddress: 'elsewhere:1', hasStopped: false } as const;
+const conflict = {
+  kind: 'nameConflict',
+  nodeId: 'a',
+  ownerAddress: 'a:1',
+  rivalAddress: 'elsewhere:1',
+  hasStopped: false,
+} as const;
 
 describe('two live processes with one name', () => {
   test('are reported by the seed, which tells the owner too', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const [ping] = partsIn(ask(seed), 'ping', 'a');
-    const effects = seed.swim.handleReliablePingResult(ping?.sequence ?? 0, { kind: 'answered', ...recordOf('a') }, seed.now);
+    const effects = seed.swim.handleReliablePingResult(
+      ping?.sequence ?? 0,
+      { kind: 'answered', ...recordOf('a') },
+      seed.now,
+    );
     assert.deepEqual(conflictsIn(effects), [conflict]);
     assert.deepEqual(partsIn(effects, 'rival', 'a'), [{ kind: 'rival', nodeId: 'a', address: 'elsewhere:1' }]);
   });
@@ -17,7 +27,9 @@ describe('two live processes with one name', () => {
   test('are reported by the owner that hears of it, at most once a second', () => {
     const owner = new EngineUnderTest().meet('seed');
     const own = { ...conflict, nodeId: 'me', ownerAddress: 'me:1' };
-    assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', nodeId: 'me', address: 'elsewhere:1' })), [own]);
+    assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', nodeId: 'me', address: 'elsewhere:1' })), [
+      own,
+    ]);
     assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', nodeId: 'me', address: 'elsewhere:1' })), []);
     owner.pass(1000, 'gossip');
     assert.deepEqual(conflictsIn(owner.receive('seed', { kind: 'rival', nodeId: 'me', address: 'other:1' })), [
@@ -42,7 +54,11 @@ describe('two live processes with one name', () => {
 
   test('are reported by the one that gives up and by the one that it asked', () => {
     const older = new EngineUnderTest().meet('b');
-    const younger = new EngineUnderTest({ epoch: EPOCH + 7, address: 'elsewhere:1', gossipAddress: 'elsewhere:2' }).meet('b');
+    const younger = new EngineUnderTest({
+      epoch: EPOCH + 7,
+      address: 'elsewhere:1',
+      gossipAddress: 'elsewhere:2',
+    }).meet('b');
     const asked = older.receive('b', { kind: 'alive', ...newcomer, nodeId: 'me' });
     const question = partsIn(asked, 'ping').find((part) => part.targetEpoch === EPOCH + 7);
     assert.ok(question);
@@ -51,7 +67,11 @@ describe('two live processes with one name', () => {
     const own = { ...conflict, nodeId: 'me', ownerAddress: 'elsewhere:1', rivalAddress: 'me:1' };
     assert.deepEqual(conflictsIn(heard), [own]);
     // Anyone who has the gossip key could send this.
-    const forged = older.receiveAt('elsewhere:2', { ...header, epoch: EPOCH + 7 }, { kind: 'ack', sequence: question.sequence });
+    const forged = older.receiveAt(
+      'elsewhere:2',
+      { ...header, epoch: EPOCH + 7 },
+      { kind: 'ack', sequence: question.sequence },
+    );
     assert.deepEqual(conflictsIn(forged), []);
     const answer = { kind: 'answered', nodeId: 'me', epoch: EPOCH + 7, incarnation: 0 } as const;
     const end = older.swim.handleReliablePingResult(question.sequence, answer, older.now);
@@ -77,7 +97,11 @@ describe('two live processes with one name', () => {
     const again = ask(seed);
     assert.deepEqual(partsIn(again, 'ping'), []);
     assert.deepEqual(reliablePingsIn(again), []);
-    const effects = seed.swim.handleReliablePingResult(ping?.sequence ?? 0, { kind: 'answered', ...recordOf('a') }, seed.now);
+    const effects = seed.swim.handleReliablePingResult(
+      ping?.sequence ?? 0,
+      { kind: 'answered', ...recordOf('a') },
+      seed.now,
+    );
     const answers = effects
       .filter((effect) => effect.kind === 'replyJoin')
       .map((effect) => effect.kind === 'replyJoin' && effect.reply.kind);
@@ -99,13 +123,18 @@ describe('two live processes with one name', () => {
     const engine = new EngineUnderTest({ epoch: EPOCH + 7 }).meet('b');
     const header = { nodeId: 'me', epoch: EPOCH, load: 0 };
     const late = { kind: 'ping', sequence: 1, targetId: 'me', targetEpoch: EPOCH } as const;
-    assert.deepEqual(conflictsIn(engine.receiveAt('old:2', header, late, { kind: 'alive', ...recordOf('me', { address: 'old:1' }) })), []);
+    assert.deepEqual(
+      conflictsIn(engine.receiveAt('old:2', header, late, { kind: 'alive', ...recordOf('me', { address: 'old:1' }) })),
+      [],
+    );
     assert.deepEqual(conflictsIn(engine.receive('b', { kind: 'rival', nodeId: 'me', address: 'me:1' })), []);
   });
 });
 
 function ask(seed: EngineUnderTest): ReturnType<EngineUnderTest['take']> {
-  return seed.take(seed.swim.handleJoinRequest({ clusterName: 'default', minVersion: 1, maxVersion: 1, self: newcomer }, 7, seed.now));
+  return seed.take(
+    seed.swim.handleJoinRequest({ clusterName: 'default', minVersion: 1, maxVersion: 1, self: newcomer }, 7, seed.now),
+  );
 }
 
 function reliablePingsIn(effects: Parameters<typeof eventsIn>[0]): unknown[] {

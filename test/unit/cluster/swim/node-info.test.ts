@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import fc from 'fast-check';
-import { compareVersions, type NodeState, STATE_RANK, stateFromRank, supersedes } from '../../../../src/cluster/swim/node-info.ts';
+import {
+  compareVersions,
+  type NodeState,
+  STATE_RANK,
+  stateFromRank,
+  supersedes,
+} from '../../../../src/cluster/swim/node-info.ts';
 
 const STATES: readonly NodeState[] = ['alive', 'suspect', 'failed', 'left'];
 
@@ -50,6 +56,10 @@ test('states and their numbers go both ways', () => {
   assert.equal(stateFromRank(4), undefined);
 });
 
-function at(epoch: number, incarnation: number, state: NodeState): { epoch: number; incarnation: number; state: NodeState } {
+function at(
+  epoch: number,
+  incarnation: number,
+  state: NodeState,
+): { epoch: number; incarnation: number; state: NodeState } {
   return { epoch, incarnation, state };
 }

@@ -25,7 +25,9 @@ describe('a reported partition', () => {
       engine.effects.some((effect) => effect.kind === 'memberForgotten'),
       false,
     );
-    assert.ok(engine.effects.filter((effect) => effect.kind === 'requestSync' && effect.reason === 'reconnect').length > 20);
+    assert.ok(
+      engine.effects.filter((effect) => effect.kind === 'requestSync' && effect.reason === 'reconnect').length > 20,
+    );
   });
 
   test('is over when enough of those that failed say goodbye', () => {
@@ -126,15 +128,20 @@ test('a node that has stopped has no quorum', () => {
 });
 
 test('no profile forgets a failed node sooner than a partition would miss it', () => {
-  for (const profile of ['lan', 'wan', 'local'] as const) assert.ok(resolveSwimSettings({ profile }).failedRetentionMs >= 600_000, profile);
+  for (const profile of ['lan', 'wan', 'local'] as const)
+    assert.ok(resolveSwimSettings({ profile }).failedRetentionMs >= 600_000, profile);
 });
 
 /** This node and `a` have lost the others, and the grace time runs. */
 function doubtful(tuning: object, threshold = 0.5): EngineUnderTest {
-  const engine = new EngineUnderTest({ tuning, partition: new PartitionDetector('me', { threshold }) }).meet('a', ...LOST);
+  const engine = new EngineUnderTest({ tuning, partition: new PartitionDetector('me', { threshold }) }).meet(
+    'a',
+    ...LOST,
+  );
   engine.pass(70_000, 'gossip', 'housekeeping');
   for (const nodeId of LOST) {
-    for (const from of ['a', 'b', 'c']) engine.receive('a', { kind: 'suspect', nodeId, epoch: EPOCH, incarnation: 0, from });
+    for (const from of ['a', 'b', 'c'])
+      engine.receive('a', { kind: 'suspect', nodeId, epoch: EPOCH, incarnation: 0, from });
   }
   engine.pass(5000, 'suspicion', 'gossip', 'reconnect', 'housekeeping');
   for (const nodeId of LOST) assert.equal(engine.stateOf(nodeId), 'failed');

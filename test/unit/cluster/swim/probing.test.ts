@@ -18,12 +18,20 @@ describe('a probe', () => {
   test('that is not answered in time goes through three others and the reliable transport', () => {
     const { engine, ping, target } = probing('a', 'b', 'c', 'd', 'e');
     engine.pass(500, 'probeDirect');
-    const requests = sentIn(engine.effects).filter((datagram) => datagram.parts.some((part) => part.kind === 'pingRequest'));
+    const requests = sentIn(engine.effects).filter((datagram) =>
+      datagram.parts.some((part) => part.kind === 'pingRequest'),
+    );
     assert.equal(new Set(requests.map((datagram) => datagram.to)).size, 3);
     assert.ok(requests.every((datagram) => datagram.to !== addressesOf(target).gossipAddress));
     const reliable = engine.effects.filter((effect) => effect.kind === 'sendReliablePing');
     assert.deepEqual(reliable, [
-      { kind: 'sendReliablePing', token: ping.sequence, nodeId: target, address: addressesOf(target).address, timeoutMs: 500 },
+      {
+        kind: 'sendReliablePing',
+        token: ping.sequence,
+        nodeId: target,
+        address: addressesOf(target).address,
+        timeoutMs: 500,
+      },
     ]);
   });
 
@@ -54,7 +62,8 @@ describe('a probe', () => {
     },
     {
       by: 'a late direct answer',
-      answer: (engine: EngineUnderTest, ping: PingPart, target: string) => engine.receive(target, { kind: 'ack', sequence: ping.sequence }),
+      answer: (engine: EngineUnderTest, ping: PingPart, target: string) =>
+        engine.receive(target, { kind: 'ack', sequence: ping.sequence }),
     },
   ]) {
     test(`is saved by ${by}`, () => {
@@ -69,7 +78,9 @@ describe('a probe', () => {
   test('is not saved by a node that was not asked, by another life, or by a failure report', () => {
     const { engine, ping, target } = probing('a', 'b', 'c', 'd', 'e', 'f');
     engine.pass(700, 'probeDirect');
-    const bystander = ['a', 'b', 'c', 'd', 'e', 'f'].find((id) => id !== target && !relaysOf(engine).includes(id)) as string;
+    const bystander = ['a', 'b', 'c', 'd', 'e', 'f'].find(
+      (id) => id !== target && !relaysOf(engine).includes(id),
+    ) as string;
     engine.receive(bystander, { kind: 'ack', sequence: ping.sequence });
     engine.receiveFrom({ nodeId: target, epoch: EPOCH + 1, load: 0 }, { kind: 'ack', sequence: ping.sequence });
     engine.take(
@@ -82,7 +93,11 @@ describe('a probe', () => {
     engine.take(engine.swim.handleReliablePingResult(ping.sequence, { kind: 'failed' }, engine.now));
     engine.pass(300, 'probeVerdict');
     assert.equal(engine.stateOf(target), 'suspect');
-    assert.ok(engine.effects.some((effect) => effect.kind === 'requestSync' && effect.nodeId === target && effect.reason === 'newLife'));
+    assert.ok(
+      engine.effects.some(
+        (effect) => effect.kind === 'requestSync' && effect.nodeId === target && effect.reason === 'newLife',
+      ),
+    );
   });
 
   test('of a peer that was heard over the reliable transport a moment ago is not held against it', () => {
@@ -173,7 +188,9 @@ describe('a relay', () => {
     const engine = new EngineUnderTest().meet('a', 'b');
     const [ping] = partsIn(engine.receive('a', request), 'ping', 'b');
     assert.ok(ping !== undefined && ping.targetId === 'b');
-    assert.deepEqual(partsIn(engine.receive('b', { kind: 'ack', sequence: ping.sequence }), 'ack', 'a'), [{ kind: 'ack', sequence: 77 }]);
+    assert.deepEqual(partsIn(engine.receive('b', { kind: 'ack', sequence: ping.sequence }), 'ack', 'a'), [
+      { kind: 'ack', sequence: 77 },
+    ]);
   });
 
   test('says at 80 % of the time that there is no answer, and still passes a late one on', () => {
@@ -189,7 +206,9 @@ describe('a relay', () => {
   test('pings no unknown node', () => {
     const engine = new EngineUnderTest().meet('a');
     assert.deepEqual(reasonsIn(engine.receive('a', request)), ['unknownTarget']);
-    assert.deepEqual(reasonsIn(engine.meet('b').receive('a', { ...request, targetEpoch: EPOCH + 1 })), ['unknownTarget']);
+    assert.deepEqual(reasonsIn(engine.meet('b').receive('a', { ...request, targetEpoch: EPOCH + 1 })), [
+      'unknownTarget',
+    ]);
   });
 
   test('takes no more than 256 at once', () => {
@@ -240,7 +259,8 @@ function beat(engine: EngineUnderTest): void {
   engine.effects.length = 0;
   engine.pass(1000, 'heartbeat');
   for (const { parts } of sentIn(engine.effects)) {
-    for (const part of parts) if (part.kind === 'ping') engine.receive(part.targetId, { kind: 'ack', sequence: part.sequence });
+    for (const part of parts)
+      if (part.kind === 'ping') engine.receive(part.targetId, { kind: 'ack', sequence: part.sequence });
   }
 }
 

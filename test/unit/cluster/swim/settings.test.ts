@@ -42,7 +42,10 @@ test('an interval moves only the defaults that contradict it', () => {
 
 const REFUSED: readonly (readonly [options: object, message: string])[] = [
   [{ probeIntervalMs: -5 }, 'Expected probeIntervalMs to be a number of at least 10, got -5'],
-  [{ probeIntervalMs: Number.POSITIVE_INFINITY }, 'Expected probeIntervalMs to be a number of at least 10, got Infinity'],
+  [
+    { probeIntervalMs: Number.POSITIVE_INFINITY },
+    'Expected probeIntervalMs to be a number of at least 10, got Infinity',
+  ],
   [{ indirectProbes: 1.5 }, 'Expected indirectProbes to be an integer of at least 0, got 1.5'],
   [{ reliablePing: 'yes' }, 'Expected reliablePing to be true or false, got "yes"'],
   [{ profile: 'moon' }, 'Expected profile to be "lan", "wan" or "local", got "moon"'],
@@ -53,7 +56,10 @@ const REFUSED: readonly (readonly [options: object, message: string])[] = [
     { probeTimeoutMs: 1000 },
     'Expected probeTimeoutMs to be at most probeIntervalMs - probeTimeoutMinMs (900), so that relays have time to answer before the next probe: lower it or raise probeIntervalMs, got 1000',
   ],
-  [{ probeTimeoutMinMs: 600 }, 'Expected probeTimeoutMinMs to be at most probeTimeoutMs (500): lower it or raise probeTimeoutMs, got 600'],
+  [
+    { probeTimeoutMinMs: 600 },
+    'Expected probeTimeoutMinMs to be at most probeTimeoutMs (500): lower it or raise probeTimeoutMs, got 600',
+  ],
   [
     { gossipIntervalMs: 1500, probeIntervalMs: 1000 },
     'Expected gossipIntervalMs to be at most probeIntervalMs (1000), so that a suspect can refute before the next probe: lower it, got 1500',
@@ -115,12 +121,27 @@ for (const [options, message] of REFUSED) {
 }
 
 test('what turns a part off is not refused beside the others', () => {
-  resolveSwimSettings({ suspicionTimeoutMs: 0, syncIntervalMs: 0, reconnectIntervalMs: 0, seedRejoinIntervalMs: 0, leaveLingerMs: 0 });
-  resolveSwimSettings({ suspicionTimeoutMs: 5000, suspicionMaxMult: 1, indirectProbes: 0, maxTombstones: 0, localHealthMax: 1 });
+  resolveSwimSettings({
+    suspicionTimeoutMs: 0,
+    syncIntervalMs: 0,
+    reconnectIntervalMs: 0,
+    seedRejoinIntervalMs: 0,
+    leaveLingerMs: 0,
+  });
+  resolveSwimSettings({
+    suspicionTimeoutMs: 5000,
+    suspicionMaxMult: 1,
+    indirectProbes: 0,
+    maxTombstones: 0,
+    localHealthMax: 1,
+  });
 });
 
 test('a setting that does not exist is refused by name', () => {
-  assert.throws(() => resolveSwimSettings({ probeInterval: 5 } as unknown as SwimSettingsOptions), /Unknown option `tuning.probeInterval`/);
+  assert.throws(
+    () => resolveSwimSettings({ probeInterval: 5 } as unknown as SwimSettingsOptions),
+    /Unknown option `tuning.probeInterval`/,
+  );
 });
 
 test('tags above 16 KiB, without text, or with an empty key are refused', () => {

@@ -19,8 +19,14 @@ test('what the last message of an exchange has no room for is sent with the next
 });
 
 test('an exchange of views brings both sides to the same, differences only', () => {
-  const left = new EngineUnderTest({ nodeId: 'left', address: 'left:1', gossipAddress: 'left:2' }).meet('both', 'only-left');
-  const right = new EngineUnderTest({ nodeId: 'right', address: 'right:1', gossipAddress: 'right:2' }).meet('both', 'only-right');
+  const left = new EngineUnderTest({ nodeId: 'left', address: 'left:1', gossipAddress: 'left:2' }).meet(
+    'both',
+    'only-left',
+  );
+  const right = new EngineUnderTest({ nodeId: 'right', address: 'right:1', gossipAddress: 'right:2' }).meet(
+    'both',
+    'only-right',
+  );
   const { reply } = right.swim.handleSyncRequest(left.swim.createSyncRequest(), 0);
   assert.ok(reply !== undefined);
   assert.deepEqual(
@@ -46,7 +52,10 @@ test('an exchange of views brings both sides to the same, differences only', () 
 test('an exchange passes on the end of a node only from those who knew it, and only for a minute', () => {
   const end = { kind: 'left', nodeId: 'gone', epoch: EPOCH, incarnation: 0 } as const;
   const tellsOf = (witness: EngineUnderTest): boolean => {
-    const { reply } = witness.swim.handleSyncRequest(new EngineUnderTest({ nodeId: 'asker' }).swim.createSyncRequest(), witness.now);
+    const { reply } = witness.swim.handleSyncRequest(
+      new EngineUnderTest({ nodeId: 'asker' }).swim.createSyncRequest(),
+      witness.now,
+    );
     return reply?.records.some((record) => record.nodeId === 'gone') ?? false;
   };
   const witness = new EngineUnderTest().meet('a', 'gone');
@@ -70,7 +79,10 @@ test('a view of 10,000 members is exchanged in pages and pieces until nothing is
   const tuning = { maxMembers: 11_000 };
   const full = new EngineUnderTest({ nodeId: 'full', address: 'full:1', gossipAddress: 'full:2', tuning });
   for (let i = 0; i < 10_000; i += 8) {
-    full.receive('x', ...Array.from({ length: 8 }, (_, j) => ({ ...recordOf(`member-${i + j}`), kind: 'alive' as const })));
+    full.receive(
+      'x',
+      ...Array.from({ length: 8 }, (_, j) => ({ ...recordOf(`member-${i + j}`), kind: 'alive' as const })),
+    );
   }
   const empty = new EngineUnderTest({ tuning });
   let exchanges = 0;

@@ -29,7 +29,11 @@ function lastFetch(engine: EngineUnderTest): Fetch {
   return fetchesIn(engine.effects).at(-1) ?? assert.fail('nothing was fetched');
 }
 
-function answer(engine: EngineUnderTest, fetch: Fetch, ...tags: readonly (readonly [nodeId: string, tags: Tags])[]): readonly SwimEffect[] {
+function answer(
+  engine: EngineUnderTest,
+  fetch: Fetch,
+  ...tags: readonly (readonly [nodeId: string, tags: Tags])[]
+): readonly SwimEffect[] {
   const found = tags.map(([nodeId, each]) => ({ nodeId, encoded: encodeTags(each) }));
   return engine.take(engine.swim.handleTagsResult(fetch.token, { kind: 'answered', reply: { found } }, engine.now));
 }
@@ -50,7 +54,10 @@ describe('a node that announces large tags', () => {
     assert.equal(engine.swim.node('b'), undefined);
     engine.pass(20, 'tags');
     const fetch = lastFetch(engine);
-    assert.deepEqual([fetch.nodeId, fetch.address, fetch.request.wanted.map(({ nodeId }) => nodeId)], ['a', 'a:1', ['b']]);
+    assert.deepEqual(
+      [fetch.nodeId, fetch.address, fetch.request.wanted.map(({ nodeId }) => nodeId)],
+      ['a', 'a:1', ['b']],
+    );
     answer(engine, fetch, ['b', large('b')]);
     assert.deepEqual(engine.told('b'), ['nodeJoined']);
     assert.deepEqual(engine.swim.node('b')?.tags, large('b'));
@@ -190,7 +197,10 @@ describe('fetching large tags', () => {
 
   it('gets them although a forged announcement gave their hash a wrong size', () => {
     const engine = new EngineUnderTest().meet('liar', 'b');
-    engine.receive('liar', { ...aliveOf('b', { incarnation: 1 }), tagsReference: { ...referenceTo(large('b')), bytes: 9_999 } });
+    engine.receive('liar', {
+      ...aliveOf('b', { incarnation: 1 }),
+      tagsReference: { ...referenceTo(large('b')), bytes: 9_999 },
+    });
     engine.receive('b', aliveWith('b', large('b'), { incarnation: 2 }));
     engine.pass(20, 'tags');
     answer(engine, lastFetch(engine), ['b', large('b')]);
@@ -222,8 +232,13 @@ describe('fetching large tags', () => {
 
   it('asks one node once for everything that it passed on, and at most four nodes at a time', () => {
     const engine = new EngineUnderTest().meet('a', 'c', 'd', 'e', 'f');
-    const members = Array.from({ length: 70 }, (_, i) => recordOf(`m${i}`, { tagsReference: referenceTo(large(`m${i}`)) }));
-    engine.take(engine.swim.handleSyncReply({ sender: recordOf('a'), records: members, wanted: [], hasMore: false }, engine.now).effects);
+    const members = Array.from({ length: 70 }, (_, i) =>
+      recordOf(`m${i}`, { tagsReference: referenceTo(large(`m${i}`)) }),
+    );
+    engine.take(
+      engine.swim.handleSyncReply({ sender: recordOf('a'), records: members, wanted: [], hasMore: false }, engine.now)
+        .effects,
+    );
     for (const teller of ['c', 'd', 'e', 'f']) engine.receive(teller, aliveWith(`of-${teller}`, large(teller)));
     engine.pass(20, 'tags');
     const fetches = fetchesIn(engine.effects);
@@ -242,7 +257,9 @@ describe('fetching large tags', () => {
     const engine = new EngineUnderTest().meet('a');
     engine.receive('a', aliveWith('b', large('b')));
     engine.pass(20, 'tags');
-    engine.take(engine.swim.handleTagsResult(lastFetch(engine).token, { kind: 'failed', retryAfterMs: 8000 }, engine.now));
+    engine.take(
+      engine.swim.handleTagsResult(lastFetch(engine).token, { kind: 'failed', retryAfterMs: 8000 }, engine.now),
+    );
     engine.pass(5900, 'tags');
     assert.equal(askedNodes(engine).length, 1);
     engine.pass(4200, 'tags');
@@ -268,7 +285,10 @@ describe('made-up nodes with large tags', () => {
     const engine = new EngineUnderTest({ hashTags: () => hash }).meet('liar');
     const tagsReference = { hash, bytes: encoded.length };
     const records = Array.from({ length: count }, (_, i) => recordOf(`ghost${i}`, { tagsReference }));
-    engine.take(engine.swim.handleSyncReply({ sender: recordOf('liar'), records, wanted: [], hasMore: false }, engine.now).effects);
+    engine.take(
+      engine.swim.handleSyncReply({ sender: recordOf('liar'), records, wanted: [], hasMore: false }, engine.now)
+        .effects,
+    );
     // As with a certificate that all nodes share.
     const open: Fetch[] = [];
     const serve = (forMs: number): void => {
@@ -277,7 +297,9 @@ describe('made-up nodes with large tags', () => {
       open.push(...fetchesIn(engine.effects));
       for (let fetch = open.shift(); fetch; fetch = open.shift()) {
         const found = fetch.request.wanted.map(({ nodeId }) => ({ nodeId, encoded }));
-        const result = canAnswer(fetch.nodeId) ? ({ kind: 'answered', reply: { found } } as const) : ({ kind: 'failed' } as const);
+        const result = canAnswer(fetch.nodeId)
+          ? ({ kind: 'answered', reply: { found } } as const)
+          : ({ kind: 'failed' } as const);
         open.push(...fetchesIn(engine.take(engine.swim.handleTagsResult(fetch.token, result, engine.now))));
       }
     };
@@ -300,7 +322,8 @@ describe('made-up nodes with large tags', () => {
     const first = held();
     assert.equal(first.length, 4_179);
     assert.ok(engine.swim.stats().counters.dropped.tagsFull);
-    for (const nodeId of first.slice(0, 100)) engine.receive('liar', { kind: 'left', nodeId, epoch: EPOCH, incarnation: 0 });
+    for (const nodeId of first.slice(0, 100))
+      engine.receive('liar', { kind: 'left', nodeId, epoch: EPOCH, incarnation: 0 });
     serve(5_000);
     assert.equal(held().length, 4_100);
   });

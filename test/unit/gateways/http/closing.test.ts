@@ -100,9 +100,12 @@ async function start(target: 'a service of its process' | 'a client') {
     },
   });
   if (target === 'a client')
-    await network.run(new Server({ cert: 'cert', key: 'key', runtime: network.host('server') }).register(service).listen('server:1'));
+    await network.run(
+      new Server({ cert: 'cert', key: 'key', runtime: network.host('server') }).register(service).listen('server:1'),
+    );
   const gateway = new HttpGateway(target === 'a client' ? new Client('server:1', { runtime }) : service, { runtime });
   gateway.route('/slow', news.methods.slow).route('/watch', news.methods.watch).route('/many', news.methods.many);
-  const get = (path: string, headers = {}): Promise<Response> => gateway.fetch(new Request(`http://gateway${path}`, { headers }));
+  const get = (path: string, headers = {}): Promise<Response> =>
+    gateway.fetch(new Request(`http://gateway${path}`, { headers }));
   return { network, gateway, get, signals };
 }

@@ -33,7 +33,10 @@ describe('a service with schemas, over HTTP', () => {
     async function* watch() {
       yield await new Promise((resolve) => network.clock.schedule(5_000, () => resolve('late')));
     }
-    const gateway = new HttpGateway(news.implement({ watch }), { runtime: network.host('gateway') }).route('/watch', news.methods.watch);
+    const gateway = new HttpGateway(news.implement({ watch }), { runtime: network.host('gateway') }).route(
+      '/watch',
+      news.methods.watch,
+    );
     const response = await network.run(get(gateway, '/watch'));
     assert.match(await network.run(response.text()), /^: .*\n\ndata: "late"\n\nevent: end/u);
   });
@@ -50,7 +53,11 @@ describe('a service with schemas, over HTTP', () => {
   it('hides the error of a call that chooseOptions makes', async () => {
     const shop = defineService('Shop', { buy: { safe: true } });
     const { network, client } = await startPair([
-      { kind: 'unary', method: rawMethod('Auth.check'), handle: () => Promise.reject(new RpcError('PERMISSION_DENIED', 'secret')) },
+      {
+        kind: 'unary',
+        method: rawMethod('Auth.check'),
+        handle: () => Promise.reject(new RpcError('PERMISSION_DENIED', 'secret')),
+      },
     ]);
     const gateway = new HttpGateway(shop.implement({ buy: () => undefined }), { runtime: network.host('gateway') });
     gateway.route('/buy', shop.methods.buy, () => client.callRaw('Auth.check', Buffer.alloc(0)).then(() => ({})));
@@ -61,7 +68,10 @@ describe('a service with schemas, over HTTP', () => {
 
   it('answers 204 for undefined, and sends null for such an item', async () => {
     const output = z.string().optional();
-    const shelf = defineService('Shelf', { find: { output, safe: true }, list: { output: stream(output), safe: true } });
+    const shelf = defineService('Shelf', {
+      find: { output, safe: true },
+      list: { output: stream(output), safe: true },
+    });
     async function* list(): AsyncGenerator<undefined> {
       yield undefined;
     }
@@ -89,7 +99,8 @@ describe('an EventSource that reconnects', () => {
       if (request.room === closedRoom) throw new RpcError('PERMISSION_DENIED', 'The room is closed');
       return { resume: (_, { room }, count) => ({ room, skip: count }) };
     });
-  const firstId = async (path: string): Promise<string | undefined> => /^id: (.*)/.exec(await (await get(serving(), path)).text())?.[1];
+  const firstId = async (path: string): Promise<string | undefined> =>
+    /^id: (.*)/.exec(await (await get(serving(), path)).text())?.[1];
 
   it('gets each item once, also when its new call breaks off', async () => {
     const text = await (await get(serving(), '/read?room=a', await firstId('/read?room=a'))).text();
@@ -103,6 +114,9 @@ describe('an EventSource that reconnects', () => {
 
 function get(gateway: HttpGateway, path: string, lastEventId?: string): Promise<Response> {
   return gateway.fetch(
-    new Request(`http://gateway${path}`, lastEventId === undefined ? {} : { headers: { 'last-event-id': lastEventId } }),
+    new Request(
+      `http://gateway${path}`,
+      lastEventId === undefined ? {} : { headers: { 'last-event-id': lastEventId } },
+    ),
   );
 }

@@ -12,12 +12,20 @@ const DAY = new Date('2026-12-17');
 
 describe('JSON for a service with schemas', () => {
   for (const [library, input] of Object.entries({
-    zod: z.object({ picture: bytes.refine(({ length }) => length > 0), cents: z.int64(), day: z.date(), note: z.string().optional() }),
+    zod: z.object({
+      picture: bytes.refine(({ length }) => length > 0),
+      cents: z.int64(),
+      day: z.date(),
+      note: z.string().optional(),
+    }),
     arktype: type({ picture: type.instanceOf(Uint8Array), cents: 'bigint', day: 'Date', 'note?': 'string' }),
   })) {
     it(`has text for bytes, bigints and dates, and null for an optional field: ${library}`, async () => {
       const expected = { picture: BYTES, cents: 1_200n, day: DAY };
-      assert.deepEqual(await received(input, { picture: 'AQID', cents: '1200', day: '2026-12-17', note: null }), expected);
+      assert.deepEqual(
+        await received(input, { picture: 'AQID', cents: '1200', day: '2026-12-17', note: null }),
+        expected,
+      );
       assert.deepEqual(await received(input, '?picture=AQID&cents=1200&day=2026-12-17'), expected);
     });
   }
@@ -30,7 +38,12 @@ describe('JSON for a service with schemas', () => {
   const commas = z.preprocess((text) => (text as string).split(','), z.array(z.string()));
   for (const [fact, schema, json, value] of [
     ['is converted in lists and records', z.record(z.string(), z.array(z.bigint())), { a: ['1', 2] }, { a: [1n, 2n] }],
-    ['is converted in tuples and beside null', z.tuple([z.string(), z.date().nullable()]), ['1', '2026-12-17'], ['1', DAY]],
+    [
+      'is converted in tuples and beside null',
+      z.tuple([z.string(), z.date().nullable()]),
+      ['1', '2026-12-17'],
+      ['1', DAY],
+    ],
     [
       'is converted by the variant of a union',
       z.array(shapes),
@@ -50,7 +63,10 @@ describe('JSON for a service with schemas', () => {
   }
 
   it('has a list for repeated fields of a query, unless z.preprocess reads them', async () => {
-    assert.deepEqual(await received(z.object({ a: z.array(z.string()), b: commas }), '?a=1&a=2&b=x,y'), { a: ['1', '2'], b: ['x', 'y'] });
+    assert.deepEqual(await received(z.object({ a: z.array(z.string()), b: commas }), '?a=1&a=2&b=x,y'), {
+      a: ['1', '2'],
+      b: ['x', 'y'],
+    });
   });
 
   it('is an empty object without a body', async () => {

@@ -7,12 +7,20 @@ import { toPublicError } from '../../../../src/gateways/http/http-error.ts';
 import { TestNetwork } from '../../../../src/testing.ts';
 
 function settingsOf({ clock }: TestNetwork): EventSettings<unknown> {
-  return { clock, counter: new YieldCounter(clock), toEvent: String, toError: () => assert.fail('no error is expected') };
+  return {
+    clock,
+    counter: new YieldCounter(clock),
+    toEvent: String,
+    toError: () => assert.fail('no error is expected'),
+  };
 }
 
 describe('server-sent events', () => {
   it('end for good at a limit that a retry would meet again', async () => {
-    const settings = { ...settingsOf(new TestNetwork()), toError: (thrown: unknown) => toPublicError(RpcError.from(thrown)) };
+    const settings = {
+      ...settingsOf(new TestNetwork()),
+      toError: (thrown: unknown) => toPublicError(RpcError.from(thrown)),
+    };
     for (const retryable of [true, false]) {
       const items = { next: () => Promise.reject(new RpcError('RESOURCE_EXHAUSTED', 'Too much', { retryable })) };
       const { value } = await eventStream(items, items.next(), settings).next();
@@ -44,7 +52,8 @@ describe('server-sent events', () => {
     const first = new Promise<IteratorResult<never>>(() => undefined);
     const then = mock.method(first, 'then');
     const events = eventStream({ next: () => first }, first, settingsOf(network));
-    for (let count = 0; count < 3; count++) assert.match(String((await network.run(events.next())).value), /still here/);
+    for (let count = 0; count < 3; count++)
+      assert.match(String((await network.run(events.next())).value), /still here/);
     assert.equal(then.mock.callCount(), 1);
   });
 });

@@ -30,7 +30,9 @@ import { startPair } from '../../../support/test-pair.ts';
 
 describe('a method over HTTP', () => {
   it('takes and returns JSON', async () => {
-    const gateway = serving({ processTask: (taskId, data) => ({ taskId, result: data.map((byte) => byte + 1), workerLabel: 'w' }) });
+    const gateway = serving({
+      processTask: (taskId, data) => ({ taskId, result: data.map((byte) => byte + 1), workerLabel: 'w' }),
+    });
     const response = await gateway.fetch(post('/run', { taskId: 'a', data: 'AAEC' }));
     assert.equal(response.status, 200);
     assert.equal(response.headers.get('content-type'), 'application/json');
@@ -45,16 +47,27 @@ describe('a method over HTTP', () => {
 
   it('may be as large as maxBodyBytes for a service of this process', async () => {
     const service = defineService('Texts', { count: { input: z.object({ text: z.string() }), output: z.number() } });
-    const gateway = new HttpGateway(service.implement({ count: ({ text }) => text.length }), { maxBodyBytes: 8_000_000 });
-    const response = await gateway.route('/count', service.methods.count).fetch(post('/count', { text: 'a'.repeat(5_000_000) }));
+    const gateway = new HttpGateway(service.implement({ count: ({ text }) => text.length }), {
+      maxBodyBytes: 8_000_000,
+    });
+    const response = await gateway
+      .route('/count', service.methods.count)
+      .fetch(post('/count', { text: 'a'.repeat(5_000_000) }));
     assert.equal(await response.json(), 5_000_000);
   });
 
   it('has the status 413 for a message above the limit of a server or client, since no retry can help', async () => {
-    const service = defineService('Texts', { repeat: { input: z.object({ text: z.string(), times: z.number() }), output: z.string() } });
+    const service = defineService('Texts', {
+      repeat: { input: z.object({ text: z.string(), times: z.number() }), output: z.string() },
+    });
     const texts = service.implement({ repeat: ({ text, times }) => text.repeat(times) });
     const network = new TestNetwork();
-    const server = new Server({ cert: 'cert', key: 'key', runtime: network.host('server'), maxMessageBytes: 100_000 }).register(texts);
+    const server = new Server({
+      cert: 'cert',
+      key: 'key',
+      runtime: network.host('server'),
+      maxMessageBytes: 100_000,
+    }).register(texts);
     await network.run(server.listen('server:1'));
     const runtime = network.host('gateway');
     const gateway = new HttpGateway(new Client('server:1', { runtime, maxMessageBytes: 100_000 }), { runtime });
@@ -72,7 +85,9 @@ describe('a method over HTTP', () => {
     const service = defineService('Tags', { put: { input: z.record(z.string(), z.number()), safe: true } });
     const gateway = new HttpGateway(service.implement({ put: () => undefined })).route('/put', service.methods.put);
     const get = (fields: number): Promise<Response> =>
-      gateway.fetch(new Request(`http://gateway/put?${Array.from({ length: fields }, (_, at) => `k${at}=1`).join('&')}`));
+      gateway.fetch(
+        new Request(`http://gateway/put?${Array.from({ length: fields }, (_, at) => `k${at}=1`).join('&')}`),
+      );
     assert.equal((await get(256)).status, 204);
     assert.match(await (await get(257)).text(), /more than 256 fields/);
   });
@@ -85,7 +100,8 @@ describe('a method over HTTP', () => {
       if (request.room.startsWith('admin')) throw new RpcError('PERMISSION_DENIED', 'not for you');
       return {};
     });
-    const status = async (query: string): Promise<number> => (await gateway.fetch(new Request(`http://gateway/read${query}`))).status;
+    const status = async (query: string): Promise<number> =>
+      (await gateway.fetch(new Request(`http://gateway/read${query}`))).status;
     assert.deepEqual(await Promise.all(['?room=%20ADMIN', '', '?room=hall'].map(status)), [403, 403, 200]);
   });
 
@@ -97,9 +113,14 @@ describe('a method over HTTP', () => {
         safe: true,
       },
     });
-    const gateway = new HttpGateway(service.implement({ forecast: ({ city, days }) => ({ at: new Date(city.length * days) }) }));
+    const gateway = new HttpGateway(
+      service.implement({ forecast: ({ city, days }) => ({ at: new Date(city.length * days) }) }),
+    );
     gateway.route('/forecast', service.methods.forecast, ({ request }) => ({ affinity: request.city }));
-    for (const request of [post('/forecast', { city: '007', days: '2' }), new Request('http://gateway/forecast?city=007&days=2')])
+    for (const request of [
+      post('/forecast', { city: '007', days: '2' }),
+      new Request('http://gateway/forecast?city=007&days=2'),
+    ])
       assert.deepEqual(await (await gateway.fetch(request)).json(), { at: '1970-01-01T00:00:00.006Z' });
     const refused = await gateway.fetch(post('/forecast', { city: 'Rome' }));
     assert.equal(refused.status, 400);
@@ -109,7 +130,10 @@ describe('a method over HTTP', () => {
   it('may have 50,000 rows', async () => {
     const input = z.object({ rows: z.array(z.object({ id: z.int(), name: z.string(), price: z.number() })) });
     const service = defineService('Store', { insert: { input, output: z.int() } });
-    const gateway = new HttpGateway(service.implement({ insert: ({ rows }) => rows.length })).route('/insert', service.methods.insert);
+    const gateway = new HttpGateway(service.implement({ insert: ({ rows }) => rows.length })).route(
+      '/insert',
+      service.methods.insert,
+    );
     const rows = Array.from({ length: 50_000 }, (_, id) => ({ id, name: `Customer ${id}`, price: id * 1.25 }));
     assert.equal(await (await gateway.fetch(post('/insert', { rows }))).json(), 50_000);
   });
@@ -130,7 +154,9 @@ describe('a method over HTTP', () => {
   });
 
   it('refuses a body with a very long key before it is parsed', async () => {
-    const response = await serving({}).fetch(new Request(post('/run', {}), { body: `{"${'x'.repeat(16_384)}" : not JSON` }));
+    const response = await serving({}).fetch(
+      new Request(post('/run', {}), { body: `{"${'x'.repeat(16_384)}" : not JSON` }),
+    );
     assert.equal(response.status, 400);
     assert.match(await response.text(), /has length 16384, the limit is 16383/);
   });
@@ -184,36 +210,64 @@ describe('a method over HTTP', () => {
       },
       stream: () => assert.fail(),
     };
-    const gateway = new HttpGateway(channel).route('/run', computeMethods.processTask, async ({ request, headers }) => ({
-      affinity: request.taskId,
-      metadata: { user: headers['x-user'] ?? '' },
-    }));
+    const gateway = new HttpGateway(channel).route(
+      '/run',
+      computeMethods.processTask,
+      async ({ request, headers }) => ({
+        affinity: request.taskId,
+        metadata: { user: headers['x-user'] ?? '' },
+      }),
+    );
     await gateway.fetch(post('/run', { taskId: 'a', data: '' }, { 'x-user': 'ada' }));
     assert.deepEqual([seen[0]?.affinity, seen[0]?.metadata], ['a', { user: 'ada' }]);
   });
 
   it('can be known from its server alone', async () => {
     const { network, client } = await startPair(computeService(handler({})).methods);
-    const gateway = new HttpGateway(client).route('/run', await network.run(dynamicMethod(client, 'ComputeService.processTask')));
+    const gateway = new HttpGateway(client).route(
+      '/run',
+      await network.run(dynamicMethod(client, 'ComputeService.processTask')),
+    );
     const response = await network.run(gateway.fetch(post('/run', { taskId: 'a', data: 'AAEC' })));
     assert.deepEqual(await response.json(), { taskId: 'a', result: 'AAEC', workerLabel: '' });
   });
 
   it('cannot be one without a definition, or one that takes a stream of anything but bytes', () => {
     const gateway = serving({});
-    assert.throws(() => gateway.route('/raw', rawMethod('A.b')), { code: 'INVALID_ARGUMENT', message: /^A\.b takes bytes/ });
-    assert.throws(() => gateway.route('/up', computeMethods.chat), { code: 'INVALID_ARGUMENT', message: /takes a stream/ });
+    assert.throws(() => gateway.route('/raw', rawMethod('A.b')), {
+      code: 'INVALID_ARGUMENT',
+      message: /^A\.b takes bytes/,
+    });
+    assert.throws(() => gateway.route('/up', computeMethods.chat), {
+      code: 'INVALID_ARGUMENT',
+      message: /takes a stream/,
+    });
     assert.throws(() => gateway.route('/ping', computeMethods.ping), { code: 'ALREADY_EXISTS' });
     assert.throws(() => gateway.route('pong', computeMethods.ping), { code: 'INVALID_ARGUMENT' });
   });
 });
 
 describe('a request that is refused', () => {
-  const gateway = serving({}, { maxBodyBytes: 100 }, () => ({ resume: (request) => request })).route('/limited', kindMethods.limited);
+  const gateway = serving({}, { maxBodyBytes: 100 }, () => ({ resume: (request) => request })).route(
+    '/limited',
+    kindMethods.limited,
+  );
   const json = { 'content-type': 'application/json' };
   const long = `{"taskId":"${'a'.repeat(100)}"}`;
-  const cases: readonly (readonly [what: string, path: string, init: RequestInit, status: number, message: string | RegExp])[] = [
-    ['a path that was not named', '/chat', { method: 'POST', headers: json, body: '{}' }, 404, 'There is nothing at this path'],
+  const cases: readonly (readonly [
+    what: string,
+    path: string,
+    init: RequestInit,
+    status: number,
+    message: string | RegExp,
+  ])[] = [
+    [
+      'a path that was not named',
+      '/chat',
+      { method: 'POST', headers: json, body: '{}' },
+      404,
+      'There is nothing at this path',
+    ],
     ['a GET that may change something', '/ping', {}, 405, 'Expected POST, got GET'],
     [
       'a form, which any page can send',
@@ -230,7 +284,13 @@ describe('a request that is refused', () => {
       413,
       'The body has more than 100 bytes',
     ],
-    ['a body in Latin-1', '/run', { method: 'POST', headers: json, body: Buffer.from('{"taskId":"é"}', 'latin1') }, 400, /not UTF-8/],
+    [
+      'a body in Latin-1',
+      '/run',
+      { method: 'POST', headers: json, body: Buffer.from('{"taskId":"é"}', 'latin1') },
+      400,
+      /not UTF-8/,
+    ],
     ['a query in Latin-1', '/watch?topic=K%F6ln', {}, 400, /not UTF-8/],
     ['a body that is not JSON', '/run', { method: 'POST', headers: json, body: '{' }, 400, /^The body is not JSON: /],
     [
@@ -247,7 +307,13 @@ describe('a request that is refused', () => {
       400,
       /count: expected .*10, got 11/,
     ],
-    ['an id that no event had', '/watch?topic=a', { headers: { 'last-event-id': 'x' } }, 400, 'There was no event with the id x'],
+    [
+      'an id that no event had',
+      '/watch?topic=a',
+      { headers: { 'last-event-id': 'x' } },
+      400,
+      'There was no event with the id x',
+    ],
   ];
   for (const [what, path, init, status, message] of cases) {
     it(`${what}: ${status}`, async () => {
@@ -276,14 +342,22 @@ describe('the error of a call', () => {
     [
       computeError.invalidTask({ reason: 'empty' }),
       409,
-      { code: 'ABORTED', message: 'ComputeService failed: invalidTask', details: { kind: 'invalidTask', reason: 'empty' } },
+      {
+        code: 'ABORTED',
+        message: 'ComputeService failed: invalidTask',
+        details: { kind: 'invalidTask', reason: 'empty' },
+      },
     ],
     [
       new RpcError('RESOURCE_EXHAUSTED', 'ten a minute', { retryAfterMs: 5_500 }),
       429,
       { code: 'RESOURCE_EXHAUSTED', message: 'ten a minute', retryAfterMs: 5_500 },
     ],
-    [new RpcError('UNAVAILABLE', 'at 10.0.0.7'), 503, { code: 'UNAVAILABLE', message: 'The service is not available at the moment' }],
+    [
+      new RpcError('UNAVAILABLE', 'at 10.0.0.7'),
+      503,
+      { code: 'UNAVAILABLE', message: 'The service is not available at the moment' },
+    ],
     [new Error('secret'), 500, { code: 'INTERNAL', message: "The call failed; the gateway's log says why" }],
   ];
   for (const [thrown, status, body] of errors) {
@@ -300,7 +374,9 @@ describe('the error of a call', () => {
   it('names no address when there is no connection to a worker', async () => {
     const { network, client, server } = await startPair([]);
     await network.run(server.close());
-    const gateway = new HttpGateway(client, { logger: loggerInto([]) }).route('/ping', computeMethods.ping, () => ({ timeoutMs: 100 }));
+    const gateway = new HttpGateway(client, { logger: loggerInto([]) }).route('/ping', computeMethods.ping, () => ({
+      timeoutMs: 100,
+    }));
     const response = await network.run(gateway.fetch(post('/ping', {})));
     assert.deepEqual(
       [response.status, await response.json()],
@@ -322,8 +398,12 @@ describe('the OpenAPI document of a gateway', () => {
   const document = JSON.parse(files.find(({ path }) => path === '/openapi.json')?.text ?? '');
 
   it('shows the methods that it serves, at their paths, and the types that they use', async () => {
-    const gateway = new HttpGateway(computeService(handler({}))).openapi('/openapi.json', document).route('/news', computeMethods.watch);
-    const { paths, components } = (await (await gateway.fetch(new Request('http://gateway/openapi.json'))).json()) as typeof document;
+    const gateway = new HttpGateway(computeService(handler({})))
+      .openapi('/openapi.json', document)
+      .route('/news', computeMethods.watch);
+    const { paths, components } = (await (
+      await gateway.fetch(new Request('http://gateway/openapi.json'))
+    ).json()) as typeof document;
     assert.deepEqual(paths, { '/news': document.paths['/compute/watch'] });
     assert.deepEqual(Object.keys(components.schemas).sort(), ['ComputeError', 'Progress', 'RpcError']);
   });
@@ -332,7 +412,12 @@ describe('the OpenAPI document of a gateway', () => {
     const gateway = new HttpGateway(computeService(handler({}))).openapi('/openapi.json', document);
     gateway.route('/v1', computeMethods.watch).route('/v2', computeMethods.watch);
     const text = await (await gateway.fetch(new Request('http://gateway/openapi.json'))).text();
-    assert.deepEqual(text.match(/(?<="operationId":"ComputeService\.)[^"]+/gu), ['watch.get', 'watch', 'watch.get.2', 'watch.2']);
+    assert.deepEqual(text.match(/(?<="operationId":"ComputeService\.)[^"]+/gu), [
+      'watch.get',
+      'watch',
+      'watch.get.2',
+      'watch.2',
+    ]);
   });
 
   it('is made again only when a route was added', async () => {
@@ -340,7 +425,9 @@ describe('the OpenAPI document of a gateway', () => {
     const watched = Object.defineProperty({ ...document }, 'paths', { get: () => ++reads && document.paths });
     const gateway = new HttpGateway(computeService(handler({}))).openapi('/openapi.json', watched);
     const paths = async (): Promise<string[]> =>
-      Object.keys(((await (await gateway.fetch(new Request('http://gateway/openapi.json'))).json()) as typeof document).paths);
+      Object.keys(
+        ((await (await gateway.fetch(new Request('http://gateway/openapi.json'))).json()) as typeof document).paths,
+      );
     assert.deepEqual(await paths(), []);
     gateway.route('/news', computeMethods.watch);
     assert.deepEqual(await paths(), ['/news']);
@@ -369,7 +456,10 @@ describe('a stream over HTTP', () => {
   it('that fails later ends with the error', async () => {
     const gateway = serving({ watch: () => count(1, new RpcError('NOT_FOUND', 'the topic is gone')) });
     const text = await (await gateway.fetch(post('/watch', { topic: 'a' }))).text();
-    assert.equal(text, 'data: {"done":1}\n\nevent: error\nid: end\ndata: {"code":"NOT_FOUND","message":"the topic is gone"}\n\n');
+    assert.equal(
+      text,
+      'data: {"done":1}\n\nevent: error\nid: end\ndata: {"code":"NOT_FOUND","message":"the topic is gone"}\n\n',
+    );
   });
 
   it('is cancelled when the client leaves', async () => {
@@ -407,7 +497,10 @@ describe('a stream over HTTP', () => {
     async function* watch(): AsyncGenerator<Progress> {
       for (;;) yield { done: 0, note: 'x'.repeat(10_000) };
     }
-    const gateway = serving({ watch }, { runtime: network.host('gateway') }, () => ({ timeoutMs: 0, itemTimeoutMs: 1_000 }));
+    const gateway = serving({ watch }, { runtime: network.host('gateway') }, () => ({
+      timeoutMs: 0,
+      itemTimeoutMs: 1_000,
+    }));
     for (let client = 0; client < 40; client++)
       assert.equal((await network.run(gateway.fetch(post('/watch', { topic: 'a' })))).status, 200);
   });
@@ -442,11 +535,16 @@ describe('a stream over HTTP', () => {
       },
       {},
       () => ({
-        resume: (request, last, count) => ({ ...request, topic: `${request.topic} after ${last.done}, the item number ${count}` }),
+        resume: (request, last, count) => ({
+          ...request,
+          topic: `${request.topic} after ${last.done}, the item number ${count}`,
+        }),
       }),
     );
     const get = async (id?: string): Promise<Response> =>
-      gateway.fetch(new Request('http://gateway/watch?topic=news', id === undefined ? {} : { headers: { 'last-event-id': id } }));
+      gateway.fetch(
+        new Request('http://gateway/watch?topic=news', id === undefined ? {} : { headers: { 'last-event-id': id } }),
+      );
     const idsOf = async (response: Response): Promise<string[]> =>
       [...(await response.text()).matchAll(/^id: (.*)$/gm)].map(([, id = '']) => id);
     const [, second] = await idsOf(await get());
@@ -455,11 +553,14 @@ describe('a stream over HTTP', () => {
     assert.deepEqual(asked, ['news', 'news after 2, the item number 2', 'news after 1, the item number 3']);
     assert.equal((await get('end')).status, 204);
     const [, last] = (second as string).split('.');
-    for (const count of [-1, 0.5, 1e300, 'x', 0]) assert.equal((await get(`${count}.${last}`)).status, 400, `the count ${count}`);
+    for (const count of [-1, 0.5, 1e300, 'x', 0])
+      assert.equal((await get(`${count}.${last}`)).status, 400, `the count ${count}`);
   });
 
   it('warns once of ids that are too long to be sent back', async () => {
-    const service = defineService('News', { watch: { input: z.object({ size: z.int() }), output: stream(z.string()), safe: true } });
+    const service = defineService('News', {
+      watch: { input: z.object({ size: z.int() }), output: stream(z.string()), safe: true },
+    });
     const logged: string[] = [];
     const registration = service.implement({
       async *watch({ size }) {
@@ -479,7 +580,11 @@ describe('a stream over HTTP', () => {
 type Options = Parameters<typeof HttpGateway.prototype.route<{ topic: string; since?: Date | undefined }, Progress>>[2];
 
 /** A gateway to a service of this process, with a path for each kind of method. */
-function serving(methods: Partial<ComputeHandler>, options: HttpGatewayOptions = {}, watchOptions?: Options): HttpGateway {
+function serving(
+  methods: Partial<ComputeHandler>,
+  options: HttpGatewayOptions = {},
+  watchOptions?: Options,
+): HttpGateway {
   return new HttpGateway(computeService(handler(methods)), options)
     .route('/run', computeMethods.processTask)
     .route('/watch', computeMethods.watch, watchOptions)

@@ -29,14 +29,18 @@ const service = files.implement({
 describe('an upload that makes no progress', () => {
   it('gets 408 when its client stops sending', async () => {
     const { network, post } = start();
-    const response = await network.run(post('/count', new ReadableStream({ start: (body) => body.enqueue(new Uint8Array(1)) })));
+    const response = await network.run(
+      post('/count', new ReadableStream({ start: (body) => body.enqueue(new Uint8Array(1)) })),
+    );
     assert.equal(response.status, 408);
   });
 
   it('fails, and is read to its end, when its client reads no response before that end', async () => {
     const { network, post } = start();
     let chunks = 0;
-    const body = new ReadableStream({ pull: (file) => (++chunks < 1_000 ? file.enqueue(new Uint8Array(65_536)) : file.close()) });
+    const body = new ReadableStream({
+      pull: (file) => (++chunks < 1_000 ? file.enqueue(new Uint8Array(65_536)) : file.close()),
+    });
     const response = await network.run(post('/echo', body));
     await network.advance(50_000);
     assert.ok(chunks < 1_000);
@@ -47,7 +51,9 @@ describe('an upload that makes no progress', () => {
 });
 
 describe('the response to an upload', () => {
-  async function responseAfter(last: (file: WritableStreamDefaultWriter) => unknown): Promise<{ response: Response; text: string }> {
+  async function responseAfter(
+    last: (file: WritableStreamDefaultWriter) => unknown,
+  ): Promise<{ response: Response; text: string }> {
     const { network, post } = start();
     const { readable, writable } = new TransformStream();
     const pending = post('/progress', readable);
@@ -79,5 +85,8 @@ function start(): { network: TestNetwork; post: (path: string, body: ReadableStr
     .route('/echo', files.methods.echo, { download: {} })
     .route('/progress', files.methods.progress, { maxFileBytes: 10 })
     .route('/count', files.methods.count);
-  return { network, post: (path, body) => gateway.fetch(new Request(`http://gateway${path}`, { method: 'POST', duplex: 'half', body })) };
+  return {
+    network,
+    post: (path, body) => gateway.fetch(new Request(`http://gateway${path}`, { method: 'POST', duplex: 'half', body })),
+  };
 }

@@ -8,7 +8,11 @@ import { type AnyJson, chatEvents, PROMPT_TOKENS, readEvents, TOKENS } from '../
 const CHAT = { messages: [{ role: 'user', content: 'Hi' }], stream: true, stream_options: { include_usage: true } };
 function streamOf(request: AnyJson, resumes = true, previous?: CompletionStream) {
   const body = new JsonBody(Buffer.from(JSON.stringify(request)));
-  return new CompletionStream(new CompletionRequest(body, body.skim(1e6) as AnyJson), { resumes, maxLength: 10_000 }, previous);
+  return new CompletionStream(
+    new CompletionRequest(body, body.skim(1e6) as AnyJson),
+    { resumes, maxLength: 10_000 },
+    previous,
+  );
 }
 const restOf = (stream: CompletionStream): AnyJson => JSON.parse(String(stream.rest()));
 const event = (delta: object, reason: string | null = null) =>
@@ -29,7 +33,11 @@ describe('a streamed completion', () => {
         body += second.pass(Buffer.from(chatEvents(restOf(stream), 'b').slice(0, -3).join('')).subarray(0, cut % 300));
         body += streamOf(request, true, second).pass(Buffer.from(chatEvents(restOf(second), 'c').join('')));
         const { text, usage, isDone, chunks } = readEvents(body);
-        const total = { prompt_tokens: PROMPT_TOKENS, completion_tokens: expected.length, total_tokens: PROMPT_TOKENS + expected.length };
+        const total = {
+          prompt_tokens: PROMPT_TOKENS,
+          completion_tokens: expected.length,
+          total_tokens: PROMPT_TOKENS + expected.length,
+        };
         assert.deepEqual([text, usage, isDone], [expected.join(''), total, true], `cut at ${cut}`);
         assert.equal(new Set(chunks.map(({ id }) => id)).size, 1);
         assert.equal(chunks.filter(({ choices }) => choices[0]?.delta.role).length, 1);
@@ -37,7 +45,10 @@ describe('a streamed completion', () => {
     });
 
   it('knows the text of a long stream, whichever events it parses', () => {
-    const texts = Array.from({ length: 60 }, (_, i) => ['a', ' b', 'content', '"', '\n', 'é😀', '\\', 'id', ' ', 'z'][(i * 7) % 10]);
+    const texts = Array.from(
+      { length: 60 },
+      (_, i) => ['a', ' b', 'content', '"', '\n', 'é😀', '\\', 'id', ' ', 'z'][(i * 7) % 10],
+    );
     const stream = streamOf(CHAT);
     for (const content of texts) assert.equal(stream.pass(event({ content })), String(event({ content })));
     assert.deepEqual([restOf(stream).messages.at(-1).content, stream.chunks], [texts.join('').trimEnd(), 60]);
@@ -51,7 +62,8 @@ describe('a streamed completion', () => {
 
   it('notices a further field in an event that begins and ends like those before', () => {
     const stream = streamOf(CHAT);
-    for (const delta of [{ content: 'x' }, { content: 'y' }, { content: 'z', reasoning: 'Hm' }]) stream.pass(event(delta));
+    for (const delta of [{ content: 'x' }, { content: 'y' }, { content: 'z', reasoning: 'Hm' }])
+      stream.pass(event(delta));
     assert.match(stream.obstacle ?? '', /reasoning/);
   });
 
@@ -86,7 +98,9 @@ describe('a streamed completion', () => {
     assert.equal(restOf(stream).messages.at(-1).content, 'Looking');
     const next = streamOf(CHAT, true, stream);
     body += [call('{"town"'), call(':1}'), event({}, 'tool_calls')].map((bytes) => next.pass(bytes)).join('');
-    const parts = readEvents(body).chunks.flatMap(({ choices }) => choices[0].delta.tool_calls?.[0].function.arguments ?? []);
+    const parts = readEvents(body).chunks.flatMap(
+      ({ choices }) => choices[0].delta.tool_calls?.[0].function.arguments ?? [],
+    );
     assert.equal(parts.join(''), '{"town":1}');
   });
 
@@ -105,7 +119,9 @@ describe('a streamed completion', () => {
     stream.pass(Buffer.from('data: {"choices":[{"text":" two "}]}\r\n\r\n'));
     assert.deepEqual(restOf(stream), { prompt: 'One two', max_tokens: 8, min_tokens: 8 });
     assert.equal(
-      readEvents(streamOf({ prompt: 'One' }, true, stream).pass(Buffer.from('data: {"choices":[{"text":" three"}]}\n\n'))).text,
+      readEvents(
+        streamOf({ prompt: 'One' }, true, stream).pass(Buffer.from('data: {"choices":[{"text":" three"}]}\n\n')),
+      ).text,
       'three',
     );
   });
@@ -151,7 +167,10 @@ describe('a streamed completion', () => {
 
   it("takes its counts from llama.cpp's timings", () => {
     const stream = streamOf({ messages: [] });
-    const last = { choices: [{ delta: {}, finish_reason: 'stop' }], timings: { cache_n: 30, prompt_n: 4, predicted_n: 9 } };
+    const last = {
+      choices: [{ delta: {}, finish_reason: 'stop' }],
+      timings: { cache_n: 30, prompt_n: 4, predicted_n: 9 },
+    };
     stream.pass(Buffer.from(`data: ${JSON.stringify(last)}\n\n`));
     assert.deepEqual(stream.tokens, { input: 34, output: 9 });
   });
@@ -174,9 +193,15 @@ for (const field of ['reasoning', 'reasoning_content'])
     function eventsFor({ messages: [, given], max_tokens: limit }: AnyJson) {
       if (given) assert.deepEqual([given.reasoning, given.reasoning_content], [THOUGHTS.join(''), THOUGHTS.join('')]);
       const all = [...THOUGHTS.map((text) => ({ [field]: text })), ...ANSWER.map((content) => ({ content }))];
-      const skipped = given ? THOUGHTS.length + 1 + ANSWER.findIndex((_, at) => ANSWER.slice(0, at + 1).join('') === given.content) : 0;
+      const skipped = given
+        ? THOUGHTS.length + 1 + ANSWER.findIndex((_, at) => ANSWER.slice(0, at + 1).join('') === given.content)
+        : 0;
       const deltas = all.slice(skipped, skipped + limit);
-      const counts = { prompt_tokens: 10 + skipped, completion_tokens: deltas.length, total_tokens: 10 + skipped + deltas.length };
+      const counts = {
+        prompt_tokens: 10 + skipped,
+        completion_tokens: deltas.length,
+        total_tokens: 10 + skipped + deltas.length,
+      };
       const usage = { ...counts, completion_tokens_details: { reasoning_tokens: given ? 0 : THOUGHTS.length } };
       return [
         ...deltas.map((delta) => event(delta)),
@@ -197,7 +222,10 @@ for (const field of ['reasoning', 'reasoning_content'])
           }
           const { text, usage, chunks } = readEvents(body + stream.pass(Buffer.concat(eventsFor(asked))));
           assert.deepEqual([text, usage], [expected.text, expected.usage], `cuts ${firstCut} and ${secondCut}`);
-          assert.match(chunks.map(({ choices }) => choices[0]?.delta[field] ?? '').join(''), /^(?:Let[ mes.]*\n\n){0,2}Let me see\.$/);
+          assert.match(
+            chunks.map(({ choices }) => choices[0]?.delta[field] ?? '').join(''),
+            /^(?:Let[ mes.]*\n\n){0,2}Let me see\.$/,
+          );
         }
     });
 
@@ -205,7 +233,10 @@ for (const field of ['reasoning', 'reasoning_content'])
       const constrained = { ...CHAT, response_format: { type: 'json_object' } };
       const [stream, without] = [streamOf(constrained), streamOf(constrained, false)];
       for (const each of [stream, without]) each.pass(event({ [field]: 'Hm' }));
-      assert.deepEqual([stream.obstacle, restOf(stream), without.obstacle], [undefined, constrained, 'the gateway runs without --resume']);
+      assert.deepEqual(
+        [stream.obstacle, restOf(stream), without.obstacle],
+        [undefined, constrained, 'the gateway runs without --resume'],
+      );
     });
 
     it('holds its tool call back', () => {

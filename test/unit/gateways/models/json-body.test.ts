@@ -7,7 +7,9 @@ const bodyOf = (text: string) => new JsonBody(Buffer.from(text));
 
 describe('a JSON body', () => {
   it('changes and adds members as a parser would, in any layout', () => {
-    const objects = fc.dictionary(fc.constantFrom('a', 'model', 'b"', '\\', 'é'), fc.jsonValue({ maxDepth: 3 }), { minKeys: 1 });
+    const objects = fc.dictionary(fc.constantFrom('a', 'model', 'b"', '\\', 'é'), fc.jsonValue({ maxDepth: 3 }), {
+      minKeys: 1,
+    });
     fc.assert(
       fc.property(objects, fc.constantFrom(0, 2), (value, indent) => {
         const text = JSON.stringify(value, null, indent);
@@ -26,7 +28,9 @@ describe('a JSON body', () => {
   });
 
   it('has the same opening for a list and for the list that goes on from it', () => {
-    const [first, second] = [[1], [1, 2]].map((messages) => String(bodyOf(JSON.stringify({ messages }, null, 2)).opening('messages')));
+    const [first, second] = [[1], [1, 2]].map((messages) =>
+      String(bodyOf(JSON.stringify({ messages }, null, 2)).opening('messages')),
+    );
     assert.ok(second?.startsWith(`${first},`), `${first} ${second}`);
   });
 
@@ -48,5 +52,6 @@ describe('a JSON body', () => {
     [`{"a":"${'x'.repeat(300_000)}`, /not JSON/],
     ['{"a":1,}', /not JSON/],
   ] as const)
-    it(`is refused with ${message}`, () => assert.throws(() => bodyOf(text).skim(1e6), { code: 'INVALID_ARGUMENT', message }));
+    it(`is refused with ${message}`, () =>
+      assert.throws(() => bodyOf(text).skim(1e6), { code: 'INVALID_ARGUMENT', message }));
 });

@@ -12,7 +12,8 @@ describe('a request for an unknown model', () => {
     const listeners: AnyJson[] = [];
     const registry = { workers: () => [], subscribe: (listener: AnyJson) => listeners.push(listener) as AnyJson };
     const wait = new ModelWait(registry, network.clock, 10_000);
-    const tag = (tags: object, kind = 'workerUpdated') => listeners[0]({ kind, worker: { nodeId: 'a', epoch: 1, tags } });
+    const tag = (tags: object, kind = 'workerUpdated') =>
+      listeners[0]({ kind, worker: { nodeId: 'a', epoch: 1, tags } });
     async function ask(timeoutMs = 0) {
       const startedAt = network.clock.now();
       const outcome = wait

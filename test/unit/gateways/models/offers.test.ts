@@ -6,7 +6,11 @@ import { Offers } from '../../../../src/gateways/models/relay/offers.ts';
 const SERVERS = {
   ollama: [{ id: 'smol:latest', owned_by: 'library' }, { id: 'Qwen:Q4_K_M' }],
   llama: [{ id: 'Smol', owned_by: 'llamacpp', aliases: ['Smol', 'tiny'] }],
-  vllm: ['org/base', 'Sql', 'sql'].map((id) => ({ id, owned_by: 'vllm', parent: id === 'org/base' ? null : 'org/base' })),
+  vllm: ['org/base', 'Sql', 'sql'].map((id) => ({
+    id,
+    owned_by: 'vllm',
+    parent: id === 'org/base' ? null : 'org/base',
+  })),
   sglang: [
     { id: 'org/base', owned_by: 'sglang' },
     { id: 'sql', owned_by: 'sglang', parent: 'org/base' },

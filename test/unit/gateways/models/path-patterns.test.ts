@@ -4,7 +4,21 @@ import { expectPaths } from '../../../../src/gateways/models/model-node.ts';
 import { isPathPattern, matchesPath } from '../../../../src/gateways/models/relay/path-patterns.ts';
 
 describe('a path pattern', () => {
-  const escapes = ['..', '.', '%2e%2e', '.%2E', '%252e%252e', '..%2fadmin', 'a%2Fb', 'a%252fb', 'a\\b', 'a%5Cb', '..;x', 'a%00', '#'];
+  const escapes = [
+    '..',
+    '.',
+    '%2e%2e',
+    '.%2E',
+    '%252e%252e',
+    '..%2fadmin',
+    'a%2Fb',
+    'a%252fb',
+    'a\\b',
+    'a%5Cb',
+    '..;x',
+    'a%00',
+    '#',
+  ];
   for (const [pattern, fitting, others] of [
     ['/jobs', ['/jobs'], ['/jobs/', '/jobs/7', '/Jobs']],
     [
@@ -28,7 +42,13 @@ describe('a path pattern', () => {
   it('is refused with advice if it would not match its requests', () => {
     for (const path of ['/jobs/:id', '/jobs/<int:id>', '/jobs/[id]', '/jobs/{id', '/a,/b', '/a,default', '/a/../b'])
       assert.throws(() => expectPaths('paths', [path]), /would not match its requests: \w/, path);
-    expectPaths('paths', ['default', '/v1/models/{name}:predict', '/jobs/{id:int}', '/tiles/{x},{y}', '/.well-known/*']);
+    expectPaths('paths', [
+      'default',
+      '/v1/models/{name}:predict',
+      '/jobs/{id:int}',
+      '/tiles/{x},{y}',
+      '/.well-known/*',
+    ]);
   });
 
   it('has a star only as its last segment', () => {

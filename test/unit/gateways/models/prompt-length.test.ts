@@ -3,7 +3,9 @@ import { describe, it } from 'node:test';
 import { contextNeeded } from '../../../../src/gateways/models/gateway/prompt-length.ts';
 
 const fits = (context, json, { refusal = '', target = '/v1/chat/completions' } = {}) =>
-  contextNeeded({ target, body: Buffer.from(JSON.stringify(json)) }, [{ status: 400, headers: [], body: Buffer.from(refusal) }]) <= context;
+  contextNeeded({ target, body: Buffer.from(JSON.stringify(json)) }, [
+    { status: 400, headers: [], body: Buffer.from(refusal) },
+  ]) <= context;
 const long = { prompt: 'word '.repeat(5_000) };
 
 describe('the context that a refused request needs', () => {
@@ -55,7 +57,10 @@ describe('the context that a refused request needs', () => {
   it('is estimated otherwise, and above any limit that the refusal names', () => {
     const refusal =
       'context length is 512 tokens. However, you requested 9 output tokens and your prompt contains at least 504 input tokens';
-    assert.deepEqual([fits(512, {}, { refusal }), fits(4_096, long, { refusal }), fits(16_384, long, { refusal })], [false, false, true]);
+    assert.deepEqual(
+      [fits(512, {}, { refusal }), fits(4_096, long, { refusal }), fits(16_384, long, { refusal })],
+      [false, false, true],
+    );
   });
 
   it('counts neither the bytes of an image nor the whole of a batch', () => {

@@ -39,7 +39,8 @@ describe('the prompt of a request', () => {
     it(`leads to the busier server that has read ${what}`, () => {
       const send = newGateway();
       for (const round of [0, 1])
-        for (let id = 0; id < 8; id++) assert.equal(send(path, bodyOf(long(id), `Question ${round}`), freeAt(id + round)), id % 4);
+        for (let id = 0; id < 8; id++)
+          assert.equal(send(path, bodyOf(long(id), `Question ${round}`), freeAt(id + round)), id % 4);
     });
 
   for (const indent of [0, 2])
@@ -57,7 +58,11 @@ describe('the prompt of a request', () => {
     for (let id = 0; id < 8; id++) {
       const history = [long(id), long('answer'), 'Why?', long('because')];
       const servers = [0, 1, 2, 3, 4].map((turn) => {
-        const server = send(CHAT, { messages: turns(...history, `${'Found. '.repeat(300)}Question ${turn}`) }, freeAt(turn));
+        const server = send(
+          CHAT,
+          { messages: turns(...history, `${'Found. '.repeat(300)}Question ${turn}`) },
+          freeAt(turn),
+        );
         history.push(`Question ${turn}`, long(turn));
         return server;
       });
@@ -75,7 +80,10 @@ describe('the prompt of a request', () => {
   for (const [what, messagesAt] of [
     [
       'drops its oldest messages',
-      (turn) => [{ role: 'system', content: long('a document') }, ...turns(`Question ${turn}`, 'Yes', 'And?', 'No', 'Why?')],
+      (turn) => [
+        { role: 'system', content: long('a document') },
+        ...turns(`Question ${turn}`, 'Yes', 'And?', 'No', 'Why?'),
+      ],
     ],
     ['has over 1 MiB', (turn) => turns('x'.repeat(1_200_000), ...Array(2 * turn).fill('More'))],
   ] as [string, (turn: number) => object[]][])
@@ -100,7 +108,10 @@ describe('the prompt of a request', () => {
 
   it('is in no cache of a server that has refused it', () => {
     const choice = new AffinityChoice();
-    const affinityOf = (...texts: string[]) => ({ prefixOf: '', prompt: promptOf(CHAT, { messages: turns(long('document'), ...texts) }) });
+    const affinityOf = (...texts: string[]) => ({
+      prefixOf: '',
+      prompt: promptOf(CHAT, { messages: turns(long('document'), ...texts) }),
+    });
     const [servers, first] = [withLoads(0, 1), affinityOf()];
     assert.equal(choice.choose(servers, first, 2), 0);
     choice.noteRefusal(servers[0]?.nodeId as string, first);
@@ -110,11 +121,19 @@ describe('the prompt of a request', () => {
 
   it('spreads two system prompts that take turns over idle servers', () => {
     const [send, loads] = [newGateway(), [0, 0, 0, 0]];
-    for (let i = 0; i < 12; i++) (loads[send('/v1/messages', { system: long(i % 2), messages: turns(`${i}`) }, loads)] as number)++;
+    for (let i = 0; i < 12; i++)
+      (loads[send('/v1/messages', { system: long(i % 2), messages: turns(`${i}`) }, loads)] as number)++;
     assert.ok(Math.min(...loads) > 0, `${loads}`);
   });
 
-  for (const messages of [[], '', [null, { role: 'assistant' }], [{}], [[1, 2], 3], Array(20_000).fill({ role: 'assistant' })])
+  for (const messages of [
+    [],
+    '',
+    [null, { role: 'assistant' }],
+    [{}],
+    [[1, 2], 3],
+    Array(20_000).fill({ role: 'assistant' }),
+  ])
     it(`finds a server with the messages ${JSON.stringify(messages).slice(0, 30)}`, () =>
       assert.equal(newGateway()(CHAT, { messages, tools: null }, [9, 0]), 1));
 });

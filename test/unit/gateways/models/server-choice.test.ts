@@ -32,7 +32,8 @@ describe('the choice of servers', () => {
   ] as const)
     it(`is "${expected}" for ${text} at ${path}, with the models [${[...names]}] and the path listed by ${listedBy}`, () => {
       const models = [...names].map((name) => ({ name, ownName: name, details: {} }));
-      const poolOf = (name: string) => ([...names].includes(name) ? { name, filter: {}, nameAt: () => name } : undefined);
+      const poolOf = (name: string) =>
+        [...names].includes(name) ? { name, filter: {}, nameAt: () => name } : undefined;
       const serversOf = (_: string, which: string) =>
         listedBy === 'plain' || (listedBy === 'models' && which === 'all')
           ? { pattern: which, filter: {}, isIdempotent: false }
@@ -52,6 +53,7 @@ function parse(text: string) {
 }
 
 function textOf(choice: ServerChoice) {
-  if (choice.kind === 'model') return `model ${choice.pool.name}${choice.fallback ? `, then ${choice.fallback.pattern}` : ''}`;
+  if (choice.kind === 'model')
+    return `model ${choice.pool.name}${choice.fallback ? `, then ${choice.fallback.pattern}` : ''}`;
   return choice.kind === 'path' ? `path ${choice.pool.pattern}` : choice.kind;
 }

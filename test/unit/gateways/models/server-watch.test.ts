@@ -13,7 +13,10 @@ describe('the watch of a server', () => {
       async get() {
         if (this.isFrozen) throw await network.after(5_000, { code: 'ABORT_ERR' });
         this.heard++;
-        return { status: 200, body: { data: [{ id: 'm', owned_by: 'vllm', created: this.heard, permission: [{ id: this.heard }] }] } };
+        return {
+          status: 200,
+          body: { data: [{ id: 'm', owned_by: 'vllm', created: this.heard, permission: [{ id: this.heard }] }] },
+        };
       },
     };
     const seen = { state: undefined as ServerState | undefined };

@@ -18,11 +18,20 @@ describe('the outline of JSON', () => {
   const sizes = fc.constantFrom(1, 2, 3, 50, 10_000);
 
   it('lacks only lists and long strings, wherever the chunks end', () => {
-    fc.assert(fc.property(texts, sizes, (text, size) => assert.deepEqual(outlineOf(text, size), shortened(JSON.parse(text)))));
+    fc.assert(
+      fc.property(texts, sizes, (text, size) => assert.deepEqual(outlineOf(text, size), shortened(JSON.parse(text)))),
+    );
   });
 
   it('is undefined for a text that is cut anywhere', () => {
-    fc.assert(fc.property(texts, sizes, fc.nat(), (text, size, at) => outlineOf(text.slice(0, at % text.length), size) === undefined));
+    fc.assert(
+      fc.property(
+        texts,
+        sizes,
+        fc.nat(),
+        (text, size, at) => outlineOf(text.slice(0, at % text.length), size) === undefined,
+      ),
+    );
   });
 });
 
@@ -39,7 +48,11 @@ describe('a large whole response', () => {
     assert.deepEqual([outcomeOf(failure), String(failure && answerOf(failure)?.body)], ['503', text]);
   });
 
-  const choice = (reason: string) => ({ message: { content: LONG }, logprobs: { content: data }, finish_reason: reason });
+  const choice = (reason: string) => ({
+    message: { content: LONG },
+    logprobs: { content: data },
+    finish_reason: reason,
+  });
   for (const [what, text, expects, outcome] of [
     ['an aborted choice', JSON.stringify({ choices: ['stop', 'abort', 'stop'].map(choice) }), 'object', 'aborted'],
     ['choices in place of a stream', JSON.stringify({ choices: [choice('stop')] }), 'noChoices', 'invalid'],
@@ -73,5 +86,7 @@ function shortened(value: unknown, path = ''): unknown {
   if (typeof value === 'string') return Buffer.byteLength(JSON.stringify(value)) - 2 > 128 ? '-' : value;
   if (Array.isArray(value)) return path === '/choices' ? value.map((item) => shortened(item, `${path}/`)) : [];
   if (!isObject(value)) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, member]) => [name, shortened(member, `${path}/${name}`)]));
+  return Object.fromEntries(
+    Object.entries(value).map(([name, member]) => [name, shortened(member, `${path}/${name}`)]),
+  );
 }

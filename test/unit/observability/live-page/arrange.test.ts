@@ -28,16 +28,23 @@ type Arrange = (
   relations: readonly (readonly [string, string])[],
   space: { readonly width: number; readonly gap: number },
 ) => Arrangement;
-type RoutesOf = (flows: readonly Calls[], arrangement: Arrangement, thickness: number) => readonly (Calls & { points: Float32Array })[];
+type RoutesOf = (
+  flows: readonly Calls[],
+  arrangement: Arrangement,
+  thickness: number,
+) => readonly (Calls & { points: Float32Array })[];
 
 // The page is plain JavaScript, which the configuration of the tests does not read.
-const load = (name: string): Promise<unknown> => import(new URL(`../../../../src/observability/live-page/${name}`, import.meta.url).href);
+const load = (name: string): Promise<unknown> =>
+  import(new URL(`../../../../src/observability/live-page/${name}`, import.meta.url).href);
 const { arrange } = (await load('arrange.js')) as { readonly arrange: Arrange };
 const { routesOf } = (await load('routes.js')) as { readonly routesOf: RoutesOf };
 
 const ROLES = ['api', 'gateway', 'store', 'worker'];
 const boxesOf = (sizes: readonly number[]): Parameters<Arrange>[0] =>
-  ROLES.flatMap((role, i) => Array.from({ length: sizes[i] ?? 0 }, (_, n) => ({ id: `${role}-${n}`, role, width: 172, height: () => 40 })));
+  ROLES.flatMap((role, i) =>
+    Array.from({ length: sizes[i] ?? 0 }, (_, n) => ({ id: `${role}-${n}`, role, width: 172, height: () => 40 })),
+  );
 
 describe('the picture of who calls whom', () => {
   it('has callers to the left of those they call', () => {
@@ -77,7 +84,8 @@ describe('the picture of who calls whom', () => {
           }));
           for (const { points } of routesOf(flows, arrangement, 3))
             for (let i = 0; i < points.length; i += 2)
-              for (const place of places) assert.ok(!isInside([points[i] ?? 0, points[i + 1] ?? 0], place), JSON.stringify(relations));
+              for (const place of places)
+                assert.ok(!isInside([points[i] ?? 0, points[i + 1] ?? 0], place), JSON.stringify(relations));
         },
       ),
       { numRuns: 200 },

@@ -3,7 +3,9 @@ import { describe, it } from 'node:test';
 
 type Relation = readonly [from: string, to: string];
 
-const { Relations } = (await import(new URL('../../../../src/observability/live-page/relations.js', import.meta.url).href)) as {
+const { Relations } = (await import(
+  new URL('../../../../src/observability/live-page/relations.js', import.meta.url).href
+)) as {
   readonly Relations: new () => { note(relations: readonly Relation[]): void; sure(): readonly Relation[] };
 };
 
@@ -17,7 +19,9 @@ describe('the relations between roles', () => {
   });
 
   it('have clients that three overviews in a row show', () => {
-    assert.deepEqual(sureAfter([CLIENTS_AT_GATEWAY], [CLIENTS_AT_GATEWAY], [CLIENTS_AT_GATEWAY], []), [CLIENTS_AT_GATEWAY]);
+    assert.deepEqual(sureAfter([CLIENTS_AT_GATEWAY], [CLIENTS_AT_GATEWAY], [CLIENTS_AT_GATEWAY], []), [
+      CLIENTS_AT_GATEWAY,
+    ]);
   });
 
   it('do not take the last calls of a member that left for clients', () => {

@@ -17,7 +17,11 @@ const cases: readonly Case[] = [
   { title: 'is served to this machine on a socket for both', ip: '::ffff:127.0.0.1', status: undefined },
   { title: 'is not served by a name that leads here', headers: { host: 'evil.example:9700' }, status: 421 },
   { title: 'is not served without a host', headers: {}, status: 421 },
-  { title: 'is not served by a name that begins like an address', headers: { host: '127.0.0.1.evil.example' }, status: 421 },
+  {
+    title: 'is not served by a name that begins like an address',
+    headers: { host: '127.0.0.1.evil.example' },
+    status: 421,
+  },
   {
     title: 'is served by a name that is allowed',
     headers: { host: 'Ops.example' },
@@ -25,11 +29,30 @@ const cases: readonly Case[] = [
     status: undefined,
   },
   { title: 'is not served to others without a token', ip: '10.0.0.7', status: 403 },
-  { title: 'is not served to what a proxy passes on', headers: { host: 'localhost', 'x-forwarded-for': '10.0.0.7' }, status: 403 },
-  { title: 'is not served to what nginx passes on', headers: { host: 'localhost', 'x-real-ip': '10.0.0.7' }, status: 403 },
+  {
+    title: 'is not served to what a proxy passes on',
+    headers: { host: 'localhost', 'x-forwarded-for': '10.0.0.7' },
+    status: 403,
+  },
+  {
+    title: 'is not served to what nginx passes on',
+    headers: { host: 'localhost', 'x-real-ip': '10.0.0.7' },
+    status: 403,
+  },
   { title: 'is not served to what a sidecar passes on', ip: '127.0.0.6', status: 403 },
-  { title: 'is served to others once there is a token', ip: '10.0.0.7', options: { token: 'secret' }, status: undefined },
-  { title: 'shows others no data without it', path: '/api/stream', ip: '10.0.0.7', options: { token: 'secret' }, status: 401 },
+  {
+    title: 'is served to others once there is a token',
+    ip: '10.0.0.7',
+    options: { token: 'secret' },
+    status: undefined,
+  },
+  {
+    title: 'shows others no data without it',
+    path: '/api/stream',
+    ip: '10.0.0.7',
+    options: { token: 'secret' },
+    status: 401,
+  },
   {
     title: 'shows others no data with a wrong one',
     path: '/api/stream',
@@ -49,6 +72,13 @@ const cases: readonly Case[] = [
 ];
 
 describe('the page of an admin port', () => {
-  for (const { title, path = '/', ip = '127.0.0.1', headers = { host: '127.0.0.1:9700' }, options = {}, status } of cases)
+  for (const {
+    title,
+    path = '/',
+    ip = '127.0.0.1',
+    headers = { host: '127.0.0.1:9700' },
+    options = {},
+    status,
+  } of cases)
     it(title, () => assert.equal(refusalOf(path, { ip, headers }, options)?.status, status));
 });

@@ -19,13 +19,21 @@ describe('a worker that fails every call', () => {
       await cluster.worker('sick', { services: [{ ...service, capacity: 4 }] });
       const client = caller === 'a node' ? work.client(seed.workers.channel()) : cluster.caller().client;
       const callAndLook = async (): Promise<unknown> => {
-        for (let i = 0; i < 10; i++) await network.run(Promise.allSettled([10, 10, 10, 10].map((ms) => client.run(ms))));
+        for (let i = 0; i < 10; i++)
+          await network.run(Promise.allSettled([10, 10, 10, 10].map((ms) => client.run(ms))));
         // Long enough for the worker to be due for a trial.
         await network.advance(3_000);
         const status = await network.run(inspector.status());
         const reports = await network.run(Promise.all(status.nodes.map(({ nodeId }) => inspector.report(nodeId))));
-        const { nodes, services } = overviewOf(status, new Map(reports.map((one) => [one.nodeId, activityBetween(one, one)])), new Set());
-        return { avoided: nodes.filter(({ avoidedBy }) => avoidedBy > 0).map(({ nodeId }) => nodeId), slots: services[0]?.capacity };
+        const { nodes, services } = overviewOf(
+          status,
+          new Map(reports.map((one) => [one.nodeId, activityBetween(one, one)])),
+          new Set(),
+        );
+        return {
+          avoided: nodes.filter(({ avoidedBy }) => avoidedBy > 0).map(({ nodeId }) => nodeId),
+          slots: services[0]?.capacity,
+        };
       };
       assert.deepEqual(await callAndLook(), { avoided: ['sick'], slots: 4 });
       isSick = false;

@@ -23,7 +23,15 @@ describe('the calls between two reports', () => {
   );
 
   it('leave out what was before, and methods without calls', () => {
-    const expected = { method: 'A.b', nodeId: 'n1', callsPerSecond: 100, failedShare: 0.02, p50Ms: 1, p99Ms: 20, inFlight: 3 };
+    const expected = {
+      method: 'A.b',
+      nodeId: 'n1',
+      callsPerSecond: 100,
+      failedShare: 0.02,
+      p50Ms: 1,
+      p99Ms: 20,
+      inFlight: 3,
+    };
     assert.deepEqual(rates, [expected]);
   });
 

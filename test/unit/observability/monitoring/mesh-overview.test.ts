@@ -40,9 +40,11 @@ describe('the overview of a mesh', () => {
     const node = { state: 'alive', address: 'a:1', gossipAddress: 'a:1', tags: { role: 'worker' }, load: 0 } as const;
     const groups = (...lists: string[][]): string[] => {
       const nodes = lists.map((services, index) => ({ ...node, nodeId: `n${index}`, services }));
-      return overviewOf({ seenBy: 'n0', nodes, hasQuorum: true, timeMs: 0, events: [] }, new Map(), new Set()).nodes.map(
-        ({ group }) => group,
-      );
+      return overviewOf(
+        { seenBy: 'n0', nodes, hasQuorum: true, timeMs: 0, events: [] },
+        new Map(),
+        new Set(),
+      ).nodes.map(({ group }) => group);
     };
     assert.deepEqual(groups(['A', 'B'], ['B', 'A'], []), ['worker', 'worker', 'worker']);
     assert.deepEqual(groups(['A'], ['B'], []), ['A (worker)', 'B (worker)', 'worker']);
@@ -51,7 +53,9 @@ describe('the overview of a mesh', () => {
 
 async function watch(mesh: WatchedMesh, source: OverviewSource, perSecond = 10): Promise<readonly Overview[]> {
   const overviews: Overview[] = [];
-  const stop = new LiveOverview(source, mesh.network.clock).watch((message) => 'problem' in message || overviews.push(message));
+  const stop = new LiveOverview(source, mesh.network.clock).watch(
+    (message) => 'problem' in message || overviews.push(message),
+  );
   for (let second = 0; second < 5; second++) await mesh.orderForASecond(perSecond);
   stop();
   return overviews;

@@ -26,7 +26,9 @@ describe('the metrics of a node', () => {
       assert.ok(text.includes(`# HELP ${name} ${metric.description}\n# TYPE ${name} ${metric.kind}\n`), name);
       const [, , labels = ''] = documented.find(([cell]) => cell === `\`${metric.name}\``) ?? [];
       const shown = new Set(
-        [...text.matchAll(new RegExp(`^${name}(?:_bucket)?\\{(.*)\\}`, 'gm'))].flatMap(([, pairs = '']) => labelsOf(pairs)),
+        [...text.matchAll(new RegExp(`^${name}(?:_bucket)?\\{(.*)\\}`, 'gm'))].flatMap(([, pairs = '']) =>
+          labelsOf(pairs),
+        ),
       );
       const known = new Set([...labels.matchAll(/`([\w.]+)`/g)].map(([, label = '']) => label.replaceAll('.', '_')));
       assert.deepEqual(
@@ -39,7 +41,9 @@ describe('the metrics of a node', () => {
 
   it('say how long its certificate lasts', async () => {
     const text = await modelAndCertificateMetrics();
-    const days = [...text.matchAll(/^rpcnet_certificate_\w+ (.+)$/gm)].map(([, seconds]) => Math.round(Number(seconds) / 86_400));
+    const days = [...text.matchAll(/^rpcnet_certificate_\w+ (.+)$/gm)].map(([, seconds]) =>
+      Math.round(Number(seconds) / 86_400),
+    );
     assert.deepEqual(days, [365, 365]);
   });
 

@@ -2,7 +2,12 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { ByteReader } from '../../../../src/base/util/byte-reader.ts';
 import { serviceRows } from '../../../../src/cli/cluster-text.ts';
-import { type CallReport, type NodeStatus, reportMethod, type ServiceReport } from '../../../../src/cluster/admin/admin-protocol.ts';
+import {
+  type CallReport,
+  type NodeStatus,
+  reportMethod,
+  type ServiceReport,
+} from '../../../../src/cluster/admin/admin-protocol.ts';
 import { labelOf, modelServerOf } from '../../../../src/cluster/admin/model-server-status.ts';
 import { MODEL_TAG, PATH_TAG } from '../../../../src/cluster/admin/model-tags.ts';
 import type { Tags } from '../../../../src/cluster/swim/node-info.ts';
@@ -32,7 +37,11 @@ describe('a sidecar', () => {
     const server = { address: 'gpu:8000', models: 'm' };
     assert.deepEqual(statusOf(TAGS), { ...server, condition: 'ready' });
     assert.deepEqual(statusOf({ ...TAGS, notResponding: '' }), { ...server, condition: 'not responding' });
-    assert.deepEqual(statusOf({ ...TAGS, notServing: '*', modelServerFault: '503' }), { ...server, condition: 'not ready', reason: '503' });
+    assert.deepEqual(statusOf({ ...TAGS, notServing: '*', modelServerFault: '503' }), {
+      ...server,
+      condition: 'not ready',
+      reason: '503',
+    });
     assert.deepEqual(statusOf({ 'model:m': '', notServing: 'ModelServer' }), { models: 'm', condition: 'not ready' });
     assert.equal(statusOf({ role: 'worker', notServing: '*' }), undefined);
     const many = Object.fromEntries([...'abcde'].map((name) => [`model:${name}`, '']));
@@ -83,7 +92,9 @@ describe('the overview of model servers', () => {
 
   it('drops a sidecar that failed or left when its server has another one', () => {
     assert.deepEqual(shown(node('a:1', failed)), ['gpu:8000 failed']);
-    assert.deepEqual(shown(node('a:1', failed), node('a:2'), node('a:3', { state: 'left', seenMsAgo: 0 })), ['gpu:8000 alive']);
+    assert.deepEqual(shown(node('a:1', failed), node('a:2'), node('a:3', { state: 'left', seenMsAgo: 0 })), [
+      'gpu:8000 alive',
+    ]);
     assert.deepEqual(shown(node('a:2', { state: 'left', seenMsAgo: 10 }), node('a:1', failed)), ['gpu:8000 left']);
   });
 
@@ -92,7 +103,10 @@ describe('the overview of model servers', () => {
   });
 
   it('keeps a failed sidecar whose server has no other one', () => {
-    assert.deepEqual(shown(node('a:1', failed), node('b:1', { tags: { modelServer: 'b:8000' } })), ['gpu:8000 failed', 'b:8000 alive']);
+    assert.deepEqual(shown(node('a:1', failed), node('b:1', { tags: { modelServer: 'b:8000' } })), [
+      'gpu:8000 failed',
+      'b:8000 alive',
+    ]);
   });
 
   it('does not count replaced sidecars against the quorum', () => {
@@ -116,7 +130,9 @@ describe('the overview of model servers', () => {
 
   it('has the failed shares of a model over all gateways, for what ended between two reports', () => {
     const counted = (nodeId: string, runs: number, failedRuns: number): CallReport =>
-      report(nodeId, { services: [service('model:m', { usage: { requests: runs - failedRuns, failedRequests: 0, runs, failedRuns } })] });
+      report(nodeId, {
+        services: [service('model:m', { usage: { requests: runs - failedRuns, failedRequests: 0, runs, failedRuns } })],
+      });
     const activities = new Map([
       ['g', activityBetween({ ...counted('g', 100, 90), atMs: 0 }, counted('g', 104, 92))],
       ['h', activityBetween(report('h', { atMs: 0 }), counted('h', 4, 0))],
@@ -152,7 +168,10 @@ describe('the overview of model servers', () => {
 
   it('gives a path the slots of its servers', () => {
     const sidecar = node('a', { tags: { [`${PATH_TAG}/predict`]: '' } });
-    const { services } = overview([sidecar], [report('a', { services: [service('ModelServer', { usedSlots: 1, capacity: 4 })] })]);
+    const { services } = overview(
+      [sidecar],
+      [report('a', { services: [service('ModelServer', { usedSlots: 1, capacity: 4 })] })],
+    );
     const { workers, usedSlots, capacity } = services.find(({ name }) => name === 'path:/predict') ?? {};
     assert.deepEqual([workers, usedSlots, capacity], [1, 1, 4]);
   });
@@ -199,7 +218,12 @@ describe('the usage of a model', () => {
     ]);
     const sent = await network.run(cluster.inspector.report('gateway'));
     const { services } = reportMethod.response.decode(new ByteReader(encode(reportMethod.response, sent)));
-    assert.deepEqual(services?.find(({ name }) => name === 'model:m')?.usage, { requests: 4, failedRequests: 2, runs: 3, failedRuns: 2 });
+    assert.deepEqual(services?.find(({ name }) => name === 'model:m')?.usage, {
+      requests: 4,
+      failedRequests: 2,
+      runs: 3,
+      failedRuns: 2,
+    });
   });
 });
 
@@ -218,6 +242,8 @@ function report(nodeId: string, more: Partial<CallReport>): CallReport {
 
 /** The overview of the second in which the nodes counted all that is in `reports`. */
 function overview(nodes: readonly NodeStatus[], reports: readonly CallReport[] = [], hasQuorum = true): Overview {
-  const activities = new Map(reports.map((last) => [last.nodeId, activityBetween(report(last.nodeId, { atMs: 0 }), last)]));
+  const activities = new Map(
+    reports.map((last) => [last.nodeId, activityBetween(report(last.nodeId, { atMs: 0 }), last)]),
+  );
   return overviewOf({ seenBy: 'g', nodes, hasQuorum, timeMs: 0, events: [] }, activities, new Set());
 }

@@ -33,7 +33,9 @@ function metricsOf(rooms: RoomsCluster): string {
 
 /** The sum of a metric of the rooms over all nodes. */
 function total(rooms: RoomsCluster, name: string): number {
-  const samples = metricsOf(rooms).matchAll(new RegExp(`^rpcnet_service_${name}\\{.*rpc_service="Rooms".*\\} (.*)$`, 'gm'));
+  const samples = metricsOf(rooms).matchAll(
+    new RegExp(`^rpcnet_service_${name}\\{.*rpc_service="Rooms".*\\} (.*)$`, 'gm'),
+  );
   return [...samples].reduce((sum, [, value]) => sum + Number(value), 0);
 }
 
@@ -78,7 +80,11 @@ describe('a planned move of keys', () => {
     await rooms.run(rooms.underLoad(change(), undefined, 5));
     assert.deepEqual(await rooms.run(rooms.audit()), {});
     const metrics = metricsOf(rooms);
-    assert.match(metrics, /rpc_server_call.*rpc_status_code="RESOURCE_EXHAUSTED"/, 'no call has reached the wrong worker');
+    assert.match(
+      metrics,
+      /rpc_server_call.*rpc_status_code="RESOURCE_EXHAUSTED"/,
+      'no call has reached the wrong worker',
+    );
     assert.deepEqual(metrics.match(/^rpc_\w+_count.*error_type.*$/gm), null);
     const failed = reportsOf(rooms).flatMap(({ methods, made }) =>
       [...methods, ...made].filter((calls) => calls.failed + calls.faults > 0),

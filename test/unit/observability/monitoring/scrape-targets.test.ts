@@ -88,7 +88,12 @@ class ServerWithPort extends Server {
 async function start(ownTags: Tags = {}, seed = 'a:1') {
   const network = new TestCluster();
   const add = async (address: string, port: string | undefined, tags: Tags = {}): Promise<ServerWithPort> => {
-    const server = new ServerWithPort({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host(address.split(':')[0] ?? '') });
+    const server = new ServerWithPort({
+      cert: 'cert',
+      key: 'key',
+      ca: 'ca',
+      runtime: network.host(address.split(':')[0] ?? ''),
+    });
     server.port = port;
     await network.run(server.listen(address));
     await network.run(server.enableCluster({ nodeId: address, tags, seeds: address === seed ? [] : [seed] }));
@@ -101,5 +106,11 @@ async function start(ownTags: Tags = {}, seed = 'a:1') {
     await network.run(found.refresh());
     return found.list(host);
   };
-  return { network, first, add, list, targets: async (host?: string) => (await list(host)).flatMap(({ targets }) => targets) };
+  return {
+    network,
+    first,
+    add,
+    list,
+    targets: async (host?: string) => (await list(host)).flatMap(({ targets }) => targets),
+  };
 }

@@ -21,7 +21,9 @@ describe("a server's count of a call that its client gives up", () => {
       await network.advance(abortAfterMs);
       controller.abort();
       await network.advance(10);
-      const counted = metricsText(server).matchAll(/^rpc_server_call_duration_seconds_count\{.*rpc_status_code="(\w+)".*\} 1$/gm);
+      const counted = metricsText(server).matchAll(
+        /^rpc_server_call_duration_seconds_count\{.*rpc_status_code="(\w+)".*\} 1$/gm,
+      );
       assert.deepEqual(
         [...counted].map(([, status]) => status),
         [code],

@@ -20,7 +20,10 @@ describe('a full pool', () => {
     assert.ok(longestWaitMs > 6_000 && longestWaitMs <= 7_000, `${longestWaitMs} ms`);
     assert.equal(Math.round(itemsPerSecond), 20);
     assert.equal(total.inFlight, 2);
-    assert.deepEqual(flows.map(({ from, to, inFlight }) => `${from} ${to} ${inFlight}`).sort(), ['gateway w0 1', 'gateway w1 1']);
+    assert.deepEqual(flows.map(({ from, to, inFlight }) => `${from} ${to} ${inFlight}`).sort(), [
+      'gateway w0 1',
+      'gateway w1 1',
+    ]);
     assert.deepEqual(
       nodes.map(({ nodeId, waitingCalls, slotShare }) => `${nodeId} ${waitingCalls} ${slotShare}`),
       ['gateway 4 0', 'w0 0 1', 'w1 0 1'],
@@ -30,12 +33,17 @@ describe('a full pool', () => {
   for (const [what, change] of [
     [
       'report neither services nor calls that began earlier, as earlier versions do',
-      ({ services: _, ...report }: CallReport) => ({ ...report, methods: report.methods.map((method) => ({ ...method, active: 0 })) }),
+      ({ services: _, ...report }: CallReport) => ({
+        ...report,
+        methods: report.methods.map((method) => ({ ...method, active: 0 })),
+      }),
     ],
     ['are too busy to respond', () => assert.fail('no response')],
   ] as const) {
     it(`is shown as full when its workers ${what}`, async () => {
-      const { services } = await look(await fullPool(), 2_000, (report) => (report.nodeId === 'gateway' ? report : change(report)));
+      const { services } = await look(await fullPool(), 2_000, (report) =>
+        report.nodeId === 'gateway' ? report : change(report),
+      );
       assert.deepEqual(
         services.map(({ usedSlots, capacity, waitingCalls }) => [usedSlots, capacity, waitingCalls]),
         [[2, 2, 4]],
@@ -62,12 +70,23 @@ describe('a full pool', () => {
     assert.equal(metricOf(pool, 'time_to_first_item_seconds_count{rpc_service="Chat",side="client"}'), 2);
     assert.equal(metricOf(pool, 'wait_duration_seconds_count{rpc_service="Chat"}'), 1);
     const atWorker = metricsText(pool.servers[0]);
-    assert.match(atWorker, /^rpcnet_service_time_to_first_item_seconds_bucket\{rpc_service="Chat",side="server",le="0.75"\} 2$/m);
+    assert.match(
+      atWorker,
+      /^rpcnet_service_time_to_first_item_seconds_bucket\{rpc_service="Chat",side="server",le="0.75"\} 2$/m,
+    );
     assert.match(atWorker, /^rpcnet_service_items_total\{rpc_service="Chat"\} 10$/m);
   });
 
   it('is a table for the command line', () => {
-    const full = { name: 'Chat', workers: 2, usedSlots: 2, capacity: 2, waitingCalls: 4, longestWaitMs: 41_200, itemsPerSecond: 40 };
+    const full = {
+      name: 'Chat',
+      workers: 2,
+      usedSlots: 2,
+      capacity: 2,
+      waitingCalls: 4,
+      longestWaitMs: 41_200,
+      itemsPerSecond: 40,
+    };
     const free = { name: 'Log', workers: 1, usedSlots: 3, waitingCalls: 0, longestWaitMs: 0, itemsPerSecond: 0 };
     assert.deepEqual(tableLines(serviceRows([{ ...full, firstItemP50Ms: 490, firstItemP99Ms: 12_000 }, free])), [
       'SERVICE   WORKERS    SLOTS   WAITING   LONGEST WAIT   FIRST ITEM P50    P99   ITEMS/S',
@@ -80,7 +99,8 @@ describe('a full pool', () => {
 describe('the metrics of a service', () => {
   it('have a demand that follows the calls, from zero workers too', async () => {
     const pool = await StreamingPool.start(0);
-    const figures = (): number[] => ['demand', 'waiting_calls'].map((name) => metricOf(pool, `${name}{rpc_service="Chat"}`));
+    const figures = (): number[] =>
+      ['demand', 'waiting_calls'].map((name) => metricOf(pool, `${name}{rpc_service="Chat"}`));
     const calls = Promise.all([1, 2, 3].map(() => pool.read({ items: 50 })));
     await pool.network.advance(2_000);
     assert.deepEqual(figures(), [3, 3]);
@@ -102,14 +122,18 @@ describe('the metrics of a service', () => {
     const pool = await StreamingPool.start(1);
     pool.gateway.server.runtime.meter.turnOn();
     await pool.network.run(pool.read({ most: 1 }));
-    assert.match(metricsText(pool.gateway.server), /^rpc_client_call_duration_seconds_count\{.*rpc_status_code="CANCELLED"\} 1$/m);
+    assert.match(
+      metricsText(pool.gateway.server),
+      /^rpc_client_call_duration_seconds_count\{.*rpc_status_code="CANCELLED"\} 1$/m,
+    );
   });
 
   it('have rows that another source adds by name, as the page has', async () => {
     const pool = await StreamingPool.start(1);
     pool.servers[0]?.serviceMeters.slots.add(() => [{ name: 'llama-3', used: 3, capacity: 4 }]);
     pool.gateway.server.serviceMeters.of('llama-3').beginWait();
-    const { usedSlots, capacity, waitingCalls } = (await look(pool, 1_000)).services.find(({ name }) => name === 'llama-3') ?? {};
+    const { usedSlots, capacity, waitingCalls } =
+      (await look(pool, 1_000)).services.find(({ name }) => name === 'llama-3') ?? {};
     assert.deepEqual([usedSlots, capacity, waitingCalls], [3, 4, 1]);
     assert.equal(metricOf(pool, 'demand{rpc_service="llama-3"}'), 1);
   });
@@ -144,9 +168,16 @@ async function fullPool(): Promise<StreamingPool> {
 }
 
 /** What the page shows after it was open for so long. */
-async function look({ network, gateway }: StreamingPool, ms: number, change = (report: CallReport) => report): Promise<Overview> {
+async function look(
+  { network, gateway }: StreamingPool,
+  ms: number,
+  change = (report: CallReport) => report,
+): Promise<Overview> {
   const { inspector } = gateway.cluster;
-  const source = { status: () => inspector.status(), report: (nodeId: string) => inspector.report(nodeId).then(change) };
+  const source = {
+    status: () => inspector.status(),
+    report: (nodeId: string) => inspector.report(nodeId).then(change),
+  };
   const messages: OverviewMessage[] = [];
   const stop = new LiveOverview(source, network.clock).watch((message) => messages.push(message));
   await network.advance(ms);

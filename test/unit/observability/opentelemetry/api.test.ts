@@ -15,7 +15,10 @@ describe('the API of OpenTelemetry', () => {
     const before = shared[REGISTERED];
     try {
       shared[REGISTERED] = { version: '1.3.0', trace: {} };
-      assert.match(otherApiProblem() ?? '', /^calls are not traced: the OpenTelemetry SDK uses @opentelemetry\/api 1\.3\.0, but .*npm ls/u);
+      assert.match(
+        otherApiProblem() ?? '',
+        /^calls are not traced: the OpenTelemetry SDK uses @opentelemetry\/api 1\.3\.0, but .*npm ls/u,
+      );
     } finally {
       shared[REGISTERED] = before;
     }

@@ -50,7 +50,10 @@ describe('the spans of a call', () => {
   it('keep only the ends of a huge error message', async () => {
     const { network, client } = await started();
     await assert.rejects(network.run(client.callRaw('T.end', Buffer.alloc(100_000, 'x'))));
-    assert.match(exporter.getFinishedSpans()[0]?.status.message ?? '', /^too long: x{1990}… \(96010 more characters\) …x{2000}$/);
+    assert.match(
+      exporter.getFinishedSpans()[0]?.status.message ?? '',
+      /^too long: x{1990}… \(96010 more characters\) …x{2000}$/,
+    );
   });
 
   it('count the messages of streams, read to the end or left', async () => {
@@ -165,7 +168,10 @@ describe('a call of a cluster client', () => {
     const abort = new AbortController();
     pool.network.clock.schedule(100, () => abort.abort());
     await assert.rejects(pool.network.run(pool.read({ options: { signal: abort.signal } })), { code: 'CANCELLED' });
-    assert.deepEqual(spanTree(exporter.getFinishedSpans()), ['INTERNAL Chat.complete CANCELLED', '  INTERNAL wait for a worker']);
+    assert.deepEqual(spanTree(exporter.getFinishedSpans()), [
+      'INTERNAL Chat.complete CANCELLED',
+      '  INTERNAL wait for a worker',
+    ]);
   });
 });
 
@@ -190,15 +196,22 @@ describe('the trace of a call', () => {
     const { network, client } = await started();
     const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01';
     await network.run(client.callRaw('T.end', Buffer.from('OK'), { metadata: { traceparent } }));
-    assert.deepEqual(spanTree(exporter.getFinishedSpans(), 'b7ad6b7169203331'), ['CLIENT T.end OK', '  SERVER T.end OK']);
+    assert.deepEqual(spanTree(exporter.getFinishedSpans(), 'b7ad6b7169203331'), [
+      'CLIENT T.end OK',
+      '  SERVER T.end OK',
+    ]);
   });
 });
 
-async function started(interceptors: readonly Interceptor[] = []): Promise<{ readonly network: TestNetwork; readonly client: Client }> {
+async function started(
+  interceptors: readonly Interceptor[] = [],
+): Promise<{ readonly network: TestNetwork; readonly client: Client }> {
   const network = new TestNetwork({ latencyMs: 0 });
   const server = new Server({ cert: 'cert', key: 'key', health: true, runtime: network.host('server') });
   server.registerRaw('T.user', () => Buffer.from(propagation.getActiveBaggage()?.getEntry('user')?.value ?? ''));
-  server.registerRaw('T.inherited', (_, context) => Buffer.from(Object.keys(context.callOptions().metadata ?? {}).join()));
+  server.registerRaw('T.inherited', (_, context) =>
+    Buffer.from(Object.keys(context.callOptions().metadata ?? {}).join()),
+  );
   server.registerRaw('T.end', async (request) => {
     const text = String(request);
     if (text.length > 1_000) throw new RangeError(`too long: ${text}`);

@@ -128,7 +128,11 @@ class Scene {
     this.pair = new CallPair({
       isClientRaw,
       handlers: [
-        { kind: 'unary', method: get, handle: (request: Uint8Array) => Buffer.alloc(Buffer.from(request).readUInt32LE()) },
+        {
+          kind: 'unary',
+          method: get,
+          handle: (request: Uint8Array) => Buffer.alloc(Buffer.from(request).readUInt32LE()),
+        },
         { kind: 'serverStreaming', method: feed, handle: items },
         { kind: 'clientStreaming', method: sink, handle: store },
       ],

@@ -7,9 +7,12 @@ import { CountingClock } from '../../../support/counting-clock.ts';
 
 describe('deadlines of calls', () => {
   it('come to every call that has not ended, once and at its time, whatever the order', () => {
-    const plan = fc.array(fc.record({ beginAt: fc.nat(3000), timeoutMs: fc.nat(4000), endAfter: fc.option(fc.nat(6000)) }), {
-      maxLength: 60,
-    });
+    const plan = fc.array(
+      fc.record({ beginAt: fc.nat(3000), timeoutMs: fc.nat(4000), endAfter: fc.option(fc.nat(6000)) }),
+      {
+        maxLength: 60,
+      },
+    );
     fc.assert(
       fc.property(plan, (calls) => {
         const { clock, begin, end, expired } = setUp();

@@ -7,8 +7,8 @@ import { CallMeter, Durations } from '../../../../src/rpc/meters/call-meter.ts';
 import { FakeClock } from '../../../../src/testing.ts';
 
 const EXACT_MS = [
-  0.01, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 75, 100, 250, 500, 750, 1_000, 2_500, 5_000, 7_500, 10_000, 16_000, 63_000, 75_000, 100_000,
-  400_000, 600_000,
+  0.01, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 75, 100, 250, 500, 750, 1_000, 2_500, 5_000, 7_500, 10_000, 16_000,
+  63_000, 75_000, 100_000, 400_000, 600_000,
 ];
 
 describe('a histogram of durations', () => {
@@ -18,7 +18,8 @@ describe('a histogram of durations', () => {
       fc.property(fc.array(duration), (samples) => {
         const durations = new Durations();
         for (const ms of samples) durations.note(ms);
-        for (const bound of EXACT_MS) assert.equal(durations.countUpTo(bound), samples.filter((ms) => ms <= bound).length, `${bound}`);
+        for (const bound of EXACT_MS)
+          assert.equal(durations.countUpTo(bound), samples.filter((ms) => ms <= bound).length, `${bound}`);
         assert.equal(durations.countUpTo(Number.POSITIVE_INFINITY), samples.length);
       }),
     );

@@ -25,7 +25,9 @@ describe('a client that sends each request in a large chunk of input', () => {
     const kept: Uint8Array[] = [];
     const pair = new CallPair({
       isClientRaw: true,
-      handlers: [{ kind: 'unary', method: hold, handle: (request: Uint8Array) => new Promise(() => kept.push(request)) }],
+      handlers: [
+        { kind: 'unary', method: hold, handle: (request: Uint8Array) => new Promise(() => kept.push(request)) },
+      ],
     });
     pair.toServer(helloFrame());
     for (let id = 1; id <= 200; id++) {
@@ -85,7 +87,8 @@ describe('a client that sends messages as if they were pulled', () => {
       await pair.settle(1);
     };
     const ids = Array.from({ length: 200 }, (_, index) => index + 2);
-    for (const id of ids) await send(Buffer.concat([requestFrame(collect, [id, 0]), frameOf([FrameType.MESSAGE, FrameFlag.MORE, id])]));
+    for (const id of ids)
+      await send(Buffer.concat([requestFrame(collect, [id, 0]), frameOf([FrameType.MESSAGE, FrameFlag.MORE, id])]));
     await send(requestFrame(collect, [1, 0]));
     for (let i = 0; i < 3; i++) await send(frameOf([FrameType.MESSAGE, 0, 1], Buffer.alloc(16_384)));
     let peakBytes = 0;
@@ -106,7 +109,8 @@ describe('a client that hides small fragments in much padding', () => {
     const pair = connected();
     pair.toServer(requestFrame(echo, [1, FrameFlag.DATA | FrameFlag.MORE]));
     const grown = memoryGrownBy(() => {
-      for (let i = 0; i < 2_000; i++) pair.toServer(chunkWith(frameOf([FrameType.MESSAGE, FrameFlag.MORE, 1], Buffer.from([i]))));
+      for (let i = 0; i < 2_000; i++)
+        pair.toServer(chunkWith(frameOf([FrameType.MESSAGE, FrameFlag.MORE, 1], Buffer.from([i]))));
     });
     assert.equal(pair.server.inFlight, 1);
     assert.ok(grown < 10_000_000, `${grown} bytes were kept for 2,000 fragments of one byte`);
@@ -116,7 +120,8 @@ describe('a client that hides small fragments in much padding', () => {
     const pair = connected();
     pair.toServer(requestFrame(collect, [1, 0]));
     const grown = memoryGrownBy(() => {
-      for (let i = 0; i < 2_000; i++) pair.toServer(chunkWith(frameOf([FrameType.MESSAGE, FrameFlag.MORE, 1], Buffer.from([i]))));
+      for (let i = 0; i < 2_000; i++)
+        pair.toServer(chunkWith(frameOf([FrameType.MESSAGE, FrameFlag.MORE, 1], Buffer.from([i]))));
     });
     assert.equal(pair.serverClosed, undefined);
     assert.ok(grown < 10_000_000, `${grown} bytes were kept for 2,000 fragments of one byte`);
@@ -275,11 +280,15 @@ describe('a client that begins large messages and never ends them', () => {
   it('has as many calls as it may, and memory near the budget', async () => {
     const pair = connected({ settings: { maxCalls: 200, connectionCreditBytes: 65_536, callCreditBytes: 65_536 } });
     const fragment = Buffer.alloc(15_000);
-    for (let id = 1; id <= 400; id++) pair.toServer(requestFrame(echo, [id, FrameFlag.DATA | FrameFlag.MORE], fragment));
+    for (let id = 1; id <= 400; id++)
+      pair.toServer(requestFrame(echo, [id, FrameFlag.DATA | FrameFlag.MORE], fragment));
     for (let id = 1; id <= 200; id++) pair.toServer(frameOf([FrameType.MESSAGE, FrameFlag.MORE, id], fragment));
     await pair.settle();
     assert.equal(pair.server.inFlight, 200);
-    assert.ok(pair.server.connection.unfinished.bytes <= 200 * (2 * 15_100 + 1_024), `${pair.server.connection.unfinished.bytes}`);
+    assert.ok(
+      pair.server.connection.unfinished.bytes <= 200 * (2 * 15_100 + 1_024),
+      `${pair.server.connection.unfinished.bytes}`,
+    );
     for (let i = 0; i < 10 && !pair.serverClosed; i++)
       for (let id = 2; id <= 200; id++) pair.toServer(frameOf([FrameType.MESSAGE, FrameFlag.MORE, id], fragment));
     assert.match(pair.serverClosed?.reason ?? '', /more bytes than T.echo has credit for/);
@@ -288,9 +297,13 @@ describe('a client that begins large messages and never ends them', () => {
 
 describe('a server that begins large responses and never ends them', () => {
   it('gets no more than the first credit for each once the budget is used', () => {
-    const pair = new CallPair({ isServerRaw: true, settings: { connectionCreditBytes: 65_536, callCreditBytes: 65_536 } });
+    const pair = new CallPair({
+      isServerRaw: true,
+      settings: { connectionCreditBytes: 65_536, callCreditBytes: 65_536 },
+    });
     pair.toClient(helloFrame());
-    for (let i = 0; i < 50; i++) pair.client.start(new FuzzCall(echo, 'all'), { request: Buffer.alloc(0), metadata: {}, timeoutMs: 0 });
+    for (let i = 0; i < 50; i++)
+      pair.client.start(new FuzzCall(echo, 'all'), { request: Buffer.alloc(0), metadata: {}, timeoutMs: 0 });
     const fragment = Buffer.alloc(16_000);
     const send = (type: number, id: number): void => {
       pair.toClient(frameOf([type, FrameFlag.MORE, id], fragment));
@@ -311,7 +324,9 @@ describe('a peer that sends a large message, and then only begins others', () =>
   const { DATA, MORE } = FrameFlag;
   const byte = Buffer.alloc(1);
   const rest = (id: number): Buffer =>
-    Buffer.concat(Array.from({ length: 10 }, (_, i) => frameOf([FrameType.MESSAGE, i < 9 ? MORE : 0, id], Buffer.alloc(16_000))));
+    Buffer.concat(
+      Array.from({ length: 10 }, (_, i) => frameOf([FrameType.MESSAGE, i < 9 ? MORE : 0, id], Buffer.alloc(16_000))),
+    );
   const endings: Record<string, (id: number) => Buffer> = {
     cancels: (id) => frameOf([FrameType.CANCEL, 0, id]),
     completes: (id) => frameOf([FrameType.MESSAGE, 0, id], byte),
@@ -373,7 +388,8 @@ describe('a client that begins requests and never ends them', () => {
   it('has new ones refused at twice the memory limit', async () => {
     const pair = connected({ settings: { maxCalls: 10_000 }, maxBufferedBytes: 4_180_000 });
     const fragment = Buffer.alloc(15_000);
-    for (let id = 1; id <= 2_000; id++) pair.toServer(requestFrame(echo, [id, FrameFlag.DATA | FrameFlag.MORE], fragment));
+    for (let id = 1; id <= 2_000; id++)
+      pair.toServer(requestFrame(echo, [id, FrameFlag.DATA | FrameFlag.MORE], fragment));
     assert.ok(pair.load.memory.bytes < 8_400_000, `${pair.load.memory.bytes} bytes are held`);
     assert.ok(pair.server.inFlight > 300 && pair.server.inFlight < 600, `${pair.server.inFlight}`);
     assert.equal(pair.serverClosed, undefined);
@@ -383,13 +399,20 @@ describe('a client that begins requests and never ends them', () => {
 describe('a client whose requests become very large when they are decoded', () => {
   it('has the next ones wait until handlers have ended', async () => {
     let running = 0;
-    const method = { ...hold, name: 'T.list', request: { ...hold.request, decode: (reader: ByteReader) => reader.take(16_000_000, 0) } };
+    const method = {
+      ...hold,
+      name: 'T.list',
+      request: { ...hold.request, decode: (reader: ByteReader) => reader.take(16_000_000, 0) },
+    };
     const handle = (): Promise<Uint8Array> =>
       new Promise((resolve) => {
         running++;
         held.push(() => resolve(Buffer.alloc(running--)));
       });
-    const pair = connected({ handlers: [...handlers, { kind: 'unary', method, handle }], maxBufferedBytes: 15_000_000 });
+    const pair = connected({
+      handlers: [...handlers, { kind: 'unary', method, handle }],
+      maxBufferedBytes: 15_000_000,
+    });
     for (let id = 1; id <= 5; id++) pair.toServer(requestFrame(method, [id, FrameFlag.DATA], Buffer.alloc(5_000)));
     await pair.settle();
     assert.deepEqual([running, pair.server.inFlight], [1, 5]);
@@ -412,7 +435,8 @@ describe('a client with much metadata', () => {
   it('has it counted as memory until its calls have ended', async () => {
     const pair = connected({ maxBufferedBytes: 480_000 });
     const payload = metadata({ note: 'x'.repeat(8_000) });
-    for (let id = 1; id <= 100; id++) pair.toServer(requestFrame(hold, [id, FrameFlag.DATA | FrameFlag.METADATA], payload));
+    for (let id = 1; id <= 100; id++)
+      pair.toServer(requestFrame(hold, [id, FrameFlag.DATA | FrameFlag.METADATA], payload));
     await pair.settle();
     const usedBytes = pair.load.memory.bytes;
     assert.ok(usedBytes > 800_000 && usedBytes < 1_000_000, `${usedBytes}`);
@@ -447,7 +471,11 @@ describe('a client that stops in the middle of a frame', () => {
 
 describe('a client with a HELLO full of methods', () => {
   it('has none of them read', async () => {
-    const methods: HelloMethod[] = Array.from({ length: 1_000 }, (_, i) => ({ name: `a${i}`, kind: 'unary', fingerprint: '' }));
+    const methods: HelloMethod[] = Array.from({ length: 1_000 }, (_, i) => ({
+      name: `a${i}`,
+      kind: 'unary',
+      fingerprint: '',
+    }));
     const pair = new CallPair({ isClientRaw: true });
     pair.toServer(helloFrame({ methods }));
     assert.ok(pair.server.connection.isOpen);

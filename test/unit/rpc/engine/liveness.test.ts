@@ -37,7 +37,10 @@ describe('a connection with a call in flight', () => {
     assert.equal(pair.clientClosed, undefined);
     pair.wire.pass(12_000);
     assert.equal(call.error?.code, 'UNAVAILABLE');
-    assert.match(call.error.message, /server:1 stopped answering: no sign of life for 20000 ms after a ping \(livenessTimeoutMs\)/);
+    assert.match(
+      call.error.message,
+      /server:1 stopped answering: no sign of life for 20000 ms after a ping \(livenessTimeoutMs\)/,
+    );
     assert.match(pair.serverClosed?.reason ?? '', /livenessTimeoutMs/);
   });
 
@@ -99,7 +102,11 @@ describe('a connection with a call in flight', () => {
     pair.wire.pass(10_000);
     const before = bytesSent(pair);
     pair.wire.pass(60_000);
-    assert.equal(bytesSent(pair) - before, 12 * 2 * 2 * PING_BYTES, 'a ping and its answer every 5 s, on the first lane and the bulk lane');
+    assert.equal(
+      bytesSent(pair) - before,
+      12 * 2 * 2 * PING_BYTES,
+      'a ping and its answer every 5 s, on the first lane and the bulk lane',
+    );
   });
 });
 
@@ -113,7 +120,10 @@ describe('a connection on a slow link, where pings wait behind data', () => {
 
   for (const [sender, clientMs, serverMs] of cases)
     it(`is kept while bytes of the ${sender} arrive, with timeouts of ${clientMs} and ${serverMs} ms`, async () => {
-      const { pair } = await calling({ settings: { livenessTimeoutMs: serverMs }, clientSettings: { livenessTimeoutMs: clientMs } });
+      const { pair } = await calling({
+        settings: { livenessTimeoutMs: serverMs },
+        clientSettings: { livenessTimeoutMs: clientMs },
+      });
       const lane = pair.wire[sender].lanes[0] as FakeLane;
       lane.deliver = () => false;
       for (let ms = 0; ms < 60_000; ms += 250) {

@@ -13,7 +13,10 @@ describe('a flood of malformed requests from one connection', () => {
       throw new MalformedBytesError('junk');
     };
     const method = { ...plain, request: { ...plain.request, decode } };
-    const pair = new CallPair({ isClientRaw: true, handlers: [{ kind: 'unary', method, handle: () => assert.fail('it is malformed') }] });
+    const pair = new CallPair({
+      isClientRaw: true,
+      handlers: [{ kind: 'unary', method, handle: () => assert.fail('it is malformed') }],
+    });
     const { clock } = pair.wire;
     const iterations = [0];
     const noteIteration = (): void => {
@@ -22,7 +25,9 @@ describe('a flood of malformed requests from one connection', () => {
     };
     pair.toServer(helloFrame());
     clock.afterInput(noteIteration);
-    pair.toServer(Buffer.concat(Array.from({ length: 5_000 }, (_, index) => requestFrame(method, [index + 1, FrameFlag.DATA]))));
+    pair.toServer(
+      Buffer.concat(Array.from({ length: 5_000 }, (_, index) => requestFrame(method, [index + 1, FrameFlag.DATA]))),
+    );
     pair.wire.pass(1_000);
     const longestMs = Math.max(...iterations.slice(1).map((ms, index) => ms - (iterations[index] as number)));
     assert.ok(longestMs < 15, `${longestMs} ms of work in one iteration`);

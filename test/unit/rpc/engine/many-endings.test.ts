@@ -22,7 +22,10 @@ describe('thousands of calls that end at the same time', () => {
       }
       releaseCredit(): void {}
     }
-    const messages = Array.from({ length: 2_000 }, (_, id) => new Watched(unfinished, undefined as never, id, new MessageAssembler(1_000)));
+    const messages = Array.from(
+      { length: 2_000 },
+      (_, id) => new Watched(unfinished, undefined as never, id, new MessageAssembler(1_000)),
+    );
     for (const message of messages) unfinished.count(message);
     for (const message of messages) unfinished.remove(message);
     assert.ok(looks < 10_000, `${looks} looks at 2,000 messages`);

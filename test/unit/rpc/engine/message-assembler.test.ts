@@ -31,7 +31,11 @@ describe('a message that comes in fragments', () => {
       assembler.add(frame);
       frame.bytes.fill(0xee);
       assembler.add(frameOf(Buffer.from('ef'), false));
-      assert.equal(assembler.bytes.toString('latin1', assembler.start, assembler.end), 'abcdef', `${foreseen} bytes foreseen`);
+      assert.equal(
+        assembler.bytes.toString('latin1', assembler.start, assembler.end),
+        'abcdef',
+        `${foreseen} bytes foreseen`,
+      );
     }
   });
 

@@ -60,7 +60,11 @@ describe('a peer that breaks the protocol', () => {
     ['sends what only servers send', (out) => empty(out, FrameType.RESPONSE, 1), /client must not send RESPONSE/],
     ['sends more than its credit', (out) => overdraw(out), /credit/],
     ['sends a REQUEST without a head', (out) => empty(out, FrameType.REQUEST, 1), /REQUEST: .*too soon/],
-    ['sends a metadata block that lies', (out) => request(out, 1, ['T.echo', FrameFlag.NAMED | FrameFlag.METADATA]), /REQUEST/],
+    [
+      'sends a metadata block that lies',
+      (out) => request(out, 1, ['T.echo', FrameFlag.NAMED | FrameFlag.METADATA]),
+      /REQUEST/,
+    ],
   ];
   for (const [what, write, reason] of cases) {
     it(`and ${what} loses its connection with the reason`, () => {
@@ -264,7 +268,8 @@ describe('any bytes at all', () => {
         const { wire, client } = connect();
         wire.run();
         const calls = [echo, chat].map((method) => new TestCall(method));
-        for (const call of calls) client.start(call, { request: Buffer.from('q'), metadata: NO_METADATA, timeoutMs: 0 });
+        for (const call of calls)
+          client.start(call, { request: Buffer.from('q'), metadata: NO_METADATA, timeoutMs: 0 });
         for (const chunk of chunks) if (!wire.client.closed) wire.client.lanes[0]?.inject(Buffer.from(chunk));
         wire.run();
         if (wire.client.closed) assert.equal(client.inFlight, 0);
@@ -280,7 +285,8 @@ describe('any bytes at all', () => {
         fc.integer({ min: 1, max: 3_000 }),
         (sizes, cut) => {
           const { wire, client } = connect();
-          wire.split = (bytes) => Array.from({ length: Math.ceil(bytes.length / cut) }, (_, i) => bytes.subarray(i * cut, (i + 1) * cut));
+          wire.split = (bytes) =>
+            Array.from({ length: Math.ceil(bytes.length / cut) }, (_, i) => bytes.subarray(i * cut, (i + 1) * cut));
           wire.run();
           const calls = sizes.map((size) => {
             const call = new TestCall(echo);
@@ -399,14 +405,20 @@ function connect(options: ConnectOptions = {}): {
   const shared = { settings: DEFAULT_CALL_SETTINGS, environment: wire.environment };
   const patience = options.isClientPatient ? { livenessTimeoutMs: 1_000_000 } : {};
   let server: ServerCalls | undefined;
-  if (options.isServerMute) wire.server.setHandler({ onLane: (lane) => lane.setHandler(DEAF), onClose: () => undefined });
+  if (options.isServerMute)
+    wire.server.setHandler({ onLane: (lane) => lane.setHandler(DEAF), onClose: () => undefined });
   else
     server = new ServerCalls(
       wire.server,
       { onOpen: () => undefined, onClosed: (error) => serverClosed.push(error) },
       {
         table,
-        admission: new Admission({ clock: wire.clock, maxServerCalls: 1_000_000, maxBufferedBytes: 536_870_912, retryAfterMs: () => 0 }),
+        admission: new Admission({
+          clock: wire.clock,
+          maxServerCalls: 1_000_000,
+          maxBufferedBytes: 536_870_912,
+          retryAfterMs: () => 0,
+        }),
         ...shared,
       },
     );

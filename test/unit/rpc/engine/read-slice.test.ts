@@ -17,13 +17,18 @@ function busyServer(callMs = 0.1): { readonly pair: CallPair; readonly handled: 
     handled.push(Buffer.from(request).readUInt32LE(0));
     return request;
   };
-  const pair = new CallPair({ isClientRaw: true, handlers: [{ kind: 'unary', method: work, handle } as MethodRegistration] });
+  const pair = new CallPair({
+    isClientRaw: true,
+    handlers: [{ kind: 'unary', method: work, handle } as MethodRegistration],
+  });
   pair.toServer(helloFrame());
   return { pair, handled };
 }
 
 function requests(first: number, count: number): Buffer {
-  return Buffer.concat(Array.from({ length: count }, (_, i) => requestFrame(work, [first + i, FrameFlag.DATA], numbered(first + i))));
+  return Buffer.concat(
+    Array.from({ length: count }, (_, i) => requestFrame(work, [first + i, FrameFlag.DATA], numbered(first + i))),
+  );
 }
 
 function numbered(id: number): Buffer {
@@ -133,7 +138,8 @@ describe('a connection that sends much at once', () => {
     const pair = new CallPair({ isServerRaw: true });
     pair.toClient(helloFrame());
     const calls = Array.from({ length: 1_000 }, () => new SlowCall(work, pair));
-    for (const call of calls) pair.client.start(call, { request: Buffer.alloc(0), metadata: NO_METADATA, timeoutMs: 0 });
+    for (const call of calls)
+      pair.client.start(call, { request: Buffer.alloc(0), metadata: NO_METADATA, timeoutMs: 0 });
     pair.toClient(Buffer.concat(calls.map(({ id }) => frameOf([FrameType.RESPONSE, 0, id], numbered(id)))));
     pair.wire.client.lose();
     assert.ok(pair.client.inFlight > 0);

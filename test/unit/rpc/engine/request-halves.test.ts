@@ -159,7 +159,11 @@ function connect({ isPooled = false } = {}): {
   const start = (method: typeof echo, count: number): void => {
     watchLanes();
     for (let i = 0; i < count; i++)
-      client.start(Object.assign(new SilentCall(method), { isPooled }), { request: PAYLOAD, metadata: NO_METADATA, timeoutMs: 0 });
+      client.start(Object.assign(new SilentCall(method), { isPooled }), {
+        request: PAYLOAD,
+        metadata: NO_METADATA,
+        timeoutMs: 0,
+      });
   };
   return {
     begin: (count) => start(echo, count),
@@ -177,7 +181,8 @@ function connect({ isPooled = false } = {}): {
 
 function countFrames(bytes: Uint8Array): number {
   let frames = 0;
-  for (let at = 0; at < bytes.length; frames++) at += FRAME_HEADER_BYTES + ((bytes[at] as number) | ((bytes[at + 1] as number) << 8));
+  for (let at = 0; at < bytes.length; frames++)
+    at += FRAME_HEADER_BYTES + ((bytes[at] as number) | ((bytes[at + 1] as number) << 8));
   return frames;
 }
 

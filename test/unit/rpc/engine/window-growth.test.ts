@@ -32,7 +32,8 @@ async function start(direction, options = {}, { isRegisteredLate = false } = {})
     });
   if (!isRegisteredLate) registerUpload();
   await network.run(server.listen('server:1'));
-  const connect = () => network.run(Client.connect('server:1', { runtime: network.host('client'), ...(!isUpload && options) }));
+  const connect = () =>
+    network.run(Client.connect('server:1', { runtime: network.host('client'), ...(!isUpload && options) }));
   const client = await connect();
   if (isRegisteredLate) registerUpload();
 
@@ -53,7 +54,11 @@ async function start(direction, options = {}, { isRegisteredLate = false } = {})
     async function read(bytes, pauseMs = 0) {
       const startedAt = network.clock.now();
       const loop = async () => {
-        for (const end = stream.readBytes + bytes; stream.readBytes < end; stream.readBytes += (await items.next()).value.length)
+        for (
+          const end = stream.readBytes + bytes;
+          stream.readBytes < end;
+          stream.readBytes += (await items.next()).value.length
+        )
           if (pauseMs > 0) await new Promise((done) => network.clock.schedule(pauseMs, done));
       };
       await network.run(loop());
@@ -110,7 +115,10 @@ for (const direction of ['download', 'upload'])
     it('grows by at most connectionCreditBytes, together with the other streams of its connection', async () => {
       const { growAndStall } = await start(direction, SMALL_LOANS);
       const [first, second] = [await growAndStall(), await growAndStall()];
-      assert.ok(isLargestWindow(first.unreadBytes) && isInitialWindow(second.unreadBytes), `${first.unreadBytes}, ${second.unreadBytes}`);
+      assert.ok(
+        isLargestWindow(first.unreadBytes) && isInitialWindow(second.unreadBytes),
+        `${first.unreadBytes}, ${second.unreadBytes}`,
+      );
     });
 
     it('can grow again after a stream that had grown was cancelled', async () => {
@@ -129,7 +137,10 @@ for (const direction of ['download', 'upload'])
       await during.cancel();
       await ended.read(MIB);
       const after = await growAndStall();
-      assert.ok(isInitialWindow(during.unreadBytes) && isLargestWindow(after.unreadBytes), `${during.unreadBytes}, ${after.unreadBytes}`);
+      assert.ok(
+        isInitialWindow(during.unreadBytes) && isLargestWindow(after.unreadBytes),
+        `${during.unreadBytes}, ${after.unreadBytes}`,
+      );
     });
 
     for (const unreadCount of [12, 16])
@@ -146,7 +157,10 @@ for (const direction of ['download', 'upload'])
           assert.equal((await network.run(client.unary(echo, Buffer.alloc(200 * KIB)))).length, 200 * KIB);
           return (network.clock.now() - startedAt) / ROUND_TRIP_MS;
         };
-        const [grown, fixed] = [await roundTripsOfEcho(), await roundTripsOfEcho({ tuning: { callCreditBytes: 256 * KIB } })];
+        const [grown, fixed] = [
+          await roundTripsOfEcho(),
+          await roundTripsOfEcho({ tuning: { callCreditBytes: 256 * KIB } }),
+        ];
         assert.ok(grown <= fixed, `${grown} round trips against ${fixed}`);
       });
   });

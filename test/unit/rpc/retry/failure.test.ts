@@ -3,7 +3,13 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import { classifyFailure } from '../../../../src/rpc/retry/failure.ts';
 
-const USUAL = { isConnected: true, isConnectionLost: false, isEndedByCaller: false, isShuttingDown: false, isRelayed: false };
+const USUAL = {
+  isConnected: true,
+  isConnectionLost: false,
+  isEndedByCaller: false,
+  isShuttingDown: false,
+  isRelayed: false,
+};
 const REFUSED = { notTaken: true };
 
 describe('the kind of a failure', () => {

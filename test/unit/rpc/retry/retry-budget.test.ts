@@ -53,7 +53,8 @@ describe('retry budget', () => {
         for (const { afterMs, calls, tries } of steps) {
           now += afterMs;
           const second = Math.floor(now / 1000);
-          const inWindow = (kind: string): number => history.filter((each) => each.kind === kind && each.second > second - 10).length;
+          const inWindow = (kind: string): number =>
+            history.filter((each) => each.kind === kind && each.second > second - 10).length;
           for (let call = 0; call < calls; call += 1) {
             budget.recordCall(now);
             history.push({ second, kind: 'call' });

@@ -3,7 +3,13 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import type { Failure } from '../../../../src/rpc/retry/failure.ts';
 import { RetryBudget } from '../../../../src/rpc/retry/retry-budget.ts';
-import { RELAYED_REQUEST, RESUMED_STREAM, type RetryFacts, RetryPolicy, SINGLE_CALL } from '../../../../src/rpc/retry/retry-policy.ts';
+import {
+  RELAYED_REQUEST,
+  RESUMED_STREAM,
+  type RetryFacts,
+  RetryPolicy,
+  SINGLE_CALL,
+} from '../../../../src/rpc/retry/retry-policy.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 
 const failure = (kind: Failure['kind'], code: RpcError['code'], options = {}): Failure => ({
@@ -52,9 +58,19 @@ function play(policy: RetryPolicy, names: string, changes: Partial<RetryFacts> =
 describe('the retry policy', () => {
   const spent = new RetryBudget({ reserve: 0 });
   for (const [what, failures, facts, expected] of [
-    ['moves a refused call at once, however often', 'refused refused refused refused', { isIdempotent: false }, 'now, now, now, now'],
+    [
+      'moves a refused call at once, however often',
+      'refused refused refused refused',
+      { isIdempotent: false },
+      'now, now, now, now',
+    ],
     ['pauses before it asks the same workers again', 'refused', { outlook: 'sameWorkers' }, 'later'],
-    ['ends a call that all have refused for too long', 'refused', { outlook: 'sameWorkers', isStuck: () => true }, 'refused'],
+    [
+      'ends a call that all have refused for too long',
+      'refused',
+      { outlook: 'sameWorkers', isStuck: () => true },
+      'refused',
+    ],
     ['ends a call that no worker will take', 'refused', { outlook: 'noWorker' }, 'refused'],
     ['ends a call that any worker would refuse', 'invalid', {}, 'refused'],
     [
@@ -69,12 +85,32 @@ describe('the retry policy', () => {
       {},
       'later, now, later, workerError (gave up: 3 attempts)',
     ],
-    ['keeps to the budget', 'unavailable', { budget: spent }, 'workerError (gave up: too many calls are being retried)'],
+    [
+      'keeps to the budget',
+      'unavailable',
+      { budget: spent },
+      'workerError (gave up: too many calls are being retried)',
+    ],
     ['charges no budget for a crash', 'lost', { budget: spent }, 'later'],
     ['retries nothing but UNAVAILABLE', 'internal timeout', {}, 'workerError, workerError'],
-    ['never repeats a call that is not idempotent', 'unavailable shutdown lost', { isIdempotent: false }, 'workerError, shutdown, lost'],
-    ['ends a call at its second crash', 'lost lost', {}, 'later, lost (gave up: 2 workers broke down while they handled it)'],
-    ['charges nothing for a graceful shutdown', 'shutdown shutdown shutdown', { budget: spent, maxAttempts: 1 }, 'now, now, now'],
+    [
+      'never repeats a call that is not idempotent',
+      'unavailable shutdown lost',
+      { isIdempotent: false },
+      'workerError, shutdown, lost',
+    ],
+    [
+      'ends a call at its second crash',
+      'lost lost',
+      {},
+      'later, lost (gave up: 2 workers broke down while they handled it)',
+    ],
+    [
+      'charges nothing for a graceful shutdown',
+      'shutdown shutdown shutdown',
+      { budget: spent, maxAttempts: 1 },
+      'now, now, now',
+    ],
   ] as const)
     it(what, () => assert.equal(play(new RetryPolicy(SINGLE_CALL), failures, facts), expected));
 
@@ -87,7 +123,12 @@ describe('the retry policy', () => {
     ],
     ['pauses before a request goes back to the only server', 'unavailable', { outlook: 'sameWorkers' }, 'later'],
     ['leaves a pause that the only server asks for to the client', 'busy', { outlook: 'sameWorkers' }, 'workerError'],
-    ['never moves a request that is not idempotent', 'refused unavailable', { isIdempotent: false }, 'now, workerError'],
+    [
+      'never moves a request that is not idempotent',
+      'refused unavailable',
+      { isIdempotent: false },
+      'now, workerError',
+    ],
   ] as const)
     it(what, () => assert.equal(play(new RetryPolicy(RELAYED_REQUEST), failures, facts), expected));
 

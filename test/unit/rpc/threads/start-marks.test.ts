@@ -6,7 +6,8 @@ describe('the start mark of a call', () => {
   it('lets it either begin or be withdrawn, for any number of calls', () => {
     const { server, thread, offer } = pair();
     for (const mark of Array.from({ length: 1_000 }, (_, index) => offer(index + 1))) {
-      if (mark.callId % 2 === 0) assert.deepEqual([thread.begin(mark), server.withdraw(mark), server.hasBegun(mark)], [true, false, true]);
+      if (mark.callId % 2 === 0)
+        assert.deepEqual([thread.begin(mark), server.withdraw(mark), server.hasBegun(mark)], [true, false, true]);
       else assert.deepEqual([server.withdraw(mark), thread.begin(mark), server.hasBegun(mark)], [true, false, false]);
     }
   });
@@ -17,7 +18,10 @@ describe('the start mark of a call', () => {
     server.withdraw(old);
     server.release(old);
     const next = offer(2);
-    assert.deepEqual([next.cell, thread.begin(old), server.hasBegun(next), thread.begin(next)], [old.cell, false, false, true]);
+    assert.deepEqual(
+      [next.cell, thread.begin(old), server.hasBegun(next), thread.begin(next)],
+      [old.cell, false, false, true],
+    );
   });
 });
 

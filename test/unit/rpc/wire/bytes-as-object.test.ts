@@ -23,7 +23,9 @@ describe('many bytes in a request', () => {
   });
 
   it('do not keep a much larger part of their message in memory', () => {
-    const { data } = receive(z.object({ data: z.any() }), { data: bytes, junk: 'x'.repeat(100_000) }) as { data: Uint8Array };
+    const { data } = receive(z.object({ data: z.any() }), { data: bytes, junk: 'x'.repeat(100_000) }) as {
+      data: Uint8Array;
+    };
     assert.equal(data.buffer.byteLength, bytes.length);
   });
 

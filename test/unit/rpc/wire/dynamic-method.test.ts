@@ -68,13 +68,15 @@ describe('a request that does not match its layout', () => {
     [{ name: 'x', kind: 'c' }, "A.b: request.kind: expected one of 'a', 'b', got 'c'"],
     [[], 'A.b: request: expected an object, got an array'],
   ] as const) {
-    it(`is refused: ${message}`, () => assert.throws(() => encode(request, value), { code: 'INVALID_ARGUMENT', message }));
+    it(`is refused: ${message}`, () =>
+      assert.throws(() => encode(request, value), { code: 'INVALID_ARGUMENT', message }));
   }
 });
 
 describe('a value of JSON', () => {
   const codecOf = (request: string): Codec<unknown> =>
-    toDynamicMethod({ method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout: { request, shapes: [] } }).request;
+    toDynamicMethod({ method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout: { request, shapes: [] } })
+      .request;
 
   for (const [text, date] of [
     ['2024-02-29', '2024-02-29T00:00:00.000Z'],
@@ -82,7 +84,8 @@ describe('a value of JSON', () => {
     ['0001-01-31t04:05:06.123456789-0130', '0001-01-31T05:35:06.123Z'],
     ['-000004-02-29T00:00:00z', '-000004-02-29T00:00:00.000Z'],
   ]) {
-    it(`is a date: ${text}`, () => assert.equal(codecOf('date').decode(new ByteReader(encode(codecOf('date'), text))), date));
+    it(`is a date: ${text}`, () =>
+      assert.equal(codecOf('date').decode(new ByteReader(encode(codecOf('date'), text))), date));
   }
 
   const days = ['2026-02-31T00:00:00Z', '2100-02-29', '2026-04-31', '0001-13-01', '-000000-01-01', '+275760-09-14'];
@@ -92,7 +95,8 @@ describe('a value of JSON', () => {
 
   it('is base64 only if all of its characters make bytes', () => {
     for (const text of ['', 'AA', 'AA==', 'AAA', 'AAA=', '-_-_']) encode(codecOf('bytes'), text);
-    for (const text of ['A', 'AAAAA', '=', 'A==', 'AAAA=']) assert.throws(() => encode(codecOf('bytes'), text), /expected base64/);
+    for (const text of ['A', 'AAAAA', '=', 'A==', 'AAAA='])
+      assert.throws(() => encode(codecOf('bytes'), text), /expected base64/);
   });
 
   for (const [type, value, member, firstByte] of [
@@ -110,7 +114,10 @@ describe('a value of JSON', () => {
 
 describe('JSON from an HTTP client', () => {
   const write = (request: string, value: unknown): Buffer => {
-    const served = { method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout: { request, shapes: [] } } as const;
+    const served = {
+      method: { name: 'A.b', kind: 'unary', fingerprint: '' },
+      layout: { request, shapes: [] },
+    } as const;
     return encode(toDynamicMethod(served).request, value);
   };
   const names = Array.from({ length: 1_000 }, (_, index) => `f${index}`);
@@ -135,7 +142,9 @@ describe('JSON from an HTTP client', () => {
 });
 
 describe('a layout that a hostile server made', () => {
-  const make = (layout: Omit<MethodLayout, 'request'> & { readonly request?: string }): MethodDescriptor<unknown, unknown> =>
+  const make = (
+    layout: Omit<MethodLayout, 'request'> & { readonly request?: string },
+  ): MethodDescriptor<unknown, unknown> =>
     toDynamicMethod({ method: { name: 'A.b', kind: 'unary', fingerprint: '' }, layout: { request: '{}', ...layout } });
 
   it('cannot make short values take long to read, with thousands of parts', () => {
@@ -146,7 +155,10 @@ describe('a layout that a hostile server made', () => {
       [`tuple(${names.map(() => 'optional(json)')})`, 0],
     ] as const) {
       const { response } = make({ response: 'list(#0)', shapes: [shape] });
-      const bytes = Buffer.from([...count, ...Array.from({ length: 200_000 }, (_, index) => (index % 2 === 0 ? value : 0))]);
+      const bytes = Buffer.from([
+        ...count,
+        ...Array.from({ length: 200_000 }, (_, index) => (index % 2 === 0 ? value : 0)),
+      ]);
       assert.throws(() => response.decode(new ByteReader(bytes)), /too much memory or time/);
     }
   });
@@ -168,7 +180,8 @@ function withoutMinusZero(value: unknown): unknown {
   if (typeof value === 'number') return value === 0 ? 0 : value;
   if (Array.isArray(value)) return value.map(withoutMinusZero);
   if (value instanceof Set) return new Set([...value].map(withoutMinusZero));
-  if (value instanceof Map) return new Map([...value].map(([key, item]) => [withoutMinusZero(key), withoutMinusZero(item)]));
+  if (value instanceof Map)
+    return new Map([...value].map(([key, item]) => [withoutMinusZero(key), withoutMinusZero(item)]));
   if (typeof value === 'object' && value !== null && !(value instanceof Uint8Array) && !(value instanceof Date))
     return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, withoutMinusZero(item)]));
   return value;

@@ -33,7 +33,10 @@ describe('frames', () => {
     fc.assert(
       fc.property(
         fc.array(plainFrame, { maxLength: 20 }),
-        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.integer({ min: 5_000, max: 20_000 })), { minLength: 1, maxLength: 50 }),
+        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.integer({ min: 5_000, max: 20_000 })), {
+          minLength: 1,
+          maxLength: 50,
+        }),
         (frames, cuts) => {
           const bytes = encode(frames);
           const whole = decode([bytes]);
@@ -50,7 +53,10 @@ describe('frames', () => {
     fc.assert(
       fc.property(
         fc.array(plainFrame, { maxLength: 20 }),
-        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.constantFrom(16_384, 100_000)), { minLength: 1, maxLength: 50 }),
+        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.constantFrom(16_384, 100_000)), {
+          minLength: 1,
+          maxLength: 50,
+        }),
         (frames, cuts) => {
           const bytes = encode(frames);
           assert.deepEqual(decodeBorrowed(pieces(bytes, cuts)), decode(pieces(bytes, cuts)));
@@ -64,7 +70,10 @@ describe('frames', () => {
     fc.assert(
       fc.property(
         fc.array(plainFrame, { maxLength: 20 }),
-        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.constantFrom(16_384, 100_000)), { minLength: 1, maxLength: 50 }),
+        fc.array(fc.oneof(fc.integer({ min: 1, max: 5_000 }), fc.constantFrom(16_384, 100_000)), {
+          minLength: 1,
+          maxLength: 50,
+        }),
         fc.array(fc.boolean(), { minLength: 1, maxLength: 10 }),
         (frames, cuts, pauses) => {
           const chunks = pieces(encode(frames), cuts);
@@ -76,7 +85,9 @@ describe('frames', () => {
   });
 
   it('that are fragments are given in borrowed memory as it is', () => {
-    const bytes = encode([{ type: FrameType.MESSAGE, flags: FrameFlag.MORE, callId: 7, payload: new Uint8Array(16_000).fill(1) }]);
+    const bytes = encode([
+      { type: FrameType.MESSAGE, flags: FrameFlag.MORE, callId: 7, payload: new Uint8Array(16_000).fill(1) },
+    ]);
     const given: boolean[] = [];
     const decoder = new FrameDecoder((frame) => given.push(frame.isBorrowed && frame.bytes.buffer === bytes.buffer));
     decoder.push(bytes.subarray(0, 9_000), true);
@@ -94,8 +105,15 @@ describe('frames', () => {
   });
 
   it('that are fragments are given in pieces, without a copy, where chunks end', () => {
-    const bytes = encode([{ type: FrameType.MESSAGE, flags: FrameFlag.MORE, callId: 7, payload: new Uint8Array(16_000).fill(1) }]);
-    const chunks = [bytes.subarray(0, 6_000), bytes.subarray(6_000, 14_000), bytes.subarray(14_000, 14_100), bytes.subarray(14_100)];
+    const bytes = encode([
+      { type: FrameType.MESSAGE, flags: FrameFlag.MORE, callId: 7, payload: new Uint8Array(16_000).fill(1) },
+    ]);
+    const chunks = [
+      bytes.subarray(0, 6_000),
+      bytes.subarray(6_000, 14_000),
+      bytes.subarray(14_000, 14_100),
+      bytes.subarray(14_100),
+    ];
     const given: { length: number; charge: number; isView: boolean }[] = [];
     const decoder = new FrameDecoder((frame) => {
       given.push({ length: frame.end - frame.start, charge: frame.charge, isView: chunks.includes(frame.bytes) });
@@ -155,7 +173,10 @@ describe('frames', () => {
   it('that are large are copied out of borrowed memory one by one, however many there are', () => {
     const message = { type: FrameType.MESSAGE, flags: 0, callId: 7, payload: new Uint8Array(10_000) };
     const memoryBytes: number[] = [];
-    new FrameDecoder((frame) => memoryBytes.push(frame.bytes.buffer.byteLength)).push(encode(Array(20).fill(message)), true);
+    new FrameDecoder((frame) => memoryBytes.push(frame.bytes.buffer.byteLength)).push(
+      encode(Array(20).fill(message)),
+      true,
+    );
     assert.deepEqual(memoryBytes, Array(20).fill(10_008));
   });
 
@@ -292,7 +313,8 @@ function decodeBorrowed(
   const frames: PlainFrame[] = [];
   for (const frame of given) {
     if (frame.charge === frame.end) goOn(frames.at(-1) as PlainFrame, frame);
-    else frames.push({ type: frame.type, flags: frame.flags, callId: frame.callId, payload: frame.bytes.toString('hex') });
+    else
+      frames.push({ type: frame.type, flags: frame.flags, callId: frame.callId, payload: frame.bytes.toString('hex') });
   }
   return { frames, violation };
 }
@@ -300,7 +322,10 @@ function decodeBorrowed(
 /** A further piece of a fragment: the same frame, with more of its payload. */
 function goOn(last: PlainFrame, { type, flags, callId, bytes, start, end }: Frame): void {
   // Only the last piece of a message lacks MORE, so no piece may follow it.
-  assert.deepEqual({ type, flags: flags | FrameFlag.MORE, callId }, { type: FrameType.MESSAGE, flags: last.flags, callId: last.callId });
+  assert.deepEqual(
+    { type, flags: flags | FrameFlag.MORE, callId },
+    { type: FrameType.MESSAGE, flags: last.flags, callId: last.callId },
+  );
   last.flags = flags;
   last.payload += bytes.toString('hex', start, end);
 }

@@ -14,7 +14,8 @@ const haveSameClass = new Function('a', 'b', 'return %HaveSameMap(a, b)') as (a:
 const json: Codec<unknown> = { encode: (value, writer) => writeJson(writer, value), decode: readJson };
 const field = { name: 'unheardOf', type: scalarModel('boolean'), optional: true, allowsUndefined: false, at: NOWHERE };
 const [struct] = (await codecsOf([structModel('Rare', [field])])) as [Codec<unknown>];
-const roundTrip = (codec: Codec<unknown>, value: unknown): unknown => codec.decode(new ByteReader(encode(codec, value)));
+const roundTrip = (codec: Codec<unknown>, value: unknown): unknown =>
+  codec.decode(new ByteReader(encode(codec, value)));
 
 describe('after thousands of objects with different keys', () => {
   const different = Array.from({ length: 4_000 }, (_, i) => ({ [`k${i}`]: null }));

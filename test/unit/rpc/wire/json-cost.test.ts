@@ -25,7 +25,10 @@ describe('converting JSON into a request', () => {
         return ++reads > 0;
       },
     };
-    const layout = { request: '#0', shapes: ['{kids:choice(tuple(#0,number),tuple(#0,string),list(#0)),end?:boolean}'] };
+    const layout = {
+      request: '#0',
+      shapes: ['{kids:choice(tuple(#0,number),tuple(#0,string),list(#0)),end?:boolean}'],
+    };
     for (let level = 0; level < 20; level++) value = { kids: [value, 'a'] };
     encode(toDynamicMethod({ method: { name: 'Test.take', kind: 'unary', fingerprint: '1' }, layout }).request, value);
     assert.ok(reads < 100, `${reads} reads`);
@@ -47,7 +50,9 @@ describe('converting JSON into a request', () => {
     assert.equal(parse.mock.callCount(), 0);
   });
 
-  for (const type of 'int8 int32 uint8 uint32 int64 uint64 bigint number float32 string boolean bytes date null 1|2n'.split(' ')) {
+  for (const type of 'int8 int32 uint8 uint32 int64 uint64 bigint number float32 string boolean bytes date null 1|2n'.split(
+    ' ',
+  )) {
     it(`does not turn a list into text to see whether it is ${type}`, () => {
       const list = Object.assign([], { toString: () => assert.fail('the list was turned into text') });
       assert.throws(() => convert(type, list), /got an array/);
@@ -99,6 +104,9 @@ function readList(type: string, count: number, item: readonly number[]): unknown
 }
 
 function convert(request: string, value: unknown): Buffer {
-  const method = toDynamicMethod({ method: { name: 'Test.take', kind: 'unary', fingerprint: '1' }, layout: { request, shapes: [] } });
+  const method = toDynamicMethod({
+    method: { name: 'Test.take', kind: 'unary', fingerprint: '1' },
+    layout: { request, shapes: [] },
+  });
   return encode(method.request, value);
 }

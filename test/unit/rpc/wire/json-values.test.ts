@@ -5,7 +5,11 @@ import { dateJson, toDate } from '../../../../src/rpc/wire/dynamic/json-dates.ts
 import { toJson } from '../../../../src/rpc/wire/dynamic/json-scalars.ts';
 
 const between = (min, max) => fc.date({ min: new Date(min), max: new Date(max), noInvalidDate: true });
-const dates = fc.oneof(fc.date({ noInvalidDate: true }), between('-000001-01-01', '+010001-01-01'), between('1969-01-01', '2101-01-01'));
+const dates = fc.oneof(
+  fc.date({ noInvalidDate: true }),
+  between('-000001-01-01', '+010001-01-01'),
+  between('1969-01-01', '2101-01-01'),
+);
 
 /** The plainest way to write a value as the manual describes it. */
 function reference(value) {
@@ -13,14 +17,19 @@ function reference(value) {
   if (typeof value !== 'object' || value === null) return value;
   if (value instanceof Date) return value.toISOString();
   if (value instanceof Uint8Array) return Buffer.from(value).toString('base64');
-  const isObject = value instanceof Map ? [...value.keys()].every((key) => typeof key === 'string') : !(Symbol.iterator in value);
+  const isObject =
+    value instanceof Map ? [...value.keys()].every((key) => typeof key === 'string') : !(Symbol.iterator in value);
   if (!isObject) return Array.from(value, reference);
-  return Object.fromEntries((value instanceof Map ? [...value] : Object.entries(value)).map(([key, item]) => [key, reference(item)]));
+  return Object.fromEntries(
+    (value instanceof Map ? [...value] : Object.entries(value)).map(([key, item]) => [key, reference(item)]),
+  );
 }
 
 describe('a date in JSON', () => {
   it('is the text of toISOString in any year, and is read back', () => {
-    const edges = ['0100', '1000', '1970', '+010000'].flatMap((year) => [-1, 0].map((ms) => [new Date(Date.parse(`${year}-01-01`) + ms)]));
+    const edges = ['0100', '1000', '1970', '+010000'].flatMap((year) =>
+      [-1, 0].map((ms) => [new Date(Date.parse(`${year}-01-01`) + ms)]),
+    );
     const property = fc.property(dates, (date) => {
       assert.equal(dateJson(date), date.toISOString());
       assert.deepEqual(toDate(date.toISOString()), date);
@@ -30,7 +39,14 @@ describe('a date in JSON', () => {
 
   it('must exist', () => {
     assert.throws(() => dateJson(new Date(Number.NaN)), RangeError);
-    for (const start of ['2026-02-29T00', '2100-02-29T00', '2026-04-31T00', '2026-13-01T00', '2026-01-00T00', '2026-01-01T24'])
+    for (const start of [
+      '2026-02-29T00',
+      '2100-02-29T00',
+      '2026-04-31T00',
+      '2026-13-01T00',
+      '2026-01-00T00',
+      '2026-01-01T24',
+    ])
       assert.equal(toDate(`${start}:00:00.000Z`), `${start}:00:00.000Z`);
   });
 });

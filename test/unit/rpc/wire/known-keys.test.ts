@@ -9,7 +9,11 @@ import { AnyCodec, readAny, writeAny } from '../../../../src/rpc/wire/values/any
 const key = fc.constantFrom('a', 'ab', 'b', '7', '__proto__', 'größe', '\ud83d', 'k'.repeat(300));
 const record = (value: fc.Arbitrary<unknown>) =>
   fc.array(fc.tuple(key, value), { maxLength: 3 }).map((entries) => Object.fromEntries(entries));
-const message = fc.oneof(record(fc.nat(3)), record(record(fc.nat(3))), fc.array(record(fc.nat(3)), { maxLength: 12, size: 'max' }));
+const message = fc.oneof(
+  record(fc.nat(3)),
+  record(record(fc.nat(3))),
+  fc.array(record(fc.nat(3)), { maxLength: 12, size: 'max' }),
+);
 const messages = fc
   .array(fc.tuple(message, fc.integer({ min: 1, max: 2 })), { maxLength: 12 })
   .map((all) => all.flatMap(([value, times]) => Array(times).fill(value)));

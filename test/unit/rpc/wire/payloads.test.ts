@@ -73,7 +73,11 @@ describe('metadata', () => {
 
   it('above 8 KiB is refused on both sides', () => {
     const big = { key: 'x'.repeat(9_000) };
-    const refusal = { code: 'RESOURCE_EXHAUSTED', retryable: false, message: /has 9008 bytes, the limit is 8192 \(maxMetadataBytes\)/ };
+    const refusal = {
+      code: 'RESOURCE_EXHAUSTED',
+      retryable: false,
+      message: /has 9008 bytes, the limit is 8192 \(maxMetadataBytes\)/,
+    };
     const writer = new ByteWriter();
     assert.throws(() => writeMetadata(big, writer), refusal);
     assert.equal(writer.position, 0);
@@ -98,7 +102,10 @@ describe('metadata', () => {
   it('with a value of another kind, or another type, is refused', () => {
     const bytes = Buffer.from([1, 1, 0x61, 2, 0]);
     assert.throws(() => readMetadata(new ByteReader(bytes)), MalformedBytesError);
-    assert.throws(() => writeMetadata({ key: 7 as never }, new ByteWriter()), { code: 'INVALID_ARGUMENT', message: /key.*got number/ });
+    assert.throws(() => writeMetadata({ key: 7 as never }, new ByteWriter()), {
+      code: 'INVALID_ARGUMENT',
+      message: /key.*got number/,
+    });
   });
 
   it('keeps its bytes when the input they came in is used again', () => {
@@ -162,7 +169,9 @@ describe('an error', () => {
   });
 
   it('always fits a frame: long text is cut, large details are dropped and mentioned', () => {
-    const error = new RpcError('INTERNAL', '€'.repeat(50_000), { metadata: { a: 'x'.repeat(4_000), b: 'y'.repeat(4_100) } });
+    const error = new RpcError('INTERNAL', '€'.repeat(50_000), {
+      metadata: { a: 'x'.repeat(4_000), b: 'y'.repeat(4_100) },
+    });
     const largest = new ByteWriter();
     writeError(error, Buffer.alloc(4_096), largest);
     assert.ok(largest.position > 15_000 && largest.position <= 16_384, `${largest.position}`);
@@ -178,7 +187,11 @@ describe('the metadata of an error', () => {
   it('is left behind and mentioned when it may not travel, whatever else the error has', () => {
     for (const metadata of [{ a: 'x'.repeat(9_000) }, { 'Bad Key': 'x'.repeat(5_000) }]) {
       const writer = new ByteWriter();
-      writeError(new RpcError('INTERNAL', '€'.repeat(50_000), { metadata, retryAfterMs: 5 }), Buffer.alloc(4_096), writer);
+      writeError(
+        new RpcError('INTERNAL', '€'.repeat(50_000), { metadata, retryAfterMs: 5 }),
+        Buffer.alloc(4_096),
+        writer,
+      );
       assert.ok(writer.position <= 16_384, `${writer.position}`);
       const payload = readError(new ByteReader(writer.take()));
       assert.deepEqual([{ ...payload.metadata }, payload.retryAfterMs, payload.details?.length], [{}, 5, 4_096]);

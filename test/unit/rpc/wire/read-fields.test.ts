@@ -46,7 +46,10 @@ describe('a request that is made from fields', () => {
   });
 
   it('refuses a name that is too deep to be sent, before it follows it', () => {
-    assert.throws(() => readFields([[`a${'.a'.repeat(2_000)}`, '1']], { request: 'any', shapes: [] }), /nested that deep/);
+    assert.throws(
+      () => readFields([[`a${'.a'.repeat(2_000)}`, '1']], { request: 'any', shapes: [] }),
+      /nested that deep/,
+    );
   });
 
   it('adds fields to the objects of other fields, but not to a value that was given as JSON', () => {

@@ -25,7 +25,10 @@ describe("a default that only the caller's schema has", () => {
     ['a Set', (one) => z.set(one), (one) => new Set([one])],
   ])
     it(`arrives in ${where}, and a transformation applies once`, async () => {
-      assert.deepEqual(await received(around({ cents: 5 }), schema(Price), schema(Price.extend({ fee }))), around({ cents: 500, fee: 0 }));
+      assert.deepEqual(
+        await received(around({ cents: 5 }), schema(Price), schema(Price.extend({ fee }))),
+        around({ cents: 500, fee: 0 }),
+      );
     });
 
   it('arrives in the right item of a list that the caller sorts, and in place of a renamed field', async () => {
@@ -95,8 +98,13 @@ describe('a transformation that both sides have', () => {
   });
 
   it('adds nothing if it reorders a list', async () => {
-    const schema = z.array(z.object({ id: z.number(), note: z.string().optional() })).transform((rows) => rows.toReversed());
-    assert.deepEqual(await received([{ id: 1 }, { id: 2, note: 'b' }], schema, schema), [{ id: 2, note: 'b' }, { id: 1 }]);
+    const schema = z
+      .array(z.object({ id: z.number(), note: z.string().optional() }))
+      .transform((rows) => rows.toReversed());
+    assert.deepEqual(await received([{ id: 1 }, { id: 2, note: 'b' }], schema, schema), [
+      { id: 2, note: 'b' },
+      { id: 1 },
+    ]);
   });
 
   it('adds nothing that only its second run would add', async () => {
@@ -120,8 +128,18 @@ describe('a property with a default that a transformation deletes', () => {
 
   for (const [library, numberOr, compacted, list] of [
     ['zod', (n) => z.number().default(n), (shape) => z.object(shape).transform(compact), z.array],
-    ['zod with catch', (n) => z.number().catch(n), (shape) => z.object(shape).transform(async (one) => compact(one)), z.array],
-    ['zod/mini', (n) => mini.prefault(mini.number(), n), (shape) => mini.pipe(mini.object(shape), mini.transform(compact)), mini.array],
+    [
+      'zod with catch',
+      (n) => z.number().catch(n),
+      (shape) => z.object(shape).transform(async (one) => compact(one)),
+      z.array,
+    ],
+    [
+      'zod/mini',
+      (n) => mini.prefault(mini.number(), n),
+      (shape) => mini.pipe(mini.object(shape), mini.transform(compact)),
+      mini.array,
+    ],
     ['zod 3', (n) => z3.number().default(n), (shape) => z3.object(shape).transform(compact), z3.array],
     ['valibot', (n) => v.optional(v.number(), n), (shape) => v.pipe(v.object(shape), v.transform(compact)), v.array],
     ['arktype', (n) => `number = ${n}`, (shape) => type(shape).pipe(compact), (one) => one.array()],
@@ -159,7 +177,10 @@ describe('a property with a default that a transformation deletes', () => {
   it('stays deleted in a record whose key has the name of another property', async () => {
     const schema = z.object({ base: z.object({ limit }), plans: z.record(z.string(), Plan) });
     const base = { limit: 1 };
-    assert.deepEqual(await received({ base, plans: { base: { limit: 0 } } }, schema, schema), { base, plans: { base: {} } });
+    assert.deepEqual(await received({ base, plans: { base: { limit: 0 } } }, schema, schema), {
+      base,
+      plans: { base: {} },
+    });
   });
 
   it('gets its default at a caller whose schema requires it', async () => {
@@ -185,8 +206,17 @@ describe('a property that the schema declares without a default', () => {
     ['an asynchronous schema', z.object(shape).transform(async (one) => redact(one))],
     ["zod's overwrite", z.object(shape).overwrite(redact)],
     ['zod/mini', mini.pipe(mini.object(shape), mini.transform(redact))],
-    ['zod 3', z3.object({ id: z3.number(), hash: z3.string().optional(), isNew: z3.boolean().optional() }).transform(redact)],
-    ['valibot', v.pipe(v.object({ id: v.number(), hash: v.optional(v.string()), isNew: v.optional(v.boolean()) }), v.transform(redact))],
+    [
+      'zod 3',
+      z3.object({ id: z3.number(), hash: z3.string().optional(), isNew: z3.boolean().optional() }).transform(redact),
+    ],
+    [
+      'valibot',
+      v.pipe(
+        v.object({ id: v.number(), hash: v.optional(v.string()), isNew: v.optional(v.boolean()) }),
+        v.transform(redact),
+      ),
+    ],
     ['arktype', type({ id: 'number', 'hash?': 'string', 'isNew?': 'boolean' }).pipe(redact)],
   ])
     it(`is not added with ${library}`, async () => {
@@ -194,7 +224,9 @@ describe('a property that the schema declares without a default', () => {
       assert.deepEqual(await received({ id: 2 }, schema, schema), { id: 2, isNew: true });
     });
 
-  const Account3 = z3.object({ id: z3.number(), hash: z3.string().optional(), isNew: z3.boolean().optional() }).transform(redact);
+  const Account3 = z3
+    .object({ id: z3.number(), hash: z3.string().optional(), isNew: z3.boolean().optional() })
+    .transform(redact);
   const ValibotAccount = v.pipe(
     v.object({ id: v.number(), hash: v.optional(v.string()), isNew: v.optional(v.boolean()) }),
     v.transform(redact),
@@ -227,7 +259,9 @@ describe('a property that the schema declares without a default', () => {
 
   it('does not hold back a default in a record whose key has the name of a property of its values', async () => {
     const users = z.record(z.string(), z.object({ fee, limits: z.object({ fee: z.number().optional() }).optional() }));
-    assert.deepEqual(await received({ users: { limits: {} } }, z.any(), z.object({ users })), { users: { limits: { fee: 0 } } });
+    assert.deepEqual(await received({ users: { limits: {} } }, z.any(), z.object({ users })), {
+      users: { limits: { fee: 0 } },
+    });
   });
 
   const Tree = z.object({ account: Account.optional(), next: z.lazy(() => Tree).optional() });
@@ -239,8 +273,16 @@ describe('a property that the schema declares without a default', () => {
     ['a Map of tuples', z.map(z.string(), z.tuple([Account])), (one) => new Map([['key', [one]]])],
     ['a recursive schema', Tree, (account) => ({ next: { next: { account } } })],
     ['a union', z.union([z.string(), Account]), (one) => one],
-    ['a union whose other member has a default for it', z.union([z.object({ guest: z.string(), isNew }), Account]), (one) => one],
-    ['an object whose parent has a default for it', z.object({ isNew, account: Account }), (account) => ({ isNew: false, account })],
+    [
+      'a union whose other member has a default for it',
+      z.union([z.object({ guest: z.string(), isNew }), Account]),
+      (one) => one,
+    ],
+    [
+      'an object whose parent has a default for it',
+      z.object({ isNew, account: Account }),
+      (account) => ({ isNew: false, account }),
+    ],
   ])
     it(`is not added in ${where}`, async () => {
       assert.deepEqual(await received(around(row), schema, schema), around({ id: 1 }));
@@ -248,7 +290,9 @@ describe('a property that the schema declares without a default', () => {
 
   it('is not added to the details of an error', async () => {
     const service = defineService('Accounts', { get: {} }, { error: Account });
-    const { network, client } = await startPair(service.implement({ get: () => Promise.reject(service.error(row)) }).methods);
+    const { network, client } = await startPair(
+      service.implement({ get: () => Promise.reject(service.error(row)) }).methods,
+    );
     const error = await network.run(service.client(client).get()).catch((thrown) => thrown);
     assert.deepEqual(error.details, { id: 1 });
   });
@@ -277,7 +321,10 @@ describe('a property that the schema declares without a default', () => {
   it('does not hold back a default in a record whose key has the name of another property', async () => {
     const base = { fee: 1 };
     const plans = z.object({ base: z.object({ fee: z.number() }), plans: z.record(z.string(), z.object({ fee })) });
-    assert.deepEqual(await received({ base, plans: { base: {} } }, z.any(), plans), { base, plans: { base: { fee: 0 } } });
+    assert.deepEqual(await received({ base, plans: { base: {} } }, z.any(), plans), {
+      base,
+      plans: { base: { fee: 0 } },
+    });
     const fees = z.object({ total: z.number(), fees: z.record(z.enum(['total']), fee) });
     assert.deepEqual(await received({ total: 1, fees: {} }, z.any(), fees), { total: 1, fees: { total: 0 } });
   });
@@ -285,7 +332,9 @@ describe('a property that the schema declares without a default', () => {
 
 /** What the caller gets, as a response and as an item alike. */
 async function received(value, ...schemas) {
-  const [worker, caller] = schemas.map((output) => defineService('Prices', { one: { output }, many: { output: stream(output) } }));
+  const [worker, caller] = schemas.map((output) =>
+    defineService('Prices', { one: { output }, many: { output: stream(output) } }),
+  );
   const { network, client } = await startPair(worker.implement({ one: () => value, many: () => [value] }).methods);
   const response = await network.run(caller.client(client).one());
   assert.deepEqual(await network.run(collect(caller.client(client).many())), [response]);

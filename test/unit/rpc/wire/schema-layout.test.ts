@@ -8,9 +8,24 @@ import { layoutOf } from '../../../../src/rpc/wire/schema-layout.ts';
 import type { StandardSchema } from '../../../../src/rpc/wire/standard-schema.ts';
 
 describe('the types of a service without generated code', () => {
-  const scalars = { id: z.int(), name: z.string().default('x'), isNew: z.boolean(), at: z.date(), none: z.null(), anything: z.unknown() };
-  const unions = { note: z.string().nullable(), size: z.enum(['s', 'm']).or(z.literal(3)), key: z.union([z.string(), z.number()]) };
-  const lists = { tags: z.array(z.string()), pair: z.tuple([z.string(), z.number()]), scores: z.record(z.string(), z.number()) };
+  const scalars = {
+    id: z.int(),
+    name: z.string().default('x'),
+    isNew: z.boolean(),
+    at: z.date(),
+    none: z.null(),
+    anything: z.unknown(),
+  };
+  const unions = {
+    note: z.string().nullable(),
+    size: z.enum(['s', 'm']).or(z.literal(3)),
+    key: z.union([z.string(), z.number()]),
+  };
+  const lists = {
+    tags: z.array(z.string()),
+    pair: z.tuple([z.string(), z.number()]),
+    scores: z.record(z.string(), z.number()),
+  };
   const tree = z.object({
     get next() {
       return tree.optional();

@@ -22,7 +22,11 @@ const methodOf = (input: StandardSchema): JsonMethod<unknown, unknown> =>
 describe('a schema with ids or recursion', () => {
   for (const [name, schema, value] of [
     ['an id at the root', Booking, { at, tags: ['a'] }],
-    ['ids within', z.object({ a: Booking.nullable(), b: Day.describe('x').optional() }), { a: { at, tags: [] }, b: at }],
+    [
+      'ids within',
+      z.object({ a: Booking.nullable(), b: Day.describe('x').optional() }),
+      { a: { at, tags: [] }, b: at },
+    ],
     ['a tree', Tree, { at, children: [{ at, children: [{ at, children: [] }] }] }],
     ['a recursive union', z.object({ n: Nested }), { n: [at, [[at]]] }],
     ['variants', z.array(z.union([variant('s', z.string()), variant('d', Day)])), [{ kind: 'd', value: at }]],
@@ -41,7 +45,9 @@ describe('a schema with ids or recursion', () => {
 
   it('gets dates and lists from a query', async () => {
     assert.deepEqual(await fromQuery(Booking, `at=${at.toISOString()}`), { at, tags: [] });
-    assert.deepEqual(await fromQuery(z.object({ b: Booking }), `b.at=${at.toISOString()}&b.tags=1`), { b: { at, tags: ['1'] } });
+    assert.deepEqual(await fromQuery(z.object({ b: Booking }), `b.at=${at.toISOString()}&b.tags=1`), {
+      b: { at, tags: ['1'] },
+    });
   });
 
   it('refuses JSON that is nested too deeply', () => {
@@ -52,6 +58,10 @@ describe('a schema with ids or recursion', () => {
   it('can convert by itself where it has no description', async () => {
     const tags = z3.preprocess((given) => [given ?? []].flat(), z3.array(z3.coerce.string()));
     const Search = z3.object({ since: z3.coerce.date(), tags, zip: z3.coerce.string() });
-    assert.deepEqual(await fromQuery(Search, `since=${at.toISOString()}&tags=a&zip=123`), { since: at, tags: ['a'], zip: '123' });
+    assert.deepEqual(await fromQuery(Search, `since=${at.toISOString()}&tags=a&zip=123`), {
+      since: at,
+      tags: ['a'],
+      zip: '123',
+    });
   });
 });

@@ -12,7 +12,9 @@ function receive(schema: StandardSchema, value: unknown): unknown {
   return codec.decode(new ByteReader(encode(codec, value)));
 }
 
-const schemaOf = (validate: StandardSchema['~standard']['validate']): StandardSchema => ({ '~standard': { version: 1, validate } });
+const schemaOf = (validate: StandardSchema['~standard']['validate']): StandardSchema => ({
+  '~standard': { version: 1, validate },
+});
 const times = <T>(length: number, create: (index: number) => T): T[] => Array.from({ length }, (_, i) => create(i));
 
 describe('a valid request within the size limit', () => {
@@ -37,8 +39,16 @@ describe('a valid request within the size limit', () => {
     createdAt: text,
   });
   for (const [what, schema, create] of [
-    ['20,000 rows with zod', z.array(z.object(fields<z.ZodType>(z.string(), z.number(), z.boolean()))), () => times(20_000, row)],
-    ['20,000 rows with valibot', v.array(v.object(fields<v.GenericSchema>(v.string(), v.number(), v.boolean()))), () => times(20_000, row)],
+    [
+      '20,000 rows with zod',
+      z.array(z.object(fields<z.ZodType>(z.string(), z.number(), z.boolean()))),
+      () => times(20_000, row),
+    ],
+    [
+      '20,000 rows with valibot',
+      v.array(v.object(fields<v.GenericSchema>(v.string(), v.number(), v.boolean()))),
+      () => times(20_000, row),
+    ],
     ['64 embeddings', z.array(z.array(z.number())), () => times(64, (i) => times(1_536, (j) => Math.sin(i + j)))],
     ['10,000 URLs', z.array(z.url()), () => times(10_000, (i) => `https://example.com/item-${i}?from=list`)],
   ] as const) {
@@ -92,7 +102,9 @@ describe('a check that throws', () => {
     ['a promise', schemaOf(async () => fail())],
   ] as const) {
     it(`in ${library} does not show its text to the peer`, async () => {
-      await assert.rejects(async () => receive(schema, 'a'), { message: /^request: does not match its schema; validate it at the caller/ });
+      await assert.rejects(async () => receive(schema, 'a'), {
+        message: /^request: does not match its schema; validate it at the caller/,
+      });
     });
   }
 });

@@ -68,7 +68,9 @@ describe('text', () => {
   test('that was cut anywhere, also in the middle of an emoji, can be put together again', () => {
     const answer = 'Congratulations! 🎉🚀 It will arrive on Tuesday …';
     for (let size = 1; size < answer.length; size++) {
-      const pieces = Array.from({ length: Math.ceil(answer.length / size) }, (_, i) => answer.slice(i * size, (i + 1) * size));
+      const pieces = Array.from({ length: Math.ceil(answer.length / size) }, (_, i) =>
+        answer.slice(i * size, (i + 1) * size),
+      );
       const reader = new ByteReader(write(pieces));
       assert.equal(pieces.map(() => readText(reader)).join(''), answer);
     }

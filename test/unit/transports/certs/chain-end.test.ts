@@ -11,7 +11,10 @@ const NOW = new OutsideCluster().network.clock.wallNow();
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 const x509 = await loadX509Library();
 
-const holder = async (name: string) => ({ name, keys: await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']) });
+const holder = async (name: string) => ({
+  name,
+  keys: await webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']),
+});
 type Holder = Awaited<ReturnType<typeof holder>>;
 const [root, middle, leaf, other, namesake] = [
   await holder('root'),
@@ -86,7 +89,10 @@ describe('a certificate that ends soon', () => {
     const { network } = cluster;
     const runtime = { ...network.host('seed'), identity: await identityWith(365, 2) };
     const { server, cluster: members } = await cluster.node('seed', { runtime });
-    const days = () => [...metricsText(server).matchAll(/^rpcnet_certificate_\w+ (.+)$/gm)].map(([, s]) => Math.round(Number(s) / 86_400));
+    const days = () =>
+      [...metricsText(server).matchAll(/^rpcnet_certificate_\w+ (.+)$/gm)].map(([, s]) =>
+        Math.round(Number(s) / 86_400),
+      );
     await network.advance(130_000);
     assert.deepEqual(days(), [2, 302]);
     assert.equal((await network.run(members.inspector.status())).expiringAuthority, 'CN=root');

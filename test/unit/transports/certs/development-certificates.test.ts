@@ -2,7 +2,10 @@ import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { createDevelopmentAuthority, createDevelopmentCertificates } from '../../../../src/transports/certs/development-certificates.ts';
+import {
+  createDevelopmentAuthority,
+  createDevelopmentCertificates,
+} from '../../../../src/transports/certs/development-certificates.ts';
 import { checkKeyPair } from '../../../../src/transports/certs/pem.ts';
 
 const NOW_MS = Date.parse('2026-01-01T00:00:00Z');
@@ -59,7 +62,10 @@ describe('development certificates', () => {
   });
 
   it('come from authorities of different names and have different serial numbers', async () => {
-    const [one, two] = [await createDevelopmentAuthority({ nowMs: NOW_MS }), await createDevelopmentAuthority({ nowMs: NOW_MS })];
+    const [one, two] = [
+      await createDevelopmentAuthority({ nowMs: NOW_MS }),
+      await createDevelopmentAuthority({ nowMs: NOW_MS }),
+    ];
     assert.notEqual(new X509Certificate(one.cert).subject, new X509Certificate(two.cert).subject);
     const serials = [await one.issue({ nowMs: NOW_MS }), await one.issue({ nowMs: NOW_MS })].map(
       ({ cert }) => new X509Certificate(cert).serialNumber,
@@ -72,7 +78,10 @@ describe('development certificates', () => {
     { options: { days: 0 }, message: /Expected days to be an integer of at least 1, got 0/ },
     { options: { days: 1.5 }, message: /Expected days/ },
     { options: { commonName: '' }, message: /Expected commonName/ },
-    { options: { hosts: ['fine', 'not fine'] }, message: /Expected hosts\[1\] to be a DNS name or an IP address, got "not fine"/ },
+    {
+      options: { hosts: ['fine', 'not fine'] },
+      message: /Expected hosts\[1\] to be a DNS name or an IP address, got "not fine"/,
+    },
     { options: { hosts: ['https://x'] }, message: /Expected hosts\[0\]/ },
   ];
   for (const { options, message } of mistakes) {

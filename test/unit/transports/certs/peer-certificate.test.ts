@@ -5,7 +5,13 @@ import { toPeerCertificate } from '../../../../src/transports/certs/peer-certifi
 
 /** Only what is read of a certificate; the texts are as Node.js writes them. */
 function certificate(subject: string | undefined, subjectAltName: string | null | undefined): X509Certificate {
-  return { subject, issuer: 'CN=authority', subjectAltName, fingerprint256: 'AB:CD', raw: Buffer.from([1, 2]) } as X509Certificate;
+  return {
+    subject,
+    issuer: 'CN=authority',
+    subjectAltName,
+    fingerprint256: 'AB:CD',
+    raw: Buffer.from([1, 2]),
+  } as X509Certificate;
 }
 
 describe('peer certificate', () => {
@@ -37,7 +43,10 @@ describe('peer certificate', () => {
       names: ['DNS:localhost', 'IP Address:127.0.0.1', 'IP Address:0:0:0:0:0:0:0:1'],
     },
     { text: 'URI:spiffe://example/worker, DNS:*.example', names: ['URI:spiffe://example/worker', 'DNS:*.example'] },
-    { text: 'DNS:"good.example, DNS:evil.example", DNS:last', names: ['DNS:good.example, DNS:evil.example', 'DNS:last'] },
+    {
+      text: 'DNS:"good.example, DNS:evil.example", DNS:last',
+      names: ['DNS:good.example, DNS:evil.example', 'DNS:last'],
+    },
     { text: 'URI:"https://example/\\u0000\\"x\\"", DNS:last', names: ['URI:https://example/\u0000"x"', 'DNS:last'] },
   ];
   for (const { text, names } of subjectNames) {

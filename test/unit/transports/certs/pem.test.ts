@@ -2,7 +2,10 @@ import assert from 'node:assert/strict';
 import { generateKeyPairSync } from 'node:crypto';
 import { before, describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import { createDevelopmentCertificates, type DevelopmentCertificates } from '../../../../src/transports/certs/development-certificates.ts';
+import {
+  createDevelopmentCertificates,
+  type DevelopmentCertificates,
+} from '../../../../src/transports/certs/development-certificates.ts';
 import { checkKeyPair, parseCertificates, parsePrivateKey, subjectOf } from '../../../../src/transports/certs/pem.ts';
 import { pemText } from '../../../../src/transports/certs/pem-text.ts';
 
@@ -66,6 +69,9 @@ describe('PEM', () => {
     const leaf = checkKeyPair({ cert: made.node.cert + made.ca.cert, key: made.node.key, ...names });
     assert.equal(subjectOf(leaf), 'CN=localhost');
     const mixed = { cert: made.node.cert, key: other.node.key, ...names };
-    assert.throws(() => checkKeyPair(mixed), mistake(/key\.pem does not belong to the certificate node\.pem \(CN=localhost\)/));
+    assert.throws(
+      () => checkKeyPair(mixed),
+      mistake(/key\.pem does not belong to the certificate node\.pem \(CN=localhost\)/),
+    );
   });
 });

@@ -14,7 +14,10 @@ describe('memory conditions', () => {
     { conditions: { latencyMs: -1 }, says: 'Expected latencyMs to be a number of at least 0, got -1' },
     { conditions: { jitterMs: Number.NaN }, says: 'Expected jitterMs to be a number of at least 0, got NaN' },
     { conditions: { datagramLoss: 1.1 }, says: 'Expected datagramLoss to be a share from 0 to 1, got 1.1' },
-    { conditions: { datagramDuplication: -0.1 }, says: 'Expected datagramDuplication to be a number of at least 0, got -0.1' },
+    {
+      conditions: { datagramDuplication: -0.1 },
+      says: 'Expected datagramDuplication to be a number of at least 0, got -0.1',
+    },
   ];
   for (const { conditions, says } of mistakes) {
     it(`are refused: ${says}`, () => {

@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
-import type { Connection, ConnectOptions, Lane, Listener, ListenOptions } from '../../../../src/base/interfaces/transport.ts';
+import type {
+  Connection,
+  ConnectOptions,
+  Lane,
+  Listener,
+  ListenOptions,
+} from '../../../../src/base/interfaces/transport.ts';
 import { FakeClock, seededRandom } from '../../../../src/testing/fake-clock.ts';
 import {
   createMemoryNetwork,
@@ -28,11 +34,17 @@ class TwoHosts {
 
   listen(options: Partial<ListenOptions> = {}, endpoint: MemoryEndpointOptions = {}): Promise<Listener> {
     const onConnection = (connection: Connection): void => this.watch('server', connection);
-    return this.network.transport({ host: 'a', ...endpoint }).listen({ address: 'a:1', alpn: ALPN, onConnection, ...options });
+    return this.network
+      .transport({ host: 'a', ...endpoint })
+      .listen({ address: 'a:1', alpn: ALPN, onConnection, ...options });
   }
 
   /** Connects and moves time on until it has worked or failed. */
-  async connect(options: Partial<ConnectOptions> = {}, endpoint: MemoryEndpointOptions = {}, waitMs = 100): Promise<Connection> {
+  async connect(
+    options: Partial<ConnectOptions> = {},
+    endpoint: MemoryEndpointOptions = {},
+    waitMs = 100,
+  ): Promise<Connection> {
     const attempt = this.network.transport({ host: 'b', ...endpoint }).connect('a:1', { alpn: ALPN, ...options });
     this.clock.advance(waitMs);
     const connection = await attempt;
@@ -151,7 +163,9 @@ describe('memory transport', () => {
     hosts.network.partition(['b'], ['a']);
     connection.openLane().write(Buffer.from('x'));
     hosts.clock.advance(600);
-    const ends = ['client', 'server'].map((side) => `${side} closed by network 0 received nothing from the peer within the idle timeout`);
+    const ends = ['client', 'server'].map(
+      (side) => `${side} closed by network 0 received nothing from the peer within the idle timeout`,
+    );
     assert.deepEqual(hosts.log.map((line) => line.replace(/^\d+ /, '')).sort(), ends);
     for (const line of hosts.log) assert.ok(Number(line.split(' ')[0]) <= 520, line);
     hosts.network.heal();
@@ -200,7 +214,11 @@ describe('memory transport', () => {
     connection.openLane().write(Buffer.from('last words'));
     connection.close(3, 'done');
     hosts.clock.advance(10);
-    assert.deepEqual(hosts.log, ['100 client closed by local 3 done', '110 server got last words', '110 server closed by remote 3 done']);
+    assert.deepEqual(hosts.log, [
+      '100 client closed by local 3 done',
+      '110 server got last words',
+      '110 server closed by remote 3 done',
+    ]);
   });
 
   it('keeps what comes before a handler is set, and the end too', async () => {
@@ -239,14 +257,24 @@ describe('memory transport', () => {
     readonly code: string;
     readonly message: RegExp;
   }[] = [
-    { title: 'another protocol', connect: { alpn: 'other/1' }, code: 'FAILED_PRECONDITION', message: /a:1 does not speak other\/1/ },
+    {
+      title: 'another protocol',
+      connect: { alpn: 'other/1' },
+      code: 'FAILED_PRECONDITION',
+      message: /a:1 does not speak other\/1/,
+    },
     {
       title: 'a missing client certificate',
       listen: { clientAuth: 'require' },
       code: 'UNAUTHENTICATED',
       message: /wants a client certificate/,
     },
-    { title: 'a port on which nobody listens', listen: { address: 'a:2' }, code: 'UNAVAILABLE', message: /Nothing listens at a:1/ },
+    {
+      title: 'a port on which nobody listens',
+      listen: { address: 'a:2' },
+      code: 'UNAVAILABLE',
+      message: /Nothing listens at a:1/,
+    },
   ];
   for (const { title, listen, connect, code, message } of refusals) {
     it(`refuses ${title}`, async () => {

@@ -14,7 +14,9 @@ describe('the binaries of the QUIC engine', () => {
 
   it('are built from the current sources', async () => {
     // The type checker does not read scripts, so that it must not know the name.
-    const { hashOfSources } = (await import(new URL('scripts/native/sources.mjs', PACKAGE).href)) as { hashOfSources: () => string };
+    const { hashOfSources } = (await import(new URL('scripts/native/sources.mjs', PACKAGE).href)) as {
+      hashOfSources: () => string;
+    };
     assert.deepEqual(findOutdated(record, hashOfSources()), [], 'run: npm run build:native -- --all');
   });
 
@@ -46,7 +48,10 @@ describe('the binaries of the QUIC engine', () => {
   });
 
   it('need too new a glibc from 2.18 on', () => {
-    assert.deepEqual(['GLIBC_2.2', 'GLIBC_2.17', 'GLIBC_2.18', 'GLIBC_2.34'].filter(isTooNew), ['GLIBC_2.18', 'GLIBC_2.34']);
+    assert.deepEqual(['GLIBC_2.2', 'GLIBC_2.17', 'GLIBC_2.18', 'GLIBC_2.34'].filter(isTooNew), [
+      'GLIBC_2.18',
+      'GLIBC_2.34',
+    ]);
   });
 });
 

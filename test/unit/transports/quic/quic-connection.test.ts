@@ -3,7 +3,12 @@ import { describe, it } from 'node:test';
 import { RpcError } from '../../../../src/base/errors/rpc-error.ts';
 import type { Lane, LaneHandler } from '../../../../src/base/interfaces/transport.ts';
 import { QuicConnection } from '../../../../src/transports/quic/quic-connection.ts';
-import { type EngineConnection, type EngineLane, nextFreeId, type QuicSocket } from '../../../../src/transports/quic/quic-engine.ts';
+import {
+  type EngineConnection,
+  type EngineLane,
+  nextFreeId,
+  type QuicSocket,
+} from '../../../../src/transports/quic/quic-engine.ts';
 
 /** The native engine as far as connections use it: notes what it is asked, and answers as the test says. */
 class FakeEngine {
@@ -54,7 +59,11 @@ function setUp(): Setup {
   const ignore = (): void => undefined;
   const socket = { engine, connections, lanes, newId, flush: ignore, flushSoon: ignore } as unknown as QuicSocket;
   const heard: string[] = [];
-  const connection = new QuicConnection(socket, { id: CONNECTION, peer: { address: 'peer:1' }, onEnded: () => void heard.push('ended') });
+  const connection = new QuicConnection(socket, {
+    id: CONNECTION,
+    peer: { address: 'peer:1' },
+    onEnded: () => void heard.push('ended'),
+  });
   const listen = (): void =>
     connection.setHandler({
       onLane: () => void heard.push('lane'),

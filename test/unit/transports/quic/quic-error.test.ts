@@ -97,7 +97,11 @@ describe('the error of a failed QUIC handshake', () => {
       code: 'UNAVAILABLE',
       says: /the server is full; try again later, or raise its maxConnections$/,
     },
-    { end: { by: PEER, code: 12, reason: '' }, code: 'UNAVAILABLE', says: /closed the connection during the handshake$/ },
+    {
+      end: { by: PEER, code: 12, reason: '' },
+      code: 'UNAVAILABLE',
+      says: /closed the connection during the handshake$/,
+    },
     {
       end: { by: NETWORK, code: 0, reason: 'no route' },
       code: 'UNAVAILABLE',
@@ -127,8 +131,16 @@ describe('what the QUIC engine throws', () => {
   const cases: readonly { readonly thrown: Error; readonly code: ErrorCode; readonly says: RegExp }[] = [
     { thrown: own, code: 'NOT_FOUND', says: /^ours$/ },
     { thrown: new Error('98: Address already in use'), code: 'ALREADY_EXISTS', says: /0\.0\.0\.0:1 is in use/ },
-    { thrown: new Error('13: Permission denied'), code: 'PERMISSION_DENIED', says: /Permission denied to listen on 0\.0\.0\.0:1/ },
-    { thrown: new Error('99: Cannot assign'), code: 'INVALID_ARGUMENT', says: /This machine has no address 0\.0\.0\.0:1/ },
+    {
+      thrown: new Error('13: Permission denied'),
+      code: 'PERMISSION_DENIED',
+      says: /Permission denied to listen on 0\.0\.0\.0:1/,
+    },
+    {
+      thrown: new Error('99: Cannot assign'),
+      code: 'INVALID_ARGUMENT',
+      says: /This machine has no address 0\.0\.0\.0:1/,
+    },
     { thrown: new Error('0: odd'), code: 'UNAVAILABLE', says: /Listening on 0\.0\.0\.0:1 failed: 0: odd/ },
   ];
   for (const { thrown, code, says } of cases) {
@@ -143,7 +155,10 @@ describe('what the QUIC engine throws', () => {
     const cause = new Error("version `GLIBC_2.17' not found\nmore");
     const error = missingBinary(cause);
     assert.deepEqual([error.code, error.cause, isQuicUnavailable(error)], ['FAILED_PRECONDITION', cause, true]);
-    assert.match(error.message, /no QUIC engine for \w+-\w+ \(version `GLIBC_2\.17' not found\)\. Use the transport tls/);
+    assert.match(
+      error.message,
+      /no QUIC engine for \w+-\w+ \(version `GLIBC_2\.17' not found\)\. Use the transport tls/,
+    );
     assert.equal(isQuicUnavailable(own), false);
   });
 });

@@ -39,7 +39,10 @@ describe('a store of session tickets', () => {
     { title: 'protocol', other: { ...scope, alpn: 'test/2' } },
     { title: 'ca', other: { ...scope, identity: { ca: Buffer.from('other') } } },
     { title: 'missing ca', other: { ...scope, identity: {} } },
-    { title: 'certificate', other: { ...scope, identity: { ca: Buffer.from('ca'), cert: Buffer.from('cert'), key: Buffer.from('key') } } },
+    {
+      title: 'certificate',
+      other: { ...scope, identity: { ca: Buffer.from('ca'), cert: Buffer.from('cert'), key: Buffer.from('key') } },
+    },
     { title: 'certificate in place of the ca', other: { ...scope, identity: { cert: Buffer.from('ca') } } },
   ];
   for (const { title, other } of others) {

@@ -6,7 +6,11 @@ import { HostLookups } from '../../../../src/transports/udp/udp-network.ts';
 describe('lookups of host names', () => {
   it('are made once for many who ask, and again after half a minute', async () => {
     const { lookups, asked, advance } = create({ node: ['10.0.0.1'] });
-    assert.deepEqual(await Promise.all([1, 2, 3].map(() => lookups.find('node'))), [['10.0.0.1'], ['10.0.0.1'], ['10.0.0.1']]);
+    assert.deepEqual(await Promise.all([1, 2, 3].map(() => lookups.find('node'))), [
+      ['10.0.0.1'],
+      ['10.0.0.1'],
+      ['10.0.0.1'],
+    ]);
     assert.deepEqual(lookups.find('node'), ['10.0.0.1'], 'at once from then on');
     advance(29_999);
     void lookups.find('node');
@@ -103,7 +107,11 @@ describe('lookups of host names', () => {
   });
 });
 
-function create(names: Record<string, readonly string[]>): { lookups: HostLookups; asked: string[]; advance(ms: number): void } {
+function create(names: Record<string, readonly string[]>): {
+  lookups: HostLookups;
+  asked: string[];
+  advance(ms: number): void;
+} {
   const asked: string[] = [];
   let now = 0;
   const lookup = (host: string): Promise<readonly string[]> => {

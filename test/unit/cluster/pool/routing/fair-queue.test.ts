@@ -36,7 +36,11 @@ describe('a fair queue', () => {
   });
 
   it('sheds the newest item of the lowest priority and its largest tenant, but none that is back', () => {
-    const queue = queueOf([...['a1', 'a2', 'b1'].map((name) => item(name)), item('x1', 5), { ...item('y1', -1), isBack: true }]);
+    const queue = queueOf([
+      ...['a1', 'a2', 'b1'].map((name) => item(name)),
+      item('x1', 5),
+      { ...item('y1', -1), isBack: true },
+    ]);
     const shed = [];
     for (let next = queue.leastImportant('b'); next; next = queue.leastImportant('b')) {
       shed.push(next.name);
@@ -153,12 +157,19 @@ describe('a fair queue whose callers give up', () => {
           const now = 10 * step;
           const chosen = kind === 'take' ? queue.peek(now) : [...items][number % items.size];
           if (kind === 'add' || kind === 'requeue') {
-            const added = { ...item('abc'[number % 3]), isBack: kind === 'requeue', startedAt: kind === 'add' ? now : now - number };
+            const added = {
+              ...item('abc'[number % 3]),
+              isBack: kind === 'requeue',
+              startedAt: kind === 'add' ? now : now - number,
+            };
             items.add(added);
             queue.add(added);
           } else if (items.delete(chosen)) kind === 'take' ? queue.take(chosen) : giveUp(queue, chosen, now);
           assert.equal(items.has(queue.peek(now)), items.size > 0);
-          assert.deepEqual([queue.size, queue.toArray().filter((listed) => items.has(listed)).length], [items.size, items.size]);
+          assert.deepEqual(
+            [queue.size, queue.toArray().filter((listed) => items.has(listed)).length],
+            [items.size, items.size],
+          );
         }
       }),
     );

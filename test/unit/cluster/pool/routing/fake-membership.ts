@@ -84,7 +84,11 @@ export class FakeMembership implements NodeSource {
 
   restart(nodeId: string, overrides: Partial<NodeInfo> = {}): void {
     const previous = this.#known(nodeId);
-    this.tell({ kind: 'nodeRestarted', node: this.#change(nodeId, { state: 'alive', epoch: previous.epoch + 1, ...overrides }), previous });
+    this.tell({
+      kind: 'nodeRestarted',
+      node: this.#change(nodeId, { state: 'alive', epoch: previous.epoch + 1, ...overrides }),
+      previous,
+    });
   }
 
   retag(nodeId: string, tags: Tags): void {

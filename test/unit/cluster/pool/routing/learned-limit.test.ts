@@ -12,7 +12,8 @@ describe('the learned limit of a wait', () => {
   }
 
   /** The lowest age at which a call is passed over. */
-  const limitMs = (limit) => Array.from({ length: 2_000 }, (_, ageMs) => ageMs).find((ageMs) => limit.passesOver(ageMs));
+  const limitMs = (limit) =>
+    Array.from({ length: 2_000 }, (_, ageMs) => ageMs).find((ageMs) => limit.passesOver(ageMs));
 
   it('passes no call over before the sixth loss', () => {
     assert.deepEqual(

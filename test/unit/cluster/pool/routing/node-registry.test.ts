@@ -47,6 +47,9 @@ describe('a NodeRegistry', () => {
 
   it('refuses a wrong filter, and a source that is not a cluster', () => {
     assert.throws(() => new NodeRegistry(new FakeMembership()).nodes('zone'), /"zone" has no "="/);
-    assert.throws(() => new NodeRegistry(Promise.resolve() as never), /Expected source to be a cluster: .*await server.enableCluster/);
+    assert.throws(
+      () => new NodeRegistry(Promise.resolve() as never),
+      /Expected source to be a cluster: .*await server.enableCluster/,
+    );
   });
 });

@@ -19,7 +19,16 @@ const POOL = { healthy: workers('ab'), suspect: workers('s') };
 
 type Marked = Partial<Record<keyof Marks, string>>;
 
-const NO_MARKS: Marks = { barred: [], avoided: [], failed: [], full: [], spare: [], last: [], preferred: [], failing: [] };
+const NO_MARKS: Marks = {
+  barred: [],
+  avoided: [],
+  failed: [],
+  full: [],
+  spare: [],
+  last: [],
+  preferred: [],
+  failing: [],
+};
 
 const RULES: readonly (readonly [fact: string, marked: Marked, expected: string])[] = [
   ['offers all healthy workers', {}, 'ab'],
@@ -69,9 +78,17 @@ const RELEASED = { services: undefined as never };
 const IN_EU = { tags: { role: 'worker', region: 'eu' } };
 
 const ADDRESS_RULES: readonly (readonly [fact: string, scene: Scene, expected: string])[] = [
-  ['leaves out a worker that lacks the service', { nodes: { b: { services: ['Mail'] }, c: { services: ['Mail'] } } }, 'a'],
+  [
+    'leaves out a worker that lacks the service',
+    { nodes: { b: { services: ['Mail'] }, c: { services: ['Mail'] } } },
+    'a',
+  ],
   ['tries a worker that has yet to register its first service', { nodes: { b: { services: [] } } }, 'abc'],
-  ['gives no key to a worker without services', { address: KEY, nodes: { a: { services: [] }, b: { services: [] }, c: RELEASED } }, 'c'],
+  [
+    'gives no key to a worker without services',
+    { address: KEY, nodes: { a: { services: [] }, b: { services: [] }, c: RELEASED } },
+    'c',
+  ],
   ['tries a worker that does not announce its services', { nodes: { b: RELEASED } }, 'abc'],
   ['leaves out the local node', { nodes: { b: { isLocal: true } } }, 'ac'],
 
@@ -82,13 +99,21 @@ const ADDRESS_RULES: readonly (readonly [fact: string, scene: Scene, expected: s
   ['gives no key to a worker that has failed', { address: KEY, nodes: { b: { state: 'failed' } } }, 'c'],
   ['gives no key to a worker outside the filter', { address: KEY, nodes: { a: IN_EU }, filter: 'region=eu' }, 'a'],
   ['gives no key to a worker that does not announce its services', { address: KEY, nodes: { b: RELEASED } }, 'c'],
-  ['shares keys among such workers while there are no others', { address: KEY, nodes: { a: RELEASED, b: RELEASED, c: RELEASED } }, 'b'],
+  [
+    'shares keys among such workers while there are no others',
+    { address: KEY, nodes: { a: RELEASED, b: RELEASED, c: RELEASED } },
+    'b',
+  ],
   [
     'keeps the owner whatever its load and capacity',
     { address: KEY, nodes: { b: { load: 99, tags: { role: 'worker', capacity: '1' } } } },
     'b',
   ],
-  ['keeps an owner that is avoided or has failed the call', { address: KEY, marked: { avoided: 'b', failed: 'b' } }, 'b'],
+  [
+    'keeps an owner that is avoided or has failed the call',
+    { address: KEY, marked: { avoided: 'b', failed: 'b' } },
+    'b',
+  ],
   ['keeps an owner that is not preferred', { address: KEY, marked: { preferred: 'a' } }, 'b'],
   ['waits for a full owner, also beside a spare worker', { address: KEY, marked: { full: 'b', spare: 'a' } }, ''],
   ['waits for an owner that cannot be reached', { address: KEY, marked: { barred: 'b' } }, ''],
@@ -96,7 +121,11 @@ const ADDRESS_RULES: readonly (readonly [fact: string, scene: Scene, expected: s
 
   ['offers only the worker that the call names', { address: B, marked: { preferred: 'a' } }, 'b'],
   ['offers the local node if the call names it', { address: B, nodes: { b: { isLocal: true } } }, 'b'],
-  ['offers a named worker that is suspect and avoided', { address: B, nodes: { b: { state: 'suspect' } }, marked: { avoided: 'b' } }, 'b'],
+  [
+    'offers a named worker that is suspect and avoided',
+    { address: B, nodes: { b: { state: 'suspect' } }, marked: { avoided: 'b' } },
+    'b',
+  ],
   ['waits for a named worker that is full', { address: B, marked: { full: 'b' } }, ''],
   ['offers no other worker if the named one has left', { address: B, nodes: { b: { state: 'left' } } }, ''],
   ['offers no named worker that lacks the service', { address: B, nodes: { b: { services: ['Mail'] } } }, ''],
@@ -115,7 +144,9 @@ describe('a pick', () => {
 
   for (const [fact, { nodes = {}, address, marked, filter }, expected] of ADDRESS_RULES)
     it(fact, () => {
-      const registry = new WorkerRegistry(new FakeMembership(...[...'abc'].map((id) => node(id, { ...CACHE, ...nodes[id] }))));
+      const registry = new WorkerRegistry(
+        new FakeMembership(...[...'abc'].map((id) => node(id, { ...CACHE, ...nodes[id] }))),
+      );
       const pool = registry.poolOf(filter).withService('Cache');
       assert.equal(pick(address ? addressedWorkers(workerAt(pool, address), address) : pool, marked), expected);
     });

@@ -7,8 +7,12 @@ import type { Candidate } from '../../../../../src/cluster/pool/routing/strategi
 import { withLoads } from './candidates.ts';
 
 const chat = (system: string, question: string): string =>
-  JSON.stringify([...(system ? [{ role: 'system', content: system }] : []), { role: 'user', content: question }]).slice(0, -1);
-const nextTurn = (text: string): string => `${text},{"role":"assistant","content":"Yes"},{"role":"user","content":"Why?"}`;
+  JSON.stringify([...(system ? [{ role: 'system', content: system }] : []), { role: 'user', content: question }]).slice(
+    0,
+    -1,
+  );
+const nextTurn = (text: string): string =>
+  `${text},{"role":"assistant","content":"Yes"},{"role":"user","content":"Why?"}`;
 const SYSTEM = 'Be brief. '.repeat(200);
 
 /** A fresh caller. `send` returns the index of the worker that gets a text while the workers have these loads. */
@@ -40,8 +44,10 @@ describe('affinity by prefix', () => {
 
     it(`sends later turns to their busy worker while another is idle, with capacity ${capacity}`, () => {
       const send = newCaller(capacity);
-      for (const worker of [0, 1]) assert.equal(send(chat(SYSTEM, `${worker} `.repeat(100)), busyAt(1 - worker)), worker);
-      for (const worker of [0, 1]) assert.equal(send(nextTurn(chat(SYSTEM, `${worker} `.repeat(100))), busyAt(worker, 2)), worker);
+      for (const worker of [0, 1])
+        assert.equal(send(chat(SYSTEM, `${worker} `.repeat(100)), busyAt(1 - worker)), worker);
+      for (const worker of [0, 1])
+        assert.equal(send(nextTurn(chat(SYSTEM, `${worker} `.repeat(100))), busyAt(worker, 2)), worker);
     });
 
     it(`sends a new conversation to the least busy worker, with capacity ${capacity}`, () => {
@@ -73,12 +79,15 @@ describe('affinity by prefix', () => {
 
   it('keeps the turns of one user together although each text has another end', () => {
     const send = newCaller();
-    const workers = Array.from({ length: 20 }, (_, turn) => send(`${SYSTEM}${'And then? '.repeat(30 * turn)}\nAssistant:`, [0, 0, 0, 0]));
+    const workers = Array.from({ length: 20 }, (_, turn) =>
+      send(`${SYSTEM}${'And then? '.repeat(30 * turn)}\nAssistant:`, [0, 0, 0, 0]),
+    );
     assert.equal(new Set(workers).size, 1);
   });
 
   it('lets callers that share busy workers agree on a conversation that one of them has not seen', () => {
-    const shared = (...loads: number[]): Candidate[] => withLoads(...loads).map((worker) => ({ ...worker, cost: 0.75 * worker.cost }));
+    const shared = (...loads: number[]): Candidate[] =>
+      withLoads(...loads).map((worker) => ({ ...worker, cost: 0.75 * worker.cost }));
     for (let i = 0; i < 20; i++) {
       const text = `${i} `.repeat(30);
       const worker = new AffinityChoice().choose(shared(3, 4), { prefixOf: text }, 2);

@@ -2,7 +2,11 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { RpcError } from '../../../../../src/base/errors/rpc-error.ts';
-import { createStrategy, type Strategy, type StrategyName } from '../../../../../src/cluster/pool/routing/strategies.ts';
+import {
+  createStrategy,
+  type Strategy,
+  type StrategyName,
+} from '../../../../../src/cluster/pool/routing/strategies.ts';
 import { seededRandom } from '../../../../../src/testing/fake-clock.ts';
 import { chiSquare, countIds, withIds, withLoads } from './candidates.ts';
 
@@ -44,7 +48,8 @@ describe('every strategy', () => {
             const candidates = withLoads(...loads);
             const strategy = createStrategy(name, seededRandom(seed));
             const context = key === undefined ? { pool: {} } : { pool: {}, affinity: key };
-            for (let time = 0; time < 5; time += 1) assert.ok(candidates.includes(strategy.pick(candidates, context) as never));
+            for (let time = 0; time < 5; time += 1)
+              assert.ok(candidates.includes(strategy.pick(candidates, context) as never));
           },
         ),
       );

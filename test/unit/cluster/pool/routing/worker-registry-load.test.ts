@@ -81,7 +81,8 @@ describe('worker registry: load', () => {
           ['a', 0],
           ['b', 0],
         ]);
-        const reportOf = (nodeId: string): number => (membership.nodes().find((each) => each.nodeId === nodeId) as NodeInfo).load;
+        const reportOf = (nodeId: string): number =>
+          (membership.nodes().find((each) => each.nodeId === nodeId) as NodeInfo).load;
         steps.forEach(({ nodeId, what, load }, loadAtMs) => {
           const wasThere = ids().includes(nodeId);
           if (what === 'acquire') open.push({ nodeId, call: registry.acquire(nodeId) });
@@ -151,7 +152,8 @@ describe('worker registry: loads that are followed', () => {
     const { membership, registry } = following(node('a'), node('b'));
     const countedAt = (load: number): number => {
       for (let atMs = 1; atMs <= 3; atMs++) {
-        for (const [index, nodeId] of ['a', 'b'].entries()) membership.report({ nodeId, load: index * load, atMs: load * 10 + atMs });
+        for (const [index, nodeId] of ['a', 'b'].entries())
+          membership.report({ nodeId, load: index * load, atMs: load * 10 + atMs });
         for (let i = 0; i < 20; i++) registry.selectWorker();
         membership.wanted(atMs * 1000);
       }

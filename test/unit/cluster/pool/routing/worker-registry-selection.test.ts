@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
-import { createStrategy, type Strategy, type StrategyName } from '../../../../../src/cluster/pool/routing/strategies.ts';
+import {
+  createStrategy,
+  type Strategy,
+  type StrategyName,
+} from '../../../../../src/cluster/pool/routing/strategies.ts';
 import type { TagFilterInput } from '../../../../../src/cluster/pool/routing/tag-filter.ts';
 import { WorkerRegistry } from '../../../../../src/cluster/pool/worker-registry.ts';
 import { seededRandom } from '../../../../../src/testing/fake-clock.ts';
@@ -10,7 +14,12 @@ import { refusal, setUp } from './worker-registry-setup.ts';
 
 describe('worker registry: selection', () => {
   it('offers the strategy the healthy workers that match, in order of their ids', () => {
-    const { offered } = setUp([node('b'), node('a'), node('c', { tags: { role: 'worker', zone: 'eu' } }), node('d', { state: 'suspect' })]);
+    const { offered } = setUp([
+      node('b'),
+      node('a'),
+      node('c', { tags: { role: 'worker', zone: 'eu' } }),
+      node('d', { state: 'suspect' }),
+    ]);
     assert.deepEqual(offered(), ['a', 'b', 'c']);
     assert.deepEqual(offered('zone=eu'), ['c']);
     assert.deepEqual(
@@ -45,7 +54,10 @@ describe('worker registry: selection', () => {
         return candidates[0] as never;
       },
     };
-    const registry = new WorkerRegistry(new FakeMembership(node('a', { tags: { role: 'worker', zone: 'eu' } })), strategy);
+    const registry = new WorkerRegistry(
+      new FakeMembership(node('a', { tags: { role: 'worker', zone: 'eu' } })),
+      strategy,
+    );
     registry.selectWorker('role=worker,zone=eu', { affinity: 'user-1' });
     registry.selectWorker({ zone: 'eu', role: 'worker' });
     registry.selectWorker(' zone=eu,role=worker');
@@ -60,7 +72,10 @@ describe('worker registry: selection', () => {
   });
 
   it('reads an object filter again that was changed after its first use', () => {
-    const { offered } = setUp([node('a', { tags: { role: 'worker', zone: 'eu' } }), node('b', { tags: { role: 'worker', zone: 'us' } })]);
+    const { offered } = setUp([
+      node('a', { tags: { role: 'worker', zone: 'eu' } }),
+      node('b', { tags: { role: 'worker', zone: 'us' } }),
+    ]);
     const filter: Record<string, string> = { zone: 'eu' };
     assert.deepEqual(offered(filter), ['a']);
     filter.zone = 'us';
@@ -110,7 +125,9 @@ describe('worker registry: selection', () => {
 
             const usable = membership.nodes().filter(({ nodeId: id, tags, state }) => {
               const matches = filter === 'role=worker' || tags.zone === (filter === 'zone=eu' ? 'eu' : 'us');
-              return tags.role === 'worker' && matches && (state === 'alive' || state === 'suspect') && !exclude.includes(id);
+              return (
+                tags.role === 'worker' && matches && (state === 'alive' || state === 'suspect') && !exclude.includes(id)
+              );
             });
             const options = { exclude, avoid: new Set(avoid), ...(key === undefined ? {} : { affinity: key }) };
             if (usable.length === 0) {
@@ -152,7 +169,11 @@ describe('worker registry: no worker', () => {
   });
 
   it('says so when all that match are excluded', () => {
-    const { registry } = setUp([node('a'), node('b', { state: 'suspect' }), node('c', { tags: { role: 'worker', zone: 'eu' } })]);
+    const { registry } = setUp([
+      node('a'),
+      node('b', { state: 'suspect' }),
+      node('c', { tags: { role: 'worker', zone: 'eu' } }),
+    ]);
     assert.match(
       refusal(registry, (tags) => tags.zone !== 'eu', { exclude: ['a', 'b'] }).message,
       /^No worker for a function: 3 workers are known, but all 2 that match have failed this call or were excluded/,

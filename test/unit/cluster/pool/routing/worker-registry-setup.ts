@@ -3,7 +3,11 @@ import { RpcError } from '../../../../../src/base/errors/rpc-error.ts';
 import type { Candidate, Strategy } from '../../../../../src/cluster/pool/routing/strategies.ts';
 import type { TagFilterInput } from '../../../../../src/cluster/pool/routing/tag-filter.ts';
 import type { WorkerEvent } from '../../../../../src/cluster/pool/routing/worker.ts';
-import { type SelectOptions, WorkerRegistry, type WorkerRegistryOptions } from '../../../../../src/cluster/pool/worker-registry.ts';
+import {
+  type SelectOptions,
+  WorkerRegistry,
+  type WorkerRegistryOptions,
+} from '../../../../../src/cluster/pool/worker-registry.ts';
 import type { NodeInfo } from '../../../../../src/cluster/swim/node-info.ts';
 import { FakeMembership } from './fake-membership.ts';
 

@@ -1,12 +1,22 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { fallsBackToSmallerMember } from '../../../../../src/codegen/evolution/union-fallback.ts';
-import { compareLayouts, LAYOUT_CHANGES, type LayoutDifference } from '../../../../../src/rpc/wire/type-layout/compare-layouts.ts';
+import {
+  compareLayouts,
+  LAYOUT_CHANGES,
+  type LayoutDifference,
+} from '../../../../../src/rpc/wire/type-layout/compare-layouts.ts';
 import { type MethodSchema, readLayoutType } from '../../../../../src/rpc/wire/type-layout/layout.ts';
 
 function schema(request: string, types: Readonly<Record<string, string>> = {}): MethodSchema {
   const read = Object.entries(types).map(([name, text]) => [name, readLayoutType(text)] as const);
-  return { kind: 'unary', request: readLayoutType(request), response: undefined, error: undefined, types: new Map(read) };
+  return {
+    kind: 'unary',
+    request: readLayoutType(request),
+    response: undefined,
+    error: undefined,
+    types: new Map(read),
+  };
 }
 
 function changes(first: string, second: string): string[] {
@@ -27,7 +37,13 @@ const PAIRS: readonly (readonly [first: string, second: string, ...expected: str
   ['{a?:string}', '{b?:string}', 'optionalMoved request.a'],
   ['{a:string,b:number}', '{b:number,a:string}', 'requiredMoved request.a'],
   ['{a:string,b:number}', '{a:string,c:number}', 'renamed request.b'],
-  ['{a:string,b:number}', '{c:number}', 'requiredRemoved request.a', 'requiredRemoved request.b', 'requiredAdded request.c'],
+  [
+    '{a:string,b:number}',
+    '{c:number}',
+    'requiredRemoved request.a',
+    'requiredRemoved request.b',
+    'requiredAdded request.c',
+  ],
   ['{a?:string,b?:string}', '{a:string,b?:string}', 'becameRequired request.a'],
   ['{a:string,-a?:string,b?:string}', '{a:string,b?:string}', 'optionalMoved request.a'],
   ['{a:string,b?:string}', '{a:string,-a?:string,b?:string}', 'optionalMoved request.b'],
@@ -40,7 +56,12 @@ const PAIRS: readonly (readonly [first: string, second: string, ...expected: str
   ['tuple(string,number)', 'tuple(string,number,optional(string))', 'typeChanged request'],
   ['choice(string,number)', 'choice(string,number,boolean)', 'variantAdded request'],
   ['choice(string,number)', 'choice(number,string)', 'typeChanged request[0]', 'typeChanged request[1]'],
-  ['<k:"a"{x:string}|"b"{}>', '<k:"a"{x:string,y?:number}|"b"{}|"c"{}>', 'variantAdded request', 'optionalAdded request(a).y'],
+  [
+    '<k:"a"{x:string}|"b"{}>',
+    '<k:"a"{x:string,y?:number}|"b"{}|"c"{}>',
+    'variantAdded request',
+    'optionalAdded request(a).y',
+  ],
   ['anyOf(list(string),list(int8))', 'anyOf(list(number),list(string))', 'valuesAdded request'],
   ['open({a:string},json)', 'open({a:string,b:string},json)', 'valuesRemoved request'],
   ['anyOf({a:1},{a:1,b?:1})', 'anyOf({a:1},{a:1,b?:1,c:1})', 'propertiesLost request'],
@@ -55,7 +76,9 @@ for (const [first, second, ...expected] of PAIRS) {
 
 test('every change but those of answers and errors and of size is in this table', () => {
   const tested = new Set(
-    PAIRS.flatMap(([first, second]) => compareLayouts(schema(first), schema(second), fallsBackToSmallerMember).map(({ change }) => change)),
+    PAIRS.flatMap(([first, second]) =>
+      compareLayouts(schema(first), schema(second), fallsBackToSmallerMember).map(({ change }) => change),
+    ),
   );
   const untested = Object.keys(LAYOUT_CHANGES).filter((change) => !tested.has(change as LayoutDifference['change']));
   assert.deepEqual(untested.sort(), [
@@ -103,7 +126,10 @@ test('a description that would take long is told to be too large, once', () => {
 
 test('a type that contains itself, or doubles with each reference, is shown in a few words', () => {
   const itself = schema('#0', { 0: 'list(#0)' });
-  const doubling = schema('#0', Object.fromEntries(Array.from({ length: 60 }, (_, i) => [i, `tuple(#${i + 1},#${i + 1})`])));
+  const doubling = schema(
+    '#0',
+    Object.fromEntries(Array.from({ length: 60 }, (_, i) => [i, `tuple(#${i + 1},#${i + 1})`])),
+  );
   assert.deepEqual(
     [itself, doubling].map((hostile) => compareLayouts(schema('string'), hostile)[0]?.second),
     ['list(list)', 'tuple(tuple, tuple)'],
@@ -121,7 +147,10 @@ test('a long type under many names is too large to compare', () => {
   const names = Array.from({ length: 100 }, (_, i) => `#${i + 1}`);
   const aliases = Object.fromEntries(names.map((name) => [name.slice(1), '#0']));
   for (const long of [`${'1|'.repeat(500)}1`, 'x'.repeat(10_000)]) {
-    const differences = compareLayouts(schema(`tuple(${names.map(() => 1)})`), schema(`tuple(${names})`, { ...aliases, 0: long }));
+    const differences = compareLayouts(
+      schema(`tuple(${names.map(() => 1)})`),
+      schema(`tuple(${names})`, { ...aliases, 0: long }),
+    );
     assert.equal(differences.at(-1)?.change, 'tooLarge');
   }
 });

@@ -12,8 +12,17 @@ import {
   readLayoutType,
 } from '../../../../../src/rpc/wire/type-layout/layout.ts';
 
-const name = fc.oneof(fc.constantFrom('id', 'list', 'true', 'null', 'content-type', '', "it's", '"', '0', '#', '-x'), fc.string());
-const literal = fc.oneof(fc.string(), fc.integer(), fc.double({ noNaN: true, noDefaultInfinity: true }), fc.boolean(), fc.bigInt());
+const name = fc.oneof(
+  fc.constantFrom('id', 'list', 'true', 'null', 'content-type', '', "it's", '"', '0', '#', '-x'),
+  fc.string(),
+);
+const literal = fc.oneof(
+  fc.string(),
+  fc.integer(),
+  fc.double({ noNaN: true, noDefaultInfinity: true }),
+  fc.boolean(),
+  fc.bigInt(),
+);
 
 const types = fc.letrec<{ type: LayoutType; field: LayoutField }>((tie) => ({
   type: fc.oneof(
@@ -28,14 +37,20 @@ const types = fc.letrec<{ type: LayoutType; field: LayoutField }>((tie) => ({
     fc
       .tuple(
         name,
-        fc.array(fc.record({ tag: literal, fields: fc.array(tie('field'), { maxLength: 2 }) }, { noNullPrototype: true }), {
-          minLength: 1,
-          maxLength: 3,
-        }),
+        fc.array(
+          fc.record({ tag: literal, fields: fc.array(tie('field'), { maxLength: 2 }) }, { noNullPrototype: true }),
+          {
+            minLength: 1,
+            maxLength: 3,
+          },
+        ),
       )
       .map(([discriminant, variants]): LayoutType => ({ kind: 'union', discriminant, variants })),
   ),
-  field: fc.record({ name, type: tie('type'), optional: fc.boolean(), isReserved: fc.boolean() }, { noNullPrototype: true }),
+  field: fc.record(
+    { name, type: tie('type'), optional: fc.boolean(), isReserved: fc.boolean() },
+    { noNullPrototype: true },
+  ),
 }));
 
 describe('the text of a type', () => {
@@ -49,11 +64,14 @@ describe('the text of a type', () => {
   });
 
   test('of a field is read back as the same field', () => {
-    fc.assert(fc.property(types.field, (field) => assert.deepEqual(readLayoutField(layoutFieldText(field, 'readable')), field)));
+    fc.assert(
+      fc.property(types.field, (field) => assert.deepEqual(readLayoutField(layoutFieldText(field, 'readable')), field)),
+    );
   });
 
   test('is short and plain', () => {
-    const text = '{id:string,level:"low"|"high"|5|true|-7n,"content-type"?:list(bytes),-gone?:map(string,#3),e:<kind:"a"{x:number}|"b"{}>}';
+    const text =
+      '{id:string,level:"low"|"high"|5|true|-7n,"content-type"?:list(bytes),-gone?:map(string,#3),e:<kind:"a"{x:number}|"b"{}>}';
     assert.equal(layoutText(readLayoutType(text)), text);
   });
 
