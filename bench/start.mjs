@@ -62,7 +62,7 @@ async function compile() {
   symlinkSync(join(bench, '../native'), join(dist, 'native'), 'junction');
 }
 
-/** The files of the library that the compiled code imports, such as `wire/frame`. */
+/** The files of the library that the compiled code imports, such as `rpc/wire/frame`. */
 function importedSources() {
   const files = readdirSync(dist, { recursive: true }).filter((file) => file.endsWith('.js'));
   const code = files.map((file) => readFileSync(join(dist, file), 'utf8')).join('\n');

@@ -1,6 +1,8 @@
 // A reporter for node:test that prints a line for each finished file, each failure, and a summary that ends with the counts.
 // scripts/run-tests.mjs passes the number of files in RPCNET_TEST_FILES.
+import { readFileSync } from 'node:fs';
 import { basename, relative } from 'node:path';
+import { pathToFileURL } from 'node:url';
 import { inspect } from 'node:util';
 import { withSourcePositions } from '../test/support/bundled-sources.mjs';
 
@@ -41,15 +43,16 @@ function isFile({ nesting, name, file }) {
 /** Most tests run through a temporary file that is named after their folder. */
 function nameOf(file) {
   return file.endsWith('.mjs')
-    ? basename(file, '.mjs').replace('-', '/')
+    ? basename(file, '.mjs').replaceAll('+', '/')
     : relative('test', file).replace(/\.test\.ts$/, '');
 }
 
 function describeFailure({ name, file = '', details: { error } }, outputs) {
   const cause =
     error?.failureType === 'testCodeFailure' || error?.failureType === 'hookFailed' ? (error.cause ?? error) : error;
-  const contains = (other) => `${nameOf(file)}/`.startsWith(`${nameOf(other)}/`.replace('_others/', ''));
-  const entry = outputs.has(file) ? file : [...outputs.keys()].sort().findLast(contains);
+  const importsFile = (other) =>
+    other.endsWith('.mjs') && readFileSync(other, 'utf8').includes(pathToFileURL(file).href);
+  const entry = outputs.has(file) ? file : [...outputs.keys()].find(importsFile);
   const output = entry === undefined ? '' : `Its process last printed:\n${outputs.get(entry)}\n`;
   outputs.delete(entry);
   return `\nFAILED ${name} (${nameOf(file)})\n${inspect(cause, { depth: 4 })}\n${output}`;

@@ -30,7 +30,7 @@ test('every source file that the internals and the READMEs of src name exists', 
   const exists = (name: string): boolean => files.some((file) => file === name || file.endsWith(`/${name}`));
   assert.ok(named.length > 100);
   assert.deepEqual(
-    named.filter(({ name }) => !name.startsWith('generated/') && !exists(name)),
+    named.filter(({ name }) => !exists(name)),
     [],
   );
 });
