@@ -1,5 +1,6 @@
 /**
- * What generated code imports. Programs have no need of it: they import the generated classes, and the rest from `rpcnet`.
+ * What generated code imports. Programs have no need of it: they import the generated classes, and
+ * the rest from `rpcnet`.
  *
  * @packageDocumentation
  */

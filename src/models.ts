@@ -1,5 +1,6 @@
 /**
- * Pools of model servers behind the OpenAI API: what `rpcnet gateway` and `rpcnet expose` run, and chat models written in TypeScript.
+ * Pools of model servers behind the OpenAI API: what `rpcnet gateway` and `rpcnet expose` run, and
+ * chat models written in TypeScript.
  *
  * @packageDocumentation
  */

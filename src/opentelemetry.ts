@@ -1,5 +1,6 @@
 /**
- * Traces and metrics for OpenTelemetry. Needs `@opentelemetry/api`, which comes with every OpenTelemetry SDK.
+ * Traces and metrics for OpenTelemetry. Needs `@opentelemetry/api`, which comes with every
+ * OpenTelemetry SDK.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,6 @@
 /**
- * For tests: servers, clients and whole clusters in one process, on a network in memory and a clock that moves when the test says so.
+ * For tests: servers, clients and whole clusters in one process, on a network in memory and a clock
+ * that moves when the test says so.
  *
  * @packageDocumentation
  */

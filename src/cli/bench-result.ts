@@ -88,7 +88,10 @@ function shareText(share: number): string {
   return `${Number((100 * share).toPrecision(2))} %`;
 }
 
-/** Returns what is beyond its limit, in words. `text` is such as `p99>50ms,failed>0.1%,rate<1000`. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Returns what is beyond its limit, in words. `text` is such as `p99>50ms,failed>0.1%,rate<1000`.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
 export function readLimits(text: string): (figures: BenchFigures) => readonly string[] {
   const checks = text.split(',').map((part) => {
     const [, name = '', sign, number, unit = ''] =

@@ -6,7 +6,10 @@ import type { ServiceRate } from '../observability/monitoring/service-rates.ts';
 import { expiryNoticeMs } from '../transports/certs/chain-end.ts';
 import type { Cell, CellStyle } from './screen.ts';
 
-/** The rows of `rpcnet cluster nodes`, the head first. They have a column for services if a node has one. */
+/**
+ * The rows of `rpcnet cluster nodes`, the head first. They have a column for services if a node has
+ * one.
+ */
 export function nodeRows(nodes: readonly NodeStatus[], seenBy: string): readonly (readonly Cell[])[] {
   const hasServices = nodes.some(({ services = [] }) => services.length > 0);
   const rows = nodes.map((node): readonly Cell[] => [

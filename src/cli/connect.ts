@@ -30,7 +30,10 @@ export function withConnectionOptions(command: Command): Command {
     .option('--server-name <name>', 'DNS name in the certificate of the server (default: localhost)');
 }
 
-/** The address among the arguments, else that in `RPCNET_ADDR`, and the other arguments. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * The address among the arguments, else that in `RPCNET_ADDR`, and the other arguments. @throws
+ * RpcError `INVALID_ARGUMENT`
+ */
 export function splitAddress(args: readonly string[]): { readonly address: string; readonly rest: readonly string[] } {
   const [first, ...rest] = args;
   if (first !== undefined && parseAddress(first) !== undefined) return { address: first, rest };
@@ -41,7 +44,8 @@ export function splitAddress(args: readonly string[]): { readonly address: strin
 }
 
 /**
- * Connects with TLS on TCP, which is faster for a single call, and by QUIC if the server has no such port. `expectPeer` may refuse the server before anything is sent.
+ * Connects with TLS on TCP, which is faster for a single call, and by QUIC if the server has no
+ * such port. `expectPeer` may refuse the server before anything is sent.
  * @throws RpcError
  */
 export async function connect(
@@ -83,7 +87,9 @@ export async function readIdentity(flags: ConnectionFlags): Promise<ClientOption
   return { ...Object.fromEntries(files.flat()), ...(serverName === undefined ? {} : { serverName }) };
 }
 
-/** A self-signed certificate comes without an authority, and a client may have it without its key. */
+/**
+ * A self-signed certificate comes without an authority, and a client may have it without its key.
+ */
 function findDevelopmentFiles(): Partial<typeof DEVELOPMENT_FILES> {
   const { ca, cert, key } = DEVELOPMENT_FILES;
   if (existsSync(ca)) return DEVELOPMENT_FILES;

@@ -1,4 +1,5 @@
-// The library's messages advise its options. A user of `rpcnet gateway` or `rpcnet expose` has flags instead.
+// The library's messages advise its options. A user of `rpcnet gateway` or `rpcnet expose` has
+// flags instead.
 import type { LogFields, Logger } from '../base/interfaces/environment.ts';
 
 /** Returns a message with the flag in place of each option that it names. */

@@ -7,8 +7,9 @@ import type { Logger } from '../base/interfaces/environment.ts';
 import { type ApiKey, isKey, withoutQuotes } from '../gateways/models/api-keys.ts';
 
 /**
- * Reads the keys of a file, one on each line, or without a file those of an environment variable, with commas between them. The comment
- * after a key is its name. `logger` is warned of a valid key that looks like a mistake.
+ * Reads the keys of a file, one on each line, or without a file those of an environment variable,
+ * with commas between them. The comment after a key is its name. `logger` is warned of a valid key
+ * that looks like a mistake.
  * @throws RpcError that never quotes a key
  */
 export async function readKeys(
@@ -42,7 +43,10 @@ export async function readKeys(
   return keys;
 }
 
-/** Splits a variable at line ends and commas. @throws RpcError if a comma may as well be part of a comment */
+/**
+ * Splits a variable at line ends and commas. @throws RpcError if a comma may as well be part of a
+ * comment
+ */
 function entriesOf(variable: string): string[] {
   const lines = (process.env[variable] ?? '').split(LINE_END);
   const hasKeys = lines.some((line) => /^[\s,]*[^\s,#]/u.test(line));
@@ -58,7 +62,10 @@ function entriesOf(variable: string): string[] {
   });
 }
 
-/** Whether nothing follows the first comment, or all entries from there on are `KEY # name`, spaced alike. */
+/**
+ * Whether nothing follows the first comment, or all entries from there on are `KEY # name`, spaced
+ * alike.
+ */
 function isUnambiguous(entries: readonly string[]): boolean {
   const first = entries.findIndex((entry) => /(?:^|\s)#/u.test(entry));
   const rest = first < 0 ? [] : entries.slice(first).filter((entry) => entry !== '');
@@ -66,7 +73,10 @@ function isUnambiguous(entries: readonly string[]): boolean {
   return rest.length <= 1 || marks.every((mark) => mark !== undefined && mark === marks[0]);
 }
 
-/** Under eight characters, or a word of under sixteen letters. Only a client's key is checked, because it grants access. */
+/**
+ * Under eight characters, or a word of under sixteen letters. Only a client's key is checked,
+ * because it grants access.
+ */
 const SHORT_KEY = /^(?:.{1,7}|[a-z]{1,15})$/iu;
 const LINE_END = /\r\n?|\n/u;
 

@@ -20,7 +20,10 @@ export interface OperatorFlags {
   readonly as?: string;
 }
 
-/** The options of the calls that look into a cluster, and of those that change it: these are made as any node. */
+/**
+ * The options of the calls that look into a cluster, and of those that change it: these are made as
+ * any node.
+ */
 export function operatorOptions(
   { cert }: ClientOptions,
   flags: OperatorFlags,
@@ -35,8 +38,9 @@ function nameIn(cert: Pem | undefined): string | undefined {
 }
 
 /**
- * Connects to an address, or to a node of which another one told the address. With a join token, every call has a proof of it for the server's certificate, and the
- * client accepts no other certificate when it reconnects.
+ * Connects to an address, or to a node of which another one told the address. With a join token,
+ * every call has a proof of it for the server's certificate, and the client accepts no other
+ * certificate when it reconnects.
  * @throws RpcError as {@link expectNode}
  */
 export function connectAsOperator(
@@ -59,8 +63,9 @@ export function connectAsOperator(
 }
 
 /**
- * Checks who answers at the address of a node that another one told. That may be a lie, and the next thing to be sent a request. So the certificate must
- * name the node, unless those of this cluster name none.
+ * Checks who answers at the address of a node that another one told. That may be a lie, and the
+ * next thing to be sent a request. So the certificate must name the node, unless those of this
+ * cluster name none.
  * @throws RpcError `UNAUTHENTICATED`
  */
 export function expectNode({ nodeId, address }: NodeStatus, identity: ClientOptions): (peer: Peer) => void {
@@ -71,13 +76,19 @@ export function expectNode({ nodeId, address }: NodeStatus, identity: ClientOpti
   };
 }
 
-/** Connects to the least busy node with these tags, as the node at `address` sees it. @throws RpcError `NOT_FOUND` */
+/**
+ * Connects to the least busy node with these tags, as the node at `address` sees it. @throws
+ * RpcError `NOT_FOUND`
+ */
 export async function connectToWorker(address: string, identity: ClientOptions, tags: Tags): Promise<Client> {
   const [worker] = await findWorkers(address, identity, tags);
   return connect(worker.address, identity, expectNode(worker, identity));
 }
 
-/** Returns the nodes with these tags as the node at `address` sees them, the least busy first. @throws RpcError `NOT_FOUND` */
+/**
+ * Returns the nodes with these tags as the node at `address` sees them, the least busy first.
+ * @throws RpcError `NOT_FOUND`
+ */
 export async function findWorkers(
   address: string,
   identity: ClientOptions,
@@ -105,7 +116,10 @@ export function hasTags(tags: Tags, wanted: Tags): boolean {
   return Object.entries(wanted).every(([key, value]) => tags[key] === value);
 }
 
-/** Reads `key=value` from the command line, beside what was read before. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Reads `key=value` from the command line, beside what was read before. @throws RpcError
+ * `INVALID_ARGUMENT`
+ */
 export function readTag(text: string, before: Tags = {}): Tags {
   const equals = text.indexOf('=');
   if (equals < 1) throw new RpcError('INVALID_ARGUMENT', `expected key=value, got ${text}`);

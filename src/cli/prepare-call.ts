@@ -36,7 +36,10 @@ export function callOptions({ header, timeout }: PreparedCallFlags): CallOptions
   };
 }
 
-/** Asks a server how a method is called. @throws RpcError `UNIMPLEMENTED`, with the methods that there are. */
+/**
+ * Asks a server how a method is called. @throws RpcError `UNIMPLEMENTED`, with the methods that
+ * there are.
+ */
 export async function findMethod(client: Client, name: string): Promise<ServedLayout> {
   const served = await client.unary(layoutMethod, name);
   if (served !== undefined) return served;

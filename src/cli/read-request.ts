@@ -15,7 +15,8 @@ export interface RequestSources {
 }
 
 /**
- * Turns arguments such as `name=Ada address.city=Rome photo=@ada.png` into a request. A single JSON value is taken as it is.
+ * Turns arguments such as `name=Ada address.city=Rome photo=@ada.png` into a request. A single JSON
+ * value is taken as it is.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readRequest(args: readonly string[], layout: MethodLayout, sources: RequestSources): unknown {
@@ -51,7 +52,10 @@ function splitField(arg: string, expected: string): [name: string, text: string]
   return [arg.slice(0, equals), arg.slice(equals + 1)];
 }
 
-/** `@path` is a file for bytes. For text it may as well be a name such as `@ada`, and a guess could send a file by mistake. */
+/**
+ * `@path` is a file for bytes. For text it may as well be a name such as `@ada`, and a guess could
+ * send a file by mistake.
+ */
 function argumentValue(name: string | undefined, text: string, { readFile, isFile, warn }: RequestSources): FieldValue {
   if (!text.startsWith('@')) return { text, asText: () => text, asBytes: () => Buffer.from(text) };
   const path = text.slice(1);

@@ -34,7 +34,8 @@ export function uploadLayoutOf(layout: MethodLayout): UploadLayout | undefined {
 }
 
 /**
- * Finds the stream among the values of `--file`: a server does not tell its name, so it is the one that names no parameter.
+ * Finds the stream among the values of `--file`: a server does not tell its name, so it is the one
+ * that names no parameter.
  * @throws RpcError `INVALID_ARGUMENT` if there are several
  */
 export function splitFiles(
@@ -51,7 +52,10 @@ export function splitFiles(
   return { path: stream?.slice(stream.indexOf('=') + 1), others };
 }
 
-/** Opens a file before the call starts, so that a wrong path reaches no handler. @throws RpcError `NOT_FOUND` */
+/**
+ * Opens a file before the call starts, so that a wrong path reaches no handler. @throws RpcError
+ * `NOT_FOUND`
+ */
 export function openFile(path: string): ReadStream {
   try {
     const fd = openSync(path, 'r');

@@ -12,8 +12,9 @@ export interface CommandOutput {
 }
 
 /**
- * Runs a command and returns its exit code: 0 if it did its work, 2 if it could not, for instance because the command line is wrong or a file cannot be
- * written. (1 is for problems that a command looks for, such as errors in definitions.)
+ * Runs a command and returns its exit code: 0 if it did its work, 2 if it could not, for instance
+ * because the command line is wrong or a file cannot be written. (1 is for problems that a command
+ * looks for, such as errors in definitions.)
  */
 export async function runCommand(
   command: Command,
@@ -64,7 +65,10 @@ function withSubcommands(command: Command): Command[] {
   return [command, ...command.commands.flatMap(withSubcommands)];
 }
 
-/** Why a command could not do its work. An unexpected error is a bug: then its stack matters as well. */
+/**
+ * Why a command could not do its work. An unexpected error is a bug: then its stack matters as
+ * well.
+ */
 export function failureText({ code, message, cause }: RpcError): string {
   return code === 'INTERNAL' && cause instanceof Error
     ? `internal error: ${cause.stack ?? message}`

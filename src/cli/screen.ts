@@ -1,7 +1,10 @@
 import { styleText } from 'node:util';
 import { printable } from '../codegen/diagnostic.ts';
 
-/** A value as one line of JSON, or indented for a terminal. Characters that could steer a terminal are escaped; the value is the same. */
+/**
+ * A value as one line of JSON, or indented for a terminal. Characters that could steer a terminal
+ * are escaped; the value is the same.
+ */
 export function jsonText(value: unknown, layout: 'line' | 'indented' = 'line'): string {
   const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
   return JSON.stringify(value, undefined, layout === 'line' ? undefined : 2).replace(STEERING, escaped);
@@ -10,7 +13,10 @@ export function jsonText(value: unknown, layout: 'line' | 'indented' = 'line'): 
 /** Those that JSON does not escape by itself. */
 const STEERING = /[\u007f-\u009f\u202a-\u202e\u2066-\u2069]/gu;
 
-/** Text from another program on one line. With a line break in its name, a node could show lines about others. */
+/**
+ * Text from another program on one line. With a line break in its name, a node could show lines
+ * about others.
+ */
 export function lineText(text: string): string {
   return printable(text).replace(/[\t\n]/gu, '\ufffd');
 }
@@ -21,7 +27,8 @@ export type CellStyle = 'good' | 'bad' | 'warning' | 'quiet';
 export type Cell = string | { readonly text: string; readonly style: CellStyle };
 
 /**
- * Lines of a table whose first row is its head. Columns are as wide as their longest cell, and numbers are aligned to the right.
+ * Lines of a table whose first row is its head. Columns are as wide as their longest cell, and
+ * numbers are aligned to the right.
  *
  * @param paint colors a cell; by default cells are plain
  */
@@ -60,7 +67,10 @@ export function paintForOutput(text: string, style: CellStyle): string {
   return wantsColor(process.stdout, process.env) ? styleText(COLORS[style], text) : text;
 }
 
-/** Whether output may have colors: only on a terminal that can show them, and not if `NO_COLOR` is set (https://no-color.org). */
+/**
+ * Whether output may have colors: only on a terminal that can show them, and not if `NO_COLOR` is
+ * set (https://no-color.org).
+ */
 export function wantsColor(
   stream: { readonly isTTY?: boolean },
   env: Readonly<Record<string, string | undefined>>,

@@ -5,13 +5,19 @@ import { callListener } from './events/event-hub.ts';
 import type { LoadBalancer, LoadReport } from './pool/routing/node-source.ts';
 import { MAX_FOLLOWED } from './swim/load-follower.ts';
 
-/** Passes on the loads that nodes report, and keeps those fresh that balancers need: asks each balancer once a second which ones. */
+/**
+ * Passes on the loads that nodes report, and keeps those fresh that balancers need: asks each
+ * balancer once a second which ones.
+ */
 export class LoadFollowing {
   readonly #runtime: Runtime;
   readonly #follow: (nodeIds: readonly string[]) => void;
   readonly #listeners = new Set<(report: LoadReport) => void>();
   readonly #balancers = new Set<LoadBalancer>();
-  /** Where this process starts in a list that is too long, so that other processes follow other nodes. */
+  /**
+   * Where this process starts in a list that is too long, so that other processes follow other
+   * nodes.
+   */
   readonly #offset: number;
   #isFollowing = false;
   #isClosed = false;

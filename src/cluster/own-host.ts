@@ -12,8 +12,9 @@ interface OwnHostOptions {
 }
 
 /**
- * The IP address at which other nodes reach this machine: the one from which it reaches the seeds. Without seeds, and while they cannot be looked up, the one from
- * which it reaches other networks. Undefined when there is none.
+ * The IP address at which other nodes reach this machine: the one from which it reaches the seeds.
+ * Without seeds, and while they cannot be looked up, the one from which it reaches other networks.
+ * Undefined when there is none.
  */
 export async function findOwnHost(
   seeds: readonly Seed[],
@@ -39,7 +40,10 @@ export async function findOwnHost(
   );
 }
 
-/** The address to bind for `listen`: every IPv4 address in place of a name of this machine that only leads to loopback here. */
+/**
+ * The address to bind for `listen`: every IPv4 address in place of a name of this machine that only
+ * leads to loopback here.
+ */
 export async function findListenAddress(listen: string, network: DatagramNetwork): Promise<string> {
   const { host, port } = (typeof listen === 'string' && parseAddress(listen)) || {};
   if (host === undefined || port === undefined || !isName(host)) return listen;
@@ -49,7 +53,10 @@ export async function findListenAddress(listen: string, network: DatagramNetwork
   return isOwn && (await network.hostSeenFrom?.(OTHER_NETWORK)) ? formatAddress('0.0.0.0', port) : listen;
 }
 
-/** Hosts files often give a machine's own name to loopback, Debian's as 127.0.1.1. Other machines reach it under that name all the same. */
+/**
+ * Hosts files often give a machine's own name to loopback, Debian's as 127.0.1.1. Other machines
+ * reach it under that name all the same.
+ */
 function isOwnNameOnLoopback(host: string, ip: string, { hostName = '' }: DatagramNetwork): boolean {
   const label = (name: string): string | undefined => name.toLowerCase().split('.')[0];
   return isName(host) && LOOPBACK.test(ip) && (ip === '127.0.1.1' || label(host) === label(hostName));
@@ -81,7 +88,10 @@ export async function findOwnAddress(
 
 const LOOPBACK = /^(?:127\.|::1$)/u;
 const MAX_ASKED = 16;
-/** Reserved for documentation (RFC 5737), so no machine has it, and the way there is that to all other networks. */
+/**
+ * Reserved for documentation (RFC 5737), so no machine has it, and the way there is that to all
+ * other networks.
+ */
 const OTHER_NETWORK = '192.0.2.1';
 /** The same for IPv6 (RFC 3849). */
 const OTHER_IPV6_NETWORK = '2001:db8::1';

@@ -11,12 +11,16 @@ interface ReadOnlyModeOptions {
 }
 
 /**
- * Makes the server refuse unsafe methods while a partition is reported and this side has no quorum. A node that has just started cannot
- * know its side, so it also refuses them while it has other seeds and has met no other node.
+ * Makes the server refuse unsafe methods while a partition is reported and this side has no quorum.
+ * A node that has just started cannot know its side, so it also refuses them while it has other
+ * seeds and has met no other node.
  */
 export class ReadOnlyMode {
   readonly #options: ReadOnlyModeOptions;
-  /** `joining` and `alone` last until this node meets another one. Only `alone` is logged, because every start passes `joining`. */
+  /**
+   * `joining` and `alone` last until this node meets another one. Only `alone` is logged, because
+   * every start passes `joining`.
+   */
   #start: 'joining' | 'alone' | 'over' = 'over';
   #reason: string | undefined;
   #isLogged = false;

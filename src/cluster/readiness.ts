@@ -31,7 +31,10 @@ export class Readiness {
     this.#options = options;
   }
 
-  /** @throws RpcError `DEADLINE_EXCEEDED` with the number of nodes that are alive, `INVALID_ARGUMENT` for a wrong option. */
+  /**
+   * @throws RpcError `DEADLINE_EXCEEDED` with the number of nodes that are alive,
+   * `INVALID_ARGUMENT` for a wrong option.
+   */
   async wait(options: ReadyOptions): Promise<void> {
     expectNames('', options, { minNodes: true, timeoutMs: true });
     const { minNodes, timeoutMs = 30_000 } = options;

@@ -71,7 +71,10 @@ export class DefinitionFile {
   }
 }
 
-/** Where too many brackets are open at once: the parser would overflow its stack and end the process. */
+/**
+ * Where too many brackets are open at once: the parser would overflow its stack and end the
+ * process.
+ */
 function deepBracket(text: string): number | undefined {
   let open = 0;
   for (const { 0: token, index } of text.matchAll(
@@ -86,7 +89,10 @@ function deepBracket(text: string): number | undefined {
 
 const MAX_BRACKETS = 1_000;
 
-/** The names of a file or of a namespace in it. As in TypeScript, one name can be a type, a namespace and a value at once. */
+/**
+ * The names of a file or of a namespace in it. As in TypeScript, one name can be a type, a
+ * namespace and a value at once.
+ */
 export class Scope {
   readonly file: DefinitionFile;
   /** Around a namespace. */
@@ -307,7 +313,9 @@ export function rangeOf(file: DefinitionFile, { start, end }: Spanned): SourceRa
   return { file: file.source, start, end };
 }
 
-/** The parts of a name such as `A.B.C`, in a type or an expression; `undefined` for other syntax. */
+/**
+ * The parts of a name such as `A.B.C`, in a type or an expression; `undefined` for other syntax.
+ */
 export function namePath(node: { readonly type: string }): readonly string[] | undefined {
   const { type, name, left, right, object, property, computed } = node as NameSyntax;
   if (type === 'Identifier') return [name];

@@ -18,15 +18,17 @@ export interface DocTag extends Spanned {
   readonly isInLineComment: boolean;
 }
 
-/** The doc comment before `offset`, with at most other comments in between; empty if there is none. */
+/**
+ * The doc comment before `offset`, with at most other comments in between; empty if there is none.
+ */
 export function docCommentBefore(file: DefinitionFile, offset: number): DocComment {
   const doc = commentsBefore(file, offset).find((comment) => isDoc(comment) && !isTrailing(file, comment));
   return doc === undefined ? { lines: [], tags: [] } : { lines: linesOf(doc.value.slice(1)), tags: tagsOf(file, doc) };
 }
 
 /**
- * The tags in and before a declaration that belong to no declaration, property or method: on a parameter, say, or before another doc
- * comment.
+ * The tags in and before a declaration that belong to no declaration, property or method: on a
+ * parameter, say, or before another doc comment.
  */
 export function strayTags({ file, node, statementStart }: Declaration): readonly DocTag[] {
   const used = new Set(
@@ -62,7 +64,10 @@ function commentsBefore({ source: { text }, comments }: DefinitionFile, offset: 
   return run;
 }
 
-/** How many comments end at or before an offset, by binary search: a declaration file may have tens of thousands. */
+/**
+ * How many comments end at or before an offset, by binary search: a declaration file may have tens
+ * of thousands.
+ */
 function countUpTo(comments: readonly Comment[], offset: number): number {
   let [low, high] = [0, comments.length];
   while (low < high) {
@@ -116,8 +121,8 @@ function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
 }
 
 /**
- * A tag and what follows it up to the next one, unless it is in backticks or names a package; a pattern may have an `@` in it and ends with
- * its line, or before a tag after white space.
+ * A tag and what follows it up to the next one, unless it is in backticks or names a package; a
+ * pattern may have an `@` in it and ends with its line, or before a tag after white space.
  */
 export const TAG: RegExp =
   /(?<![\w@{]|\W`(?=[^`\n]*`))@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?![\w-]+\/)(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;

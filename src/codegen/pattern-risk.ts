@@ -1,20 +1,22 @@
 import { MAX_PATTERN_LENGTH } from './model.ts';
 
 /**
- * How long a regular expression can search in text that does not match: the time grows with a power of the length, or doubles with every
- * few characters.
+ * How long a regular expression can search in text that does not match: the time grows with a power
+ * of the length, or doubles with every few characters.
  */
 export type PatternRisk = 'polynomial' | 'exponential' | 'unknown';
 
 /**
- * Finds patterns that can take very long. Returns `undefined` for others. If a pattern is too large to tell, its risk is `unknown` if it
- * repeats a group.
+ * Finds patterns that can take very long. Returns `undefined` for others. If a pattern is too large
+ * to tell, its risk is `unknown` if it repeats a group.
  *
- * JavaScript tries every way to match before it gives up. So a pattern is dangerous if a text can pass a loop in more than one way
- * (`(\w+\s?)+`), or can be split between two loops in many ways (`\s+$`, because the search begins anew at every character). Both are found
- * in the automaton of the pattern, whose states are its characters. It is an estimate: what lookarounds and back-references demand is
- * ignored, `{2,9}` counts as up to two times unless that hides an explosion, and a long repetition of more than one character as endless.
- * Some harmless patterns are reported, and some rare dangerous ones are not.
+ * JavaScript tries every way to match before it gives up. So a pattern is dangerous if a text can
+ * pass a loop in more than one way (`(\w+\s?)+`), or can be split between two loops in many ways
+ * (`\s+$`, because the search begins anew at every character). Both are found in the automaton of
+ * the pattern, whose states are its characters. It is an estimate: what lookarounds and
+ * back-references demand is ignored, `{2,9}` counts as up to two times unless that hides an
+ * explosion, and a long repetition of more than one character as endless. Some harmless patterns
+ * are reported, and some rare dangerous ones are not.
  */
 export function riskOfPattern(pattern: string): PatternRisk | undefined {
   // Ten rounds of `(\w+\s?){1,10}` are as bad as endless ones.
@@ -32,7 +34,10 @@ function riskOf(automaton: Automaton): PatternRisk | undefined {
   }
 }
 
-/** The `@maxLength` to recommend for a polynomial pattern: the longest text that its loops can split in at most {@link MAX_SPLITS} ways. */
+/**
+ * The `@maxLength` to recommend for a polynomial pattern: the longest text that its loops can split
+ * in at most {@link MAX_SPLITS} ways.
+ */
 export function longestSafeText(pattern: string): number {
   const degree = degreeOf(new Automaton(pattern));
   // There are length ** n / n! ways to split a text at n positions.
@@ -52,7 +57,10 @@ function degreeOf(automaton: Automaton): number {
   }
 }
 
-/** How a repetition of a group from three times on counts: as twice, or as a loop. Long ones always count as loops. */
+/**
+ * How a repetition of a group from three times on counts: as twice, or as a loop. Long ones always
+ * count as loops.
+ */
 type Repeats = 'twice' | 'groupLoops';
 
 class TooLarge extends Error {}
@@ -66,7 +74,10 @@ interface Part {
 
 const NOTHING: Part = { first: [], last: [], isNullable: true };
 
-/** The automaton of Glushkov: a state for each character class in the pattern, and an edge to each that may follow. */
+/**
+ * The automaton of Glushkov: a state for each character class in the pattern, and an edge to each
+ * that may follow.
+ */
 class Automaton {
   readonly #tokens: readonly string[];
   readonly #samples: readonly string[];
@@ -78,7 +89,10 @@ class Automaton {
   /** What is known of the degree so far. */
   minDegree = 1;
   readonly #repeats: Repeats;
-  /** Reaching the end is not enough for a match: an assertion has or follows a repetition, or a group has to be repeated. */
+  /**
+   * Reaching the end is not enough for a match: an assertion has or follows a repetition, or a
+   * group has to be repeated.
+   */
   #canFailLate = false;
   #hasRepeat = false;
   #at = 0;
@@ -278,7 +292,10 @@ class Automaton {
     return this.#reaches([state, state], (states) => states[0] !== states[1] && this.#reaches(states, isBack));
   }
 
-  /** Whether the same text can stay in one loop, lead from it to another, and stay there: then there are many places to change over. */
+  /**
+   * Whether the same text can stay in one loop, lead from it to another, and stay there: then there
+   * are many places to change over.
+   */
   #sharesText(from: number, to: number): boolean {
     return this.#reaches([from, from, to], ([a, b, c]) => a === from && b === to && c === to);
   }
@@ -319,8 +336,8 @@ class Automaton {
 }
 
 /**
- * A character for each escape such as `\uAC00` and `\p{Script=Hebrew}`, which may match no other sample, and one for each two properties
- * that overlap.
+ * A character for each escape such as `\uAC00` and `\p{Script=Hebrew}`, which may match no other
+ * sample, and one for each two properties that overlap.
  */
 function escapedMembers(pattern: string): string[] {
   const escapes = [...new Set(pattern.match(/\\(?:[up]\{[^}]*\}|u[\da-fA-F]{4}|x[\da-fA-F]{2}|\\)/gu))];

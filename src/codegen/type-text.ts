@@ -127,7 +127,10 @@ export function claimName(taken: Set<string>, base: string): string {
   return name;
 }
 
-/** Writes types for people: sized numbers are named as in definitions, because that says how they are encoded. */
+/**
+ * Writes types for people: sized numbers are named as in definitions, because that says how they
+ * are encoded.
+ */
 export const AS_DEFINED: TypeNames = {
   declared: () => undefined,
   scalar: ({ scalar, isUnknown }) => {
@@ -136,7 +139,10 @@ export const AS_DEFINED: TypeNames = {
   },
 };
 
-/** How scalars are written in TypeScript: sized numbers as what they are there. `Json` has to be imported. */
+/**
+ * How scalars are written in TypeScript: sized numbers as what they are there. `Json` has to be
+ * imported.
+ */
 export const SCALAR_TEXTS: Readonly<Record<Exclude<Scalar, 'json'>, string>> = {
   string: 'string',
   number: 'number',

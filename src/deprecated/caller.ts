@@ -1,7 +1,10 @@
 import type { CallOptions, Channel } from '../rpc/channel.ts';
 import type { AnyMethod, MethodDescriptor } from '../rpc/wire/method.ts';
 
-/** Makes calls, with a method for each kind of call. @deprecated Use `Channel`, and generate the clients again. */
+/**
+ * Makes calls, with a method for each kind of call. @deprecated Use `Channel`, and generate the
+ * clients again.
+ */
 export interface Caller extends CallerMethods {
   unary<TRequest, TResponse>(
     method: MethodDescriptor<TRequest, TResponse>,
@@ -45,7 +48,10 @@ export const CALLER_METHODS: CallerMethods & ThisType<Channel> = {
   },
 };
 
-/** Returns a channel for a `Caller` that a program wrote itself, and anything else as it is. @internal */
+/**
+ * Returns a channel for a `Caller` that a program wrote itself, and anything else as it is.
+ * @internal
+ */
 export function toChannel(given: Channel | Caller): Channel {
   if (typeof given !== 'object' || given === null || 'stream' in given || !('serverStreaming' in given))
     return given as Channel;

@@ -11,13 +11,19 @@ import type { Metadata } from '../rpc/wire/metadata.ts';
 import type { AnyMethod } from '../rpc/wire/method.ts';
 import { CALLER_METHODS, type Caller, toChannel } from './caller.ts';
 
-/** Surrounds the calls of a client: `unary` those with one response, `stream` the others. @deprecated Use `Interceptor`. */
+/**
+ * Surrounds the calls of a client: `unary` those with one response, `stream` the others.
+ * @deprecated Use `Interceptor`.
+ */
 export interface ClientInterceptor {
   unary?(call: OutgoingCall, next: (call: OutgoingCall) => Promise<unknown>): Promise<unknown>;
   stream?(call: OutgoingCall, next: (call: OutgoingCall) => AsyncIterable<unknown>): AsyncIterable<unknown>;
 }
 
-/** Surrounds the handlers of a server: `unary` those with one response, `stream` the others. @deprecated Use `Interceptor`. */
+/**
+ * Surrounds the handlers of a server: `unary` those with one response, `stream` the others.
+ * @deprecated Use `Interceptor`.
+ */
 export interface ServerInterceptor {
   unary?(call: ReceivedCall, next: (call: ReceivedCall) => Promise<unknown>): unknown;
   stream?(call: ReceivedCall, next: (call: ReceivedCall) => AsyncIterable<unknown>): AsyncIterable<unknown>;
@@ -38,7 +44,10 @@ export type ReceivedCall = { readonly method: AnyMethod; readonly context: CallC
   | { readonly kind: 'clientStreaming' | 'bidirectional'; readonly requests: AsyncIterableIterator<unknown> }
 );
 
-/** Returns the call with more metadata. @deprecated In an `Interceptor`, use `next({ ...call, metadata: { ...call.metadata, ...more } })`. */
+/**
+ * Returns the call with more metadata. @deprecated In an `Interceptor`, use `next({ ...call,
+ * metadata: { ...call.metadata, ...more } })`.
+ */
 export function withMetadata<TCall extends OutgoingCall>(call: TCall, metadata: Metadata): TCall {
   return { ...call, options: { ...call.options, metadata: { ...call.options.metadata, ...metadata } } };
 }
@@ -68,7 +77,10 @@ export function intercept(
 // The bundler renames it, because the core has the same name.
 Object.defineProperty(intercept, 'name', { value: 'intercept' });
 
-/** Turns the objects of a list into functions. Everything else is left for the core to accept or refuse. @internal */
+/**
+ * Turns the objects of a list into functions. Everything else is left for the core to accept or
+ * refuse. @internal
+ */
 export function toInterceptors<TCall>(list: readonly unknown[], side: Side<TCall>): readonly Interceptor[] {
   if (!Array.isArray(list)) return list as readonly Interceptor[];
   return list.map((item) =>
@@ -94,7 +106,10 @@ function toInterceptor<TCall>(object: InterceptorObject<TCall>, side: Side<TCall
   };
 }
 
-/** The items of a stream that has yet to open. Errors stay as they are: a server decides later what its client may see of them. */
+/**
+ * The items of a stream that has yet to open. Errors stay as they are: a server decides later what
+ * its client may see of them.
+ */
 function itemsOf(response: Promise<unknown>): AsyncIterableIterator<unknown> {
   const opening = response.then((items) => (items as AsyncIterable<unknown>)[Symbol.asyncIterator]());
   // The error is thrown where the items are read.

@@ -1,6 +1,7 @@
 /**
- * The deprecated members of classes and options. The sources are compiled without this file, so the core cannot use what only the adapters provide;
- * `scripts/declarations.mjs` adds it to the published types. Some members are internal ones of the core that an earlier release made public.
+ * The deprecated members of classes and options. The sources are compiled without this file, so the
+ * core cannot use what only the adapters provide; `scripts/declarations.mjs` adds it to the
+ * published types. Some members are internal ones of the core that an earlier release made public.
  */
 
 import type { DatagramNetwork } from '../base/interfaces/environment.ts';
@@ -87,7 +88,10 @@ declare module '../node/server.ts' {
     readonly runtime: Runtime;
     /** @deprecated Keep the `transport` that you passed. */
     readonly transport: Transport;
-    /** @deprecated Use the option `readOnlyWithoutQuorum` of a cluster, or an interceptor that checks `call.method.safe`. */
+    /**
+     * @deprecated Use the option `readOnlyWithoutQuorum` of a cluster, or an interceptor that
+     * checks `call.method.safe`.
+     */
     setReadOnly(because: string | undefined): void;
     /** @deprecated Leave `graceMs` out: open connections outlive a change of the certificate. */
     updateCertificate(update: CertificateUpdate & { readonly graceMs: number }): Promise<void>;
@@ -112,7 +116,10 @@ declare module '../base/interfaces/transport.ts' {
 
 declare module '../cluster/options.ts' {
   interface ClusterOptions {
-    /** @deprecated Use `gossipAddress`, `gossipAdvertiseAddress`, `gossipKey` and `tuning.keyRotationIntervalMs`. */
+    /**
+     * @deprecated Use `gossipAddress`, `gossipAdvertiseAddress`, `gossipKey` and
+     * `tuning.keyRotationIntervalMs`.
+     */
     readonly gossip?: GossipOptions;
     /** @deprecated Use `profile` and `tuning`. */
     readonly membership?: SwimSettingsOptions;
@@ -120,7 +127,10 @@ declare module '../cluster/options.ts' {
     readonly phi?: PhiOptions;
     /** @deprecated Use `tuning.eventCoalesceMs`. */
     readonly eventCoalesceMs?: number;
-    /** @deprecated Use `readOnlyWithoutQuorum`, `tuning.partitionThreshold` and `tuning.partitionGraceMs`. */
+    /**
+     * @deprecated Use `readOnlyWithoutQuorum`, `tuning.partitionThreshold` and
+     * `tuning.partitionGraceMs`.
+     */
     readonly partition?: PartitionOptions;
   }
 }
@@ -223,7 +233,10 @@ declare module '../cluster/pool/routing/strategies.ts' {
 
 declare module '../transports/memory/memory-network.ts' {
   interface MemoryNames {
-    /** How many lookups there were. @deprecated Count the calls of `addresses` and `services` with a mock. */
+    /**
+     * How many lookups there were. @deprecated Count the calls of `addresses` and `services` with a
+     * mock.
+     */
     questions: number;
   }
 }

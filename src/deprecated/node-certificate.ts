@@ -4,8 +4,9 @@ import type { ClusterOptions } from '../cluster/options.ts';
 import { parseCertificates } from '../transports/certs/pem.ts';
 
 /**
- * `rpcnet certs` of commit 4b71be8 wrote one certificate for all nodes, which names none. A node that has it takes the holders of that very certificate for
- * any node. All others are checked by their names.
+ * `rpcnet certs` of commit 4b71be8 wrote one certificate for all nodes, which names none. A node
+ * that has it takes the holders of that very certificate for any node. All others are checked by
+ * their names.
  * @internal
  */
 export function withSharedCertificate(options: ClusterOptions, cert: Pem): ClusterOptions {

@@ -1,4 +1,7 @@
-/** Earlier spellings of options. Where a program gives both spellings, the current one counts. The core checks the values. */
+/**
+ * Earlier spellings of options. Where a program gives both spellings, the current one counts. The
+ * core checks the values.
+ */
 
 import { expectNames, invalidArgument } from '../base/errors/expect.ts';
 import type { ListenerIdentity } from '../base/interfaces/transport.ts';

@@ -1,6 +1,7 @@
 /**
- * This folder keeps programs for earlier releases working: it translates their names into the current ones, and has no behaviour of its own. Only the entry
- * points import it. `members.d.ts` declares what is added to classes and options.
+ * This folder keeps programs for earlier releases working: it translates their names into the
+ * current ones, and has no behaviour of its own. Only the entry points import it. `members.d.ts`
+ * declares what is added to classes and options.
  *
  * This file adapts clients and servers. It must not load the cluster.
  */

@@ -1,4 +1,7 @@
-/** What `rpcnet/testing` exports beside `TestNetwork`: the network in memory by itself, and the simulator of the membership. */
+/**
+ * What `rpcnet/testing` exports beside `TestNetwork`: the network in memory by itself, and the
+ * simulator of the membership.
+ */
 import type * as environment from '../base/interfaces/environment.ts';
 import type * as transport from '../base/interfaces/transport.ts';
 import type * as health from '../cluster/swim/health.ts';
@@ -12,7 +15,10 @@ import * as memory from '../transports/memory/memory-network.ts';
 import { addMembers } from './add-members.ts';
 import { toSwimSettings } from './options.ts';
 
-/** The membership of a whole cluster, on virtual time. @deprecated Use `TestNetwork`, which runs real nodes. */
+/**
+ * The membership of a whole cluster, on virtual time. @deprecated Use `TestNetwork`, which runs
+ * real nodes.
+ */
 export class AdaptedSimulation extends simulation.ClusterSimulation {
   constructor(options: ClusterSimulationOptions) {
     super({ ...options, settings: toSwimSettings(options.settings ?? {}) });
@@ -25,7 +31,10 @@ Object.defineProperty(AdaptedSimulation, 'name', { value: 'ClusterSimulation' })
 
 addMembers(SimulatedNode.prototype, { acceptSize: SimulatedNode.prototype.forgetMissingNodes });
 
-/** A checker of `ClusterSimulation` found a broken rule. @deprecated Use `TestNetwork` and assertions of your own. */
+/**
+ * A checker of `ClusterSimulation` found a broken rule. @deprecated Use `TestNetwork` and
+ * assertions of your own.
+ */
 export const InvariantError: typeof checker.InvariantError = checker.InvariantError;
 /** @deprecated Use `TestNetwork` and assertions of your own. */
 export type InvariantError = checker.InvariantError;
@@ -33,7 +42,10 @@ export type InvariantError = checker.InvariantError;
 /** Creates a network in memory. @deprecated Use `TestNetwork`. */
 export const createMemoryNetwork: typeof memory.createMemoryNetwork = memory.createMemoryNetwork;
 
-/** The same seed gives the same numbers. @deprecated Use the option `seed` of `TestNetwork`, and `random` of its hosts. */
+/**
+ * The same seed gives the same numbers. @deprecated Use the option `seed` of `TestNetwork`, and
+ * `random` of its hosts.
+ */
 export const seededRandom: typeof clock.seededRandom = clock.seededRandom;
 
 /** @deprecated Use `TestNetwork`. */

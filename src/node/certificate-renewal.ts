@@ -6,8 +6,9 @@ import { parseCertificates } from '../transports/certs/pem.ts';
 import type { Server } from './server.ts';
 
 /**
- * Has a server use certificates that were renewed: looks once a minute whether `load` returns others. Those that cannot be used are logged, and the server goes on with
- * the ones it has. Returns what ends this.
+ * Has a server use certificates that were renewed: looks once a minute whether `load` returns
+ * others. Those that cannot be used are logged, and the server goes on with the ones it has.
+ * Returns what ends this.
  */
 export function followRenewals(
   server: Pick<Server, 'runtime' | 'settings' | 'cluster' | 'updateCertificate'>,
@@ -15,7 +16,8 @@ export function followRenewals(
 ): () => void {
   const { clock, logger } = server.runtime;
   const lookLater = (): ScheduledTask => clock.schedule(LOOK_EVERY_MS, () => void look(), { unref: true });
-  // Not the server's present identity: the application may have replaced that, and old files must not undo it.
+  // Not the server's present identity: the application may have replaced that, and old files must
+  // not undo it.
   let loaded: Partial<ListenerIdentity> = server.settings;
   let isStopped = false;
   let problem = '';
@@ -48,7 +50,10 @@ export function isSameIdentity(a: Partial<ListenerIdentity>, b: Partial<Listener
   return a.cert === b.cert && a.key === b.key && a.ca === b.ca;
 }
 
-/** @throws RpcError `FAILED_PRECONDITION` if the former certificate was issued by its `ca`, and the renewed one is not. */
+/**
+ * @throws RpcError `FAILED_PRECONDITION` if the former certificate was issued by its `ca`, and the
+ * renewed one is not.
+ */
 export function expectSameTrust(former: Partial<ListenerIdentity>, renewed: Partial<ListenerIdentity>): void {
   if (!isIssuedByCa(former) || isIssuedByCa(renewed)) return;
   throw new RpcError(

@@ -3,7 +3,10 @@ import type { Runtime } from '../rpc/runtime.ts';
 import { LogThrottle } from '../rpc/throttled-log.ts';
 import { type ChainEnd, expiryNoticeMs } from '../transports/certs/chain-end.ts';
 
-/** Warns once a day while a process's own certificate, or an authority that has issued it, expires soon or has expired. */
+/**
+ * Warns once a day while a process's own certificate, or an authority that has issued it, expires
+ * soon or has expired.
+ */
 export class ExpiryWarning {
   readonly #runtime: Pick<Runtime, 'clock' | 'logger'>;
   readonly #throttle: LogThrottle;

@@ -19,7 +19,10 @@ export interface DialerOptions {
   readonly connection: ClientOptions | undefined;
 }
 
-/** Opens an outside caller's connections: with its present certificate, and over TLS, whose sockets need not keep the process alive. */
+/**
+ * Opens an outside caller's connections: with its present certificate, and over TLS, whose sockets
+ * need not keep the process alive.
+ */
 export class OutsideDialer {
   readonly transport: Transport;
   readonly #view: RemoteView;
@@ -38,7 +41,8 @@ export class OutsideDialer {
     const inner = runtime.transport ?? tlsTransport();
     this.#view = view;
     this.#source = runtime.identity ?? identity ?? (connection.cert === undefined ? 'certs' : {});
-    // An undefined `ca` must not replace that of the identity: the client would trust the public authorities.
+    // An undefined `ca` must not replace that of the identity: the client would trust the public
+    // authorities.
     this.#connection = withoutUndefined(connection);
     this.#inner = inner;
     this.#expiry = new ExpiryWarning(runtime);
@@ -49,7 +53,10 @@ export class OutsideDialer {
     };
   }
 
-  /** Reads the identity again, and warns if it expires soon. @throws RpcError if there is no usable one. */
+  /**
+   * Reads the identity again, and warns if it expires soon. @throws RpcError if there is no usable
+   * one.
+   */
   async prepare(): Promise<void> {
     await this.#load();
     this.#expiry.check(this.#chainEnd);
@@ -76,7 +83,10 @@ export class OutsideDialer {
     }
   }
 
-  /** Returns the options for connections to workers: the same object until the certificate or the cluster's name changes. */
+  /**
+   * Returns the options for connections to workers: the same object until the certificate or the
+   * cluster's name changes.
+   */
   workerOptions(): ClientOptions {
     const clusterName = this.#view.status?.clusterName;
     if (this.#workerOptions === undefined || this.#workerOptions[CLUSTER_NAME] !== clusterName)
@@ -84,7 +94,10 @@ export class OutsideDialer {
     return this.#workerOptions;
   }
 
-  /** Returns a client for the view of a node. A seed has no `nodeId`, and is not told the cluster's name: its view says which cluster it is in. */
+  /**
+   * Returns a client for the view of a node. A seed has no `nodeId`, and is not told the cluster's
+   * name: its view says which cluster it is in.
+   */
   dial({ address, nodeId }: Destination): Client {
     const { runtime, status } = this.#view;
     // The application's limit is for its own responses.

@@ -1,8 +1,9 @@
 /**
- * The ports and the name of a node of `joinCluster`. Other nodes and Prometheus take an address for one process, so a node does not share its ports as other
- * workers of `node:cluster` do.
+ * The ports and the name of a node of `joinCluster`. Other nodes and Prometheus take an address for
+ * one process, so a node does not share its ports as other workers of `node:cluster` do.
  *
- * `pm2 reload` starts a process before it stops the old one. So in such a worker, a port or name that is in use may soon be free.
+ * `pm2 reload` starts a process before it stops the old one. So in such a worker, a port or name
+ * that is in use may soon be free.
  */
 
 import { changedError, RpcError } from '../base/errors/rpc-error.ts';
@@ -14,7 +15,8 @@ import { isClusterWorker } from '../transports/shared-port.ts';
 import type { Server } from './server.ts';
 
 /**
- * Listens on a port that no other process has, unless the program asks for `reusePort` on a fixed one.
+ * Listens on a port that no other process has, unless the program asks for `reusePort` on a fixed
+ * one.
  * @throws RpcError as `Server.listen`
  */
 export function listenOnOwnPort(server: Server, address: string): Promise<string> {
@@ -31,8 +33,9 @@ export function joinUnderOwnName(server: Server, options: ClusterOptions): Promi
 }
 
 /**
- * Opens an admin port that no other process has. If it is in use, a worker of `node:cluster` gets undefined, and the port opens when it is
- * free: calls do not depend on it, and all workers inherit the same `RPCNET_ADMIN`.
+ * Opens an admin port that no other process has. If it is in use, a worker of `node:cluster` gets
+ * undefined, and the port opens when it is free: calls do not depend on it, and all workers inherit
+ * the same `RPCNET_ADMIN`.
  * @throws RpcError as `Server.enableAdmin`
  */
 export async function openOwnAdminPort(server: Server, address: string): Promise<AdminPort | undefined> {
@@ -58,7 +61,10 @@ export async function openOwnAdminPort(server: Server, address: string): Promise
   return undefined;
 }
 
-/** In a worker of `node:cluster`, repeats `attempt` for {@link WAIT_MS} while it fails with `ALREADY_EXISTS`. */
+/**
+ * In a worker of `node:cluster`, repeats `attempt` for {@link WAIT_MS} while it fails with
+ * `ALREADY_EXISTS`.
+ */
 async function waitWhileInUse<T>(
   { runtime: { clock, logger } }: Server,
   attempt: () => Promise<T>,
@@ -82,7 +88,10 @@ function isInUse(error: unknown): error is RpcError {
   return error instanceof RpcError && error.code === 'ALREADY_EXISTS';
 }
 
-/** Only a process with a channel to its parent loads `node:cluster`, because tests on virtual time cannot wait for an import. */
+/**
+ * Only a process with a channel to its parent loads `node:cluster`, because tests on virtual time
+ * cannot wait for an import.
+ */
 async function isForkedWorker(): Promise<boolean> {
   return process.send !== undefined && (await isClusterWorker());
 }

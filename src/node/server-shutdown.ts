@@ -8,7 +8,10 @@ import type { Runtime } from '../rpc/runtime.ts';
 
 /** How a server is closed. */
 export interface CloseOptions {
-  /** How long calls in flight may go on, in milliseconds. Default 10,000; 0 ends them at once with `UNAVAILABLE`. */
+  /**
+   * How long calls in flight may go on, in milliseconds. Default 10,000; 0 ends them at once with
+   * `UNAVAILABLE`.
+   */
   readonly graceMs?: number;
 }
 
@@ -33,12 +36,18 @@ export interface StoppedParts {
   onClosed(): void;
 }
 
-/** The order in which a server stops, and how long each step may take: see `docs/internals/shutdown.md`. @internal */
+/**
+ * The order in which a server stops, and how long each step may take: see
+ * `docs/internals/shutdown.md`. @internal
+ */
 export class ServerShutdown {
   readonly #runtime: Runtime;
   readonly #tasks: { readonly name: string; readonly run: () => unknown }[] = [];
   #programTaskCount = 0;
-  /** Ends the wait for `programDone`: resolved when the program calls `close()` itself, or `graceMs` is over. */
+  /**
+   * Ends the wait for `programDone`: resolved when the program calls `close()` itself, or `graceMs`
+   * is over.
+   */
   readonly #released = new Deferred<void>();
   readonly #windingDown = new AbortController();
 
@@ -69,7 +78,8 @@ export class ServerShutdown {
   async run(parts: StoppedParts, graceMs: number, { programDone, afterCalls }: CloseSteps): Promise<void> {
     const { clock } = this.#runtime;
     const endsAt = clock.now() + graceMs;
-    // Keys go first: their listeners may need what the tasks close, and the goodbye would give them away unsaved.
+    // Keys go first: their listeners may need what the tasks close, and the goodbye would give them
+    // away unsaved.
     const released = parts.cluster?.keys.release(graceMs);
     if (released !== undefined) await released;
     const leftMs = released === undefined ? graceMs : Math.max(endsAt - clock.now(), Math.min(graceMs, MIN_STEP_MS));
@@ -89,8 +99,8 @@ export class ServerShutdown {
   }
 
   /**
-   * Waits for the program's own signal handler. The server must not keep the process alive meanwhile, or a program that never calls
-   * `close()` would run until `endsAt`.
+   * Waits for the program's own signal handler. The server must not keep the process alive
+   * meanwhile, or a program that never calls `close()` would run until `endsAt`.
    */
   async #waitForProgram(parts: StoppedParts, programDone: Promise<void>, endsAt: number): Promise<void> {
     const { clock } = this.#runtime;
@@ -126,7 +136,10 @@ const TASK_DID_NOT_END =
 /** What a later step gets if the keys have used up `graceMs`. */
 const MIN_STEP_MS = 1_000;
 
-/** Checks close options. `path` is their prefix in error messages. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Checks close options. `path` is their prefix in error messages. @throws RpcError
+ * `INVALID_ARGUMENT`
+ */
 export function expectCloseOptions(path: string, options: AllowUndefined<CloseOptions>): void {
   expectNames(path, options, { graceMs: true });
   if (options.graceMs !== undefined) expectInteger(path === '' ? 'graceMs' : `${path}.graceMs`, options.graceMs, 0);

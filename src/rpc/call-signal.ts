@@ -1,13 +1,19 @@
 /**
- * How the options of a call carry a {@link LazySignal}, so that no `AbortSignal` is created on its way.
+ * How the options of a call carry a {@link LazySignal}, so that no `AbortSignal` is created on its
+ * way.
  *
- * - Options that the library makes for its own channels have the internal option `lazySignal`. Interceptors never see it.
- * - Options that an application gets have a getter `signal`. It may copy, replace or delete that like any property.
+ * - Options that the library makes for its own channels have the internal option `lazySignal`.
+ *   Interceptors never see it.
+ * - Options that an application gets have a getter `signal`. It may copy, replace or delete that
+ *   like any property.
  */
 import { type AnySignal, LazySignal } from '../base/util/abort.ts';
 import { type CallOptions, NO_OPTIONS } from './channel.ts';
 
-/** Returns the signal that ends a call. Code on the path of every call reads it here, and not from `options.signal`. */
+/**
+ * Returns the signal that ends a call. Code on the path of every call reads it here, and not from
+ * `options.signal`.
+ */
 export function signalOf(options: GetterOptions): AnySignal | undefined {
   if (options.lazySignal !== undefined) return options.lazySignal;
   const hasGetter =
@@ -15,7 +21,10 @@ export function signalOf(options: GetterOptions): AnySignal | undefined {
   return hasGetter ? options[SOURCE] : options.signal || undefined;
 }
 
-/** Returns a copy of the options with `signal` in place of their own, if they have one. Only for the library's own channels. */
+/**
+ * Returns a copy of the options with `signal` in place of their own, if they have one. Only for the
+ * library's own channels.
+ */
 export function withSignal(
   options: GetterOptions,
   signal: AnySignal | undefined,
@@ -32,7 +41,10 @@ export function withSignal(
   return copy;
 }
 
-/** Gives the options a `signal` that is created when it is read. It is their own property, so that `{ ...options }` has it. */
+/**
+ * Gives the options a `signal` that is created when it is read. It is their own property, so that
+ * `{ ...options }` has it.
+ */
 export function addSignalGetter(
   options: CallOptions,
   source: LazySignal,

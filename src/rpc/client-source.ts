@@ -7,7 +7,10 @@ import type { MethodDescriptor } from './wire/method.ts';
 /** A generated client class, or a service of `defineService`. */
 export type ClientSource<TClient> = (new (channel: Channel) => TClient) | { client(channel: Channel): TClient };
 
-/** `name` is the function that the program has called. @throws RpcError `INVALID_ARGUMENT` for anything but a {@link ClientSource}. @internal */
+/**
+ * `name` is the function that the program has called. @throws RpcError `INVALID_ARGUMENT` for
+ * anything but a {@link ClientSource}. @internal
+ */
 export function createClient<TClient>(name: string, source: ClientSource<TClient>, channel: Channel): TClient {
   if (typeof source === 'object' && typeof source?.client === 'function') return source.client(channel);
   const client = isConstructor(source) ? new source(channel) : undefined;
@@ -41,7 +44,8 @@ export interface ClientChannel extends Channel {
 }
 
 /**
- * Checks what a typed client was given as its channel. Tests that mock the client pass a placeholder, so an unknown value fails only at a call.
+ * Checks what a typed client was given as its channel. Tests that mock the client pass a
+ * placeholder, so an unknown value fails only at a call.
  * @throws RpcError `INVALID_ARGUMENT` for a node, a pool, their `workers`, an address or a promise.
  */
 export function expectChannel(channel: Channel): ClientChannel {

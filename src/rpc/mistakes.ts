@@ -1,10 +1,15 @@
-/** Warnings about likely mistakes. They cannot be errors, because released versions accept these values, and some may be meant. */
+/**
+ * Warnings about likely mistakes. They cannot be errors, because released versions accept these
+ * values, and some may be meant.
+ */
 import { describe } from '../base/errors/expect.ts';
 import type { Logger } from '../base/interfaces/environment.ts';
 import type { CallOptions } from './channel.ts';
 import type { AnyMethod } from './wire/method.ts';
 
-/** `wrapped` is the program's own logger, behind the wrapper that each client or server makes of it. */
+/**
+ * `wrapped` is the program's own logger, behind the wrapper that each client or server makes of it.
+ */
 type Log = Pick<Logger, 'warn'> & { readonly wrapped?: Logger };
 
 /** Logs each message once for a logger, however many clients or calls repeat the mistake. */
@@ -15,7 +20,10 @@ export function warnOnce(logger: Log, message: string, key: string = message): v
   logger.warn(message);
 }
 
-/** Warns of each of these options that has a value of another type. Their keys are the names that the warning shows. */
+/**
+ * Warns of each of these options that has a value of another type. Their keys are the names that
+ * the warning shows.
+ */
 export function warnOfWrongTypes(
   logger: Log,
   type: keyof typeof TYPES,
@@ -57,7 +65,9 @@ export function warnOfWrongMethod(logger: Log, { name, idempotent, safe, maxAtte
   warnOfWrongTypes(logger, 'number', { [`maxAttempts of ${name}`]: maxAttempts, [`timeoutMs of ${name}`]: timeoutMs });
 }
 
-/** Warns if `service` is a near miss of a `known` one. `usedIn` is the function that got the name. */
+/**
+ * Warns if `service` is a near miss of a `known` one. `usedIn` is the function that got the name.
+ */
 export function warnOfMisnamed(
   logger: Log,
   { usedIn, service }: { usedIn: string; service: string },
@@ -68,7 +78,10 @@ export function warnOfMisnamed(
     warnOnce(logger, `${usedIn} got the name "${service}", which no service has: write "${similar}"`);
 }
 
-/** For a name that is not `known`, returns one that differs only by case, by separators, or by the suffix `Service` or `Client`. */
+/**
+ * For a name that is not `known`, returns one that differs only by case, by separators, or by the
+ * suffix `Service` or `Client`.
+ */
 export function findSimilarService(service: string, known: readonly string[]): string | undefined {
   const stemOf = (name: string): string => name.toLowerCase().replace(/[-_ ]|(?<=.)(?:service|client)$/gu, '');
   return known.includes(service) ? undefined : known.find((name) => stemOf(name) === stemOf(service));

@@ -14,7 +14,8 @@ import { traceIdOf } from './wire/metadata.ts';
 import type { AnyMethod } from './wire/method.ts';
 
 /*
- * The calls that are counted or logged. The others have no part of this, so that they pay nothing for it.
+ * The calls that are counted or logged. The others have no part of this, so that they pay nothing
+ * for it.
  */
 
 /** Whether a method is the library's own. Those are neither counted nor logged. */
@@ -40,7 +41,10 @@ export interface CallObserver {
   readonly tap?: CallTap;
 }
 
-/** Follows one call of a client, from its beginning until the caller has its outcome, however often it is made. */
+/**
+ * Follows one call of a client, from its beginning until the caller has its outcome, however often
+ * it is made.
+ */
 export class CallObservation {
   readonly #observer: CallObserver;
   readonly #fields: LogFields | undefined;
@@ -93,7 +97,8 @@ export class ObservedUnaryCall extends UnaryCall {
   }
 
   override onSettled(error: RpcError | undefined): void {
-    // A look at the clock is most of what counting costs, and the connection knows when the response came.
+    // A look at the clock is most of what counting costs, and the connection knows when the
+    // response came.
     this.#observation.end(
       error,
       undefined,
@@ -119,7 +124,10 @@ export class ObservedStreamingCall extends StreamingCall {
   }
 }
 
-/** A call of a server, unless it ends before its handler runs. Its time begins when the request arrives. */
+/**
+ * A call of a server, unless it ends before its handler runs. Its time begins when the request
+ * arrives.
+ */
 export class ObservedHandlerCall extends HandlerCall {
   readonly #observer: CallObserver;
   readonly #arrivedAt: number;
@@ -161,7 +169,8 @@ export class ObservedHandlerCall extends HandlerCall {
     if (!this.#hasBegun) return;
     const { clock, meter, logger, tap } = this.#observer;
     const ms = clock.now() - this.#arrivedAt;
-    // A client sends CANCEL at its deadline, and that usually arrives just before the server's own timer fires.
+    // A client sends CANCEL at its deadline, and that usually arrives just before the server's own
+    // timer fires.
     const isTimeout = error?.code === 'CANCELLED' && ms >= TIMEOUT_SHARE * (this.deadlineAt - this.#arrivedAt);
     const outcome = isTimeout ? ({ code: 'DEADLINE_EXCEEDED' } as const) : countedError(this.method, error);
     meter?.end(ms, outcome);

@@ -4,11 +4,13 @@ import type { Socket } from 'node:net';
 import { setImmediate } from 'node:timers';
 
 /**
- * Passes on the requests of each connection one after another, and closes a connection on which more than 32 wait. `gateway.listener` does
- * so by itself. Put it around the listener of a framework that calls `gateway.fetch`.
+ * Passes on the requests of each connection one after another, and closes a connection on which
+ * more than 32 wait. `gateway.listener` does so by itself. Put it around the listener of a
+ * framework that calls `gateway.fetch`.
  *
- * A client may send thousands of requests without waiting for a response (pipelining). Node.js hands them all out at once, and a response
- * that still waits for the socket gets no `close` event when the client leaves: what was begun for it would never end.
+ * A client may send thousands of requests without waiting for a response (pipelining). Node.js
+ * hands them all out at once, and a response that still waits for the socket gets no `close` event
+ * when the client leaves: what was begun for it would never end.
  *
  * @example
  * createServer(oneAtATime(getRequestListener(app.fetch))).listen(8080);
@@ -36,7 +38,8 @@ export function oneAtATime(
 }
 
 /**
- * When the socket closes, Node.js makes an error for each of up to thousands of requests. Their stack traces would block the event loop.
+ * When the socket closes, Node.js makes an error for each of up to thousands of requests. Their
+ * stack traces would block the event loop.
  */
 function disconnect(socket: Socket): void {
   if (socket.destroyed) return;

@@ -32,7 +32,10 @@ export interface MethodDescription {
   readonly idempotent: boolean;
   /** Whether it changes nothing. */
   readonly safe: boolean;
-  /** The deadline its definition gives to calls, in milliseconds; 0 is none; absent when it gives none. */
+  /**
+   * The deadline its definition gives to calls, in milliseconds; 0 is none; absent when it gives
+   * none.
+   */
   readonly timeoutMs?: number;
   /** TypeScript text; absent for raw methods and for code generated without types. */
   readonly types?: Pick<MethodTypes, 'request' | 'response' | 'error'>;
@@ -56,11 +59,14 @@ export const reflectionMethod: MethodDescriptor<undefined, readonly ServiceDescr
   safe: true,
 };
 
-/** Lets clients ask what there is to call. What the library itself serves (`rpcnet.…`) is left out. */
+/**
+ * Lets clients ask what there is to call. What the library itself serves (`rpcnet.…`) is left out.
+ */
 export function reflectionService(slots: () => readonly MethodSlot[]): ServiceRegistration {
   let described: readonly AnyMethod[] = [];
   let services: readonly ServiceDescription[] = [];
-  // Any client may ask, hundreds of times at once, so the response is made only when the methods have changed.
+  // Any client may ask, hundreds of times at once, so the response is made only when the methods
+  // have changed.
   const handle = (): readonly ServiceDescription[] => {
     const methods = slots().map(({ method }) => method);
     if (methods.length !== described.length || methods.some((method, at) => method !== described[at]))
@@ -156,7 +162,8 @@ function methodTypes(
 const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
 
 /**
- * Asks a server what there is to call. The server must have been made with `reflection: true`: otherwise calls fail with `UNIMPLEMENTED`.
+ * Asks a server what there is to call. The server must have been made with `reflection: true`:
+ * otherwise calls fail with `UNIMPLEMENTED`.
  *
  * @example
  * for (const { name, methods } of await new ReflectionClient(client).services()) console.log(name, methods.map((method) => method.name));
@@ -169,18 +176,22 @@ export class ReflectionClient {
     this.#channel = expectChannel(adapt('channel', caller));
   }
 
-  /** The services of the server in the order of their registration, without what the library itself serves. */
+  /**
+   * The services of the server in the order of their registration, without what the library itself
+   * serves.
+   */
   services(options?: AllowUndefined<CallOptions>): Promise<readonly ServiceDescription[]> {
     return this.#channel.unary(reflectionMethod, undefined, options);
   }
 }
 
 /**
- * Asks a server how a method is called, and returns its descriptor for `client.unary` and `client.stream`: for gateways and tools without
- * generated code. Every server answers, also without `reflection`.
+ * Asks a server how a method is called, and returns its descriptor for `client.unary` and
+ * `client.stream`: for gateways and tools without generated code. Every server answers, also
+ * without `reflection`.
  *
- * Requests and responses are JSON values. Bytes are base64 text, dates ISO 8601 text, bigints text, a Set is a list, a Map an object or a
- * list of pairs. A raw method takes and returns bytes.
+ * Requests and responses are JSON values. Bytes are base64 text, dates ISO 8601 text, bigints text,
+ * a Set is a list, a Map an object or a list of pairs. A raw method takes and returns bytes.
  * @throws RpcError `UNIMPLEMENTED` when the server has no such method.
  *
  * @example

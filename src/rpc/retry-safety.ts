@@ -5,8 +5,9 @@ import { DONE, isStream, iteratorOf, streamsResponses } from './streams/iteratio
 import type { AnyMethod } from './wire/method.ts';
 
 /**
- * Clears `notTaken` once the call was forwarded, so that callers do not retry a call that may have run. An interceptor of a client may
- * throw the refusal of another call, such as one to an audit log.
+ * Clears `notTaken` once the call was forwarded, so that callers do not retry a call that may have
+ * run. An interceptor of a client may throw the refusal of another call, such as one to an audit
+ * log.
  */
 export function guardNotTaken(interceptor: Interceptor): Interceptor {
   return (next) => {
@@ -39,7 +40,10 @@ async function mapFailures({ method }: InterceptedCall, run: () => Promise<unkno
   }
 }
 
-/** The same items, but their error passes through `maps`. A stream is wrapped once, however many interceptors pass it on. */
+/**
+ * The same items, but their error passes through `maps`. A stream is wrapped once, however many
+ * interceptors pass it on.
+ */
 class MappedErrors<T> implements AsyncIterableIterator<T> {
   readonly maps: MapError[] = [];
   readonly #items: AsyncIterator<T> | Iterator<T>;

@@ -3,8 +3,9 @@ import { keepRecent } from '../base/util/lists.ts';
 import { shorten } from '../base/util/shorten.ts';
 
 /**
- * Logs an event that may repeat: the first time, and then once a minute with the number of repetitions. Each message has its own
- * {@link LogThrottle}, so that a method that always fails can neither fill the disk nor crowd out other messages.
+ * Logs an event that may repeat: the first time, and then once a minute with the number of
+ * repetitions. Each message has its own {@link LogThrottle}, so that a method that always fails can
+ * neither fill the disk nor crowd out other messages.
  */
 export class ThrottledLog {
   readonly #runtime: { readonly clock: Pick<Clock, 'now'>; readonly logger: Logger };
@@ -14,7 +15,10 @@ export class ThrottledLog {
     this.#runtime = runtime;
   }
 
-  /** `message` is fixed text, and `key` says what counts as the same. `fields` is called only when a line is written. */
+  /**
+   * `message` is fixed text, and `key` says what counts as the same. `fields` is called only when a
+   * line is written.
+   */
   note(
     level: 'warn' | 'error',
     message: string,
@@ -29,8 +33,8 @@ export class ThrottledLog {
 }
 
 /**
- * Allows one log line for each key in an interval. Peers can cause any number of keys, so an interval has at most {@link MAX_KEYS} lines,
- * and {@link MAX_KEYS_PER_SOURCE} for one source.
+ * Allows one log line for each key in an interval. Peers can cause any number of keys, so an
+ * interval has at most {@link MAX_KEYS} lines, and {@link MAX_KEYS_PER_SOURCE} for one source.
  */
 export class LogThrottle {
   readonly #clock: Pick<Clock, 'now'>;
@@ -48,7 +52,10 @@ export class LogThrottle {
     return this.take(key, source) !== undefined;
   }
 
-  /** Returns how many lines of this key were suppressed since the last one, or undefined if this one is suppressed too. */
+  /**
+   * Returns how many lines of this key were suppressed since the last one, or undefined if this one
+   * is suppressed too.
+   */
   take(key: string, source?: string): number | undefined {
     const id = `${source} ${key}`;
     const now = this.#clock.now();

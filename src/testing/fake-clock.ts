@@ -5,15 +5,19 @@ import { partitionPoint } from '../base/util/lists.ts';
 export interface FakeClockOptions {
   /** What {@link FakeClock.now} starts with. Default 0. */
   readonly nowMs?: number;
-  /** What {@link FakeClock.wallNow} starts with, in milliseconds since 1970. Default: 2026-01-01T00:00:00Z. */
+  /**
+   * What {@link FakeClock.wallNow} starts with, in milliseconds since 1970. Default:
+   * 2026-01-01T00:00:00Z.
+   */
   readonly wallMs?: number;
 }
 
 /**
  * A clock that moves only when told to, for tests without waiting.
  *
- * Timers run in the order of their time, and in the order in which they were set at equal times. After the timers of one instant come the
- * `afterInput` tasks, as in a turn of the event loop; timers they set for the same instant follow in the next turn.
+ * Timers run in the order of their time, and in the order in which they were set at equal times.
+ * After the timers of one instant come the `afterInput` tasks, as in a turn of the event loop;
+ * timers they set for the same instant follow in the next turn.
  *
  * @example
  * const clock = new FakeClock();
@@ -21,7 +25,10 @@ export interface FakeClockOptions {
  * clock.advance(250); // prints 100; clock.now() is then 250
  */
 export class FakeClock implements Clock {
-  /** The next one last, where changes are cheap. Of equal times, the one that was set first runs first. */
+  /**
+   * The next one last, where changes are cheap. Of equal times, the one that was set first runs
+   * first.
+   */
   readonly #timers: FakeTimer[] = [];
   #afterInput: (() => void)[] = [];
   #now: number;
@@ -78,7 +85,8 @@ export class FakeClock implements Clock {
   }
 
   /**
-   * Moves time on by `ms` and runs everything that becomes due on the way, also what is set meanwhile. `advance(0)` runs what is due now.
+   * Moves time on by `ms` and runs everything that becomes due on the way, also what is set
+   * meanwhile. `advance(0)` runs what is due now.
    *
    * A task that throws stops it there: the error comes out and the rest still waits.
    */
@@ -101,7 +109,10 @@ export class FakeClock implements Clock {
     this.#now = target;
   }
 
-  /** One turn of the event loop: the timers of the next instant, then the tasks after input. False when nothing is left up to `target`. */
+  /**
+   * One turn of the event loop: the timers of the next instant, then the tasks after input. False
+   * when nothing is left up to `target`.
+   */
   #runTurn(target: number): boolean {
     const next = this.#timers.at(-1);
     const hasTimer = next !== undefined && next.dueAt <= target;
@@ -180,7 +191,10 @@ const DEFAULT_WALL_MS = Date.UTC(2026, 0, 1);
 /** Far above what a simulation needs at one instant. */
 const MAX_TURNS_AT_ONCE = 100_000;
 
-/** A reproducible random source (mulberry32): the same seed gives the same numbers, in every process. */
+/**
+ * A reproducible random source (mulberry32): the same seed gives the same numbers, in every
+ * process.
+ */
 export function seededRandom(seed: number): Random {
   let state = seed >>> 0;
   return {

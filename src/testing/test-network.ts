@@ -19,7 +19,8 @@ export interface TestNetworkOptions extends MemoryConditions {
 }
 
 /**
- * Runs servers, clients and whole clusters in one process: on a network in memory and a clock that moves only when the test says so.
+ * Runs servers, clients and whole clusters in one process: on a network in memory and a clock that
+ * moves only when the test says so.
  *
  * Nothing has to be closed when a test ends: no socket and no timer of the process is used.
  *
@@ -33,7 +34,10 @@ export interface TestNetworkOptions extends MemoryConditions {
 export class TestNetwork {
   /** The time on all hosts. {@link advance} and {@link run} move it. */
   readonly clock: FakeClock = new FakeClock();
-  /** What servers, clients and nodes logged, from the level `info` up, oldest first. Each line begins with its host. */
+  /**
+   * What servers, clients and nodes logged, from the level `info` up, oldest first. Each line
+   * begins with its host.
+   */
   readonly logs: string[] = [];
   readonly #random: Random;
   readonly #memory: MemoryNetwork;
@@ -47,16 +51,20 @@ export class TestNetwork {
     this.#memory = createMemoryNetwork({ clock: this.clock, random: this.#random, latencyMs: 1, ...conditions });
   }
 
-  /** What host names and services stand for, for the seeds of clusters. A host name that is not set stands for itself. */
+  /**
+   * What host names and services stand for, for the seeds of clusters. A host name that is not set
+   * stands for itself.
+   */
   get names(): MemoryNames {
     return this.#memory.names;
   }
 
   /**
-   * Starts a process on a host of this name, which is also its address: pass it as `runtime` to the servers and clients that run there.
+   * Starts a process on a host of this name, which is also its address: pass it as `runtime` to the
+   * servers and clients that run there.
    *
-   * `certificate` is what it shows to servers and clients. Default: one with the host's name as common name, for any `nodeId`. The
-   * options `cert`, `key` and `ca` can be any text.
+   * `certificate` is what it shows to servers and clients. Default: one with the host's name as
+   * common name, for any `nodeId`. The options `cert`, `key` and `ca` can be any text.
    */
   host(
     name: string,
@@ -77,7 +85,8 @@ export class TestNetwork {
 
   /**
    * Lets time pass until the promise settles, and returns its result.
-   * @throws what the promise rejects with, or an Error when it is still pending after `limitMs`. Default 60,000.
+   * @throws what the promise rejects with, or an Error when it is still pending after `limitMs`.
+   * Default 60,000.
    */
   async run<T>(promise: Promise<T>, limitMs = 60_000): Promise<T> {
     let isSettled = false;
@@ -105,7 +114,10 @@ export class TestNetwork {
     this.#memory.setConditions(withoutUndefined(conditions));
   }
 
-  /** Cuts the hosts on the left off from those on the right, until {@link heal}. Datagrams are lost, and connections stall. Further calls add cuts. */
+  /**
+   * Cuts the hosts on the left off from those on the right, until {@link heal}. Datagrams are lost,
+   * and connections stall. Further calls add cuts.
+   */
   partition(left: readonly string[], right: readonly string[]): void {
     this.#memory.partition(left, right);
   }
@@ -116,8 +128,9 @@ export class TestNetwork {
   }
 
   /**
-   * Makes a host vanish, as in a power cut: the others notice only its silence. Its timers never fire and its promises never settle, so do not wait for them. Call {@link host}
-   * again to restart it.
+   * Makes a host vanish, as in a power cut: the others notice only its silence. Its timers never
+   * fire and its promises never settle, so do not wait for them. Call {@link host} again to restart
+   * it.
    */
   crash(name: string): void {
     for (const host of this.#running.get(name)?.splice(0) ?? []) host.kill();
@@ -125,8 +138,8 @@ export class TestNetwork {
   }
 
   /**
-   * Kills the processes on a host, like `kill -9`. Unlike after {@link crash}, the machine is still there: it resets their connections and
-   * refuses new ones. Call {@link host} again to restart it.
+   * Kills the processes on a host, like `kill -9`. Unlike after {@link crash}, the machine is still
+   * there: it resets their connections and refuses new ones. Call {@link host} again to restart it.
    * @throws RangeError for a host that was never started.
    */
   kill(name: string): void {
@@ -135,7 +148,8 @@ export class TestNetwork {
   }
 
   /**
-   * Freezes a host, like SIGSTOP or a blocked event loop: its timers and input wait for {@link thaw}. A kill or a crash also ends the freeze.
+   * Freezes a host, like SIGSTOP or a blocked event loop: its timers and input wait for
+   * {@link thaw}. A kill or a crash also ends the freeze.
    * @throws RangeError for a host that was never started.
    */
   freeze(name: string): void {
@@ -143,7 +157,8 @@ export class TestNetwork {
   }
 
   /**
-   * Lets a frozen host continue, first with its overdue timers and then with its input. Does nothing if it is not frozen.
+   * Lets a frozen host continue, first with its overdue timers and then with its input. Does
+   * nothing if it is not frozen.
    * @throws RangeError for a host that was never started.
    */
   thaw(name: string): void {
@@ -173,7 +188,10 @@ interface HostParts {
   readonly log: (line: string) => void;
 }
 
-/** What a process on a host of a {@link TestNetwork} runs on: the `runtime` of its servers and clients. */
+/**
+ * What a process on a host of a {@link TestNetwork} runs on: the `runtime` of its servers and
+ * clients.
+ */
 export class TestHost implements Runtime {
   /** @internal */
   readonly cluster: typeof ClusterMembership = ClusterMembership;
@@ -258,8 +276,12 @@ function onHost(host: string, address: string): string {
   return address.replace(/^(?:0\.0\.0\.0|127\.0\.0\.1|localhost|\[::1?\])(?=:\d+$)/, host);
 }
 
-/** Lets promise chains of several links run, and what they put off to the next turn of the event loop. */
+/**
+ * Lets promise chains of several links run, and what they put off to the next turn of the event
+ * loop.
+ */
 function settle(): Promise<void> {
-  // One promise for three iterations: this runs at every step of the clock, and node:test tracks each promise.
+  // One promise for three iterations: this runs at every step of the clock, and node:test tracks
+  // each promise.
   return new Promise((resolve) => setImmediate(() => setImmediate(() => setImmediate(resolve))));
 }

@@ -8,7 +8,10 @@ export function wrongPurpose(role: 'client' | 'server'): string {
   );
 }
 
-/** For a server's certificate that lacks the expected name. `names` are those that it has, if they are known. */
+/**
+ * For a server's certificate that lacks the expected name. `names` are those that it has, if they
+ * are known.
+ */
 export function missingName(serverName: string, names?: string): string {
   const kind = /^[\d.]+$|:/.test(serverName) ? 'IP' : 'DNS';
   const problem = names === undefined ? 'a common name does not count' : `it has ${names}`;

@@ -16,7 +16,9 @@ export interface CheckedListenOptions {
   readonly cert: Buffer;
   readonly key: Buffer;
   readonly ca?: Buffer;
-  /** `recognize` is `request` without a `ca`: a certificate other than this server's own is ignored. */
+  /**
+   * `recognize` is `request` without a `ca`: a certificate other than this server's own is ignored.
+   */
   readonly clientAuth: 'none' | 'recognize' | 'request' | 'require';
   readonly maxConnections: number;
   readonly idleTimeoutMs: number;
@@ -69,7 +71,8 @@ export function checkListenOptions(options: Omit<ListenOptions, 'address' | 'onC
 }
 
 /**
- * Returns the options of a listener with another identity, checked as for a new listener and by OpenSSL.
+ * Returns the options of a listener with another identity, checked as for a new listener and by
+ * OpenSSL.
  *
  * @throws RpcError `INVALID_ARGUMENT`
  */
@@ -147,7 +150,10 @@ export interface CheckedIdentity {
 
 type PemIdentity = Pick<ConnectOptions, 'ca' | 'cert' | 'key'>;
 
-/** Checks identities and remembers the last few good ones: parsing certificates and a key takes longer than a handshake. */
+/**
+ * Checks identities and remembers the last few good ones: parsing certificates and a key takes
+ * longer than a handshake.
+ */
 export class CheckedIdentities {
   readonly #known = new Map<string, CheckedIdentity>();
 
@@ -243,7 +249,10 @@ export function portInUse({ address, protocol }: BindTarget, cause: unknown): Rp
   );
 }
 
-/** Cuts the reason of a close to 255 bytes of UTF-8, between characters. The closing side does it, so that both sides see the same text. */
+/**
+ * Cuts the reason of a close to 255 bytes of UTF-8, between characters. The closing side does it,
+ * so that both sides see the same text.
+ */
 export function cutCloseReason(reason: string): string {
   const bytes = Buffer.from(reason);
   if (bytes.length <= MAX_REASON_BYTES) return reason;

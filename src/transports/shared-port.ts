@@ -8,7 +8,10 @@ export async function isPortShared({
   return exclusive !== true && (reusePort === true || (await isClusterWorker()));
 }
 
-/** Whether `node:cluster` has forked this process, as PM2's cluster mode does. Node.js then shares its TCP ports by default, even port 0. */
+/**
+ * Whether `node:cluster` has forked this process, as PM2's cluster mode does. Node.js then shares
+ * its TCP ports by default, even port 0.
+ */
 export async function isClusterWorker(): Promise<boolean> {
   return (await import('node:cluster')).default.isWorker;
 }

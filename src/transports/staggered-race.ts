@@ -19,10 +19,12 @@ export interface HostDial<T> {
 }
 
 /**
- * Connects to a host. If its name has several addresses, each is tried a little after the one before; the first handshake to finish wins (RFC 8305). All get their
- * turn, four at a time: the oldest attempt is aborted for the next one.
+ * Connects to a host. If its name has several addresses, each is tried a little after the one
+ * before; the first handshake to finish wins (RFC 8305). All get their turn, four at a time: the
+ * oldest attempt is aborted for the next one.
  *
- * @throws RpcError `CANCELLED` when the signal aborts, `UNAVAILABLE` when the time is up, otherwise what the attempts failed with.
+ * @throws RpcError `CANCELLED` when the signal aborts, `UNAVAILABLE` when the time is up, otherwise
+ * what the attempts failed with.
  */
 export async function connectToHost<T extends Connection>(dial: HostDial<T>): Promise<T> {
   const { address, timeoutMs, signal, hint } = dial;
@@ -87,14 +89,18 @@ export interface RaceOptions<T> {
   readonly discard: (late: T) => void;
   /** Whether an error ends the race, because no other attempt could do better. Default: never. */
   readonly isFinal?: (error: RpcError) => boolean;
-  /** Makes the error of the race from those of the attempts, oldest first. Default: the first that is not `UNAVAILABLE`. */
+  /**
+   * Makes the error of the race from those of the attempts, oldest first. Default: the first that
+   * is not `UNAVAILABLE`.
+   */
   readonly combine?: (errors: readonly RpcError[]) => RpcError;
   /** Collects the errors of the attempts. */
   readonly errors?: RpcError[];
 }
 
 /**
- * Starts attempts one after the other: the next one when the last one has failed or has taken `staggerMs`. The first to succeed wins, and the others are aborted.
+ * Starts attempts one after the other: the next one when the last one has failed or has taken
+ * `staggerMs`. The first to succeed wins, and the others are aborted.
  *
  * @throws RpcError what the attempts failed with.
  */

@@ -9,11 +9,17 @@ import { Deferred } from '../base/util/wait.ts';
 export interface SystemNamesOptions {
   /** Default: `dns.lookup`, which also reads the hosts file and adds search domains. */
   readonly lookup?: (host: string) => Promise<readonly string[]>;
-  /** Default: a query to the name servers with a timeout of 2 s and one retry. Search domains are not added. */
+  /**
+   * Default: a query to the name servers with a timeout of 2 s and one retry. Search domains are
+   * not added.
+   */
   readonly resolveSrv?: (name: string) => Promise<readonly (Omit<ServiceRecord, 'host'> & { readonly name: string })[]>;
 }
 
-/** Looks up names with the system's resolver. Nothing is cached, but simultaneous lookups of a name share one answer. */
+/**
+ * Looks up names with the system's resolver. Nothing is cached, but simultaneous lookups of a name
+ * share one answer.
+ */
 export function systemNames(options: SystemNamesOptions = {}): NameResolver {
   return new SystemNames(options);
 }
@@ -53,8 +59,9 @@ class SystemNames implements NameResolver {
 }
 
 /**
- * Runs two lookups at a time: the system makes them in the few threads that also read files. The newest and the oldest take turns, so that a new name does not
- * wait for a backlog of slow ones, and names that keep failing bury no others.
+ * Runs two lookups at a time: the system makes them in the few threads that also read files. The
+ * newest and the oldest take turns, so that a new name does not wait for a backlog of slow ones,
+ * and names that keep failing bury no others.
  */
 export class LookupQueue {
   readonly #waiting: Deferred<void>[] = [];
@@ -85,7 +92,8 @@ export class LookupQueue {
 const MAX_RUNNING = 2;
 
 /**
- * The IP addresses of a host, IPv4 first: `localhost` can also mean `::1`, but servers listen on 127.0.0.1 or 0.0.0.0 far more often.
+ * The IP addresses of a host, IPv4 first: `localhost` can also mean `::1`, but servers listen on
+ * 127.0.0.1 or 0.0.0.0 far more often.
  *
  * @throws RpcError `UNAVAILABLE` when the name has none.
  */

@@ -1,5 +1,6 @@
 /**
- * The error codes, with gRPC's names and numbers. Programs branch on the code; the message is for people.
+ * The error codes, with gRPC's names and numbers. Programs branch on the code; the message is for
+ * people.
  *
  * | code | when RpcNet raises it |
  * |---|---|

@@ -1,7 +1,10 @@
 import { RpcError } from './rpc-error.ts';
 import { hasKeyText } from './secrets.ts';
 
-/** Throws unless `value` is an integer of at least `min`: "Expected probeIntervalMs to be an integer of at least 1, got -5". */
+/**
+ * Throws unless `value` is an integer of at least `min`: "Expected probeIntervalMs to be an integer
+ * of at least 1, got -5".
+ */
 export function expectInteger(name: string, value: unknown, min: number): asserts value is number {
   if (typeof value === 'number' && Number.isInteger(value) && value >= min) return;
   throw invalidArgument(name, `an integer of at least ${min}`, value);
@@ -20,8 +23,9 @@ export function expectText(name: string, value: unknown): asserts value is strin
 }
 
 /**
- * Throws unless `value` is an object with keys of `known` only, none of them null: "Unknown option `tuning.probeIntervl`. Known options: probeIntervalMs, …".
- * `path` is where the object stands among the options, such as `tuning`; empty for the options themselves.
+ * Throws unless `value` is an object with keys of `known` only, none of them null: "Unknown option
+ * `tuning.probeIntervl`. Known options: probeIntervalMs, …". `path` is where the object stands
+ * among the options, such as `tuning`; empty for the options themselves.
  */
 export function expectNames(path: string, value: unknown, known: object): asserts value is object {
   if (typeof value !== 'object' || value === null || Array.isArray(value))

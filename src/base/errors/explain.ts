@@ -1,14 +1,18 @@
 import { isError, RpcError, stackOf, textOf } from './rpc-error.ts';
 
 /**
- * Describes anything thrown for a log: its stack, its `code`, and the same for its `cause` and its `errors`. Other properties of an error
- * are left out, because those of HTTP clients hold whole requests with their credentials. Never throws.
+ * Describes anything thrown for a log: its stack, its `code`, and the same for its `cause` and its
+ * `errors`. Other properties of an error are left out, because those of HTTP clients hold whole
+ * requests with their credentials. Never throws.
  */
 export function explain(thrown: unknown): string {
   return linesOf(thrown, new Set()).join('\n');
 }
 
-/** The label of the last worker that a failed call tried, also if its error is the `cause` of what was thrown. Never throws. */
+/**
+ * The label of the last worker that a failed call tried, also if its error is the `cause` of what
+ * was thrown. Never throws.
+ */
 export function failedWorkerOf(thrown: unknown): string | undefined {
   try {
     for (let error = thrown, depth = 0; isError(error) && depth < MAX_ERRORS; error = error.cause, depth++)

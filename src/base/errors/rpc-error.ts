@@ -10,9 +10,15 @@ export interface RpcErrorOptions {
   readonly details?: unknown;
   /** Text or bytes by key. Sent to the client. */
   readonly metadata?: Readonly<Record<string, string | Uint8Array>>;
-  /** Whether a retry, possibly on another server, may succeed. Default: true for `UNAVAILABLE` and `RESOURCE_EXHAUSTED`. */
+  /**
+   * Whether a retry, possibly on another server, may succeed. Default: true for `UNAVAILABLE` and
+   * `RESOURCE_EXHAUSTED`.
+   */
   readonly retryable?: boolean;
-  /** True when the call never reached a handler. It is then safe to send again, even if the method is not idempotent. */
+  /**
+   * True when the call never reached a handler. It is then safe to send again, even if the method
+   * is not idempotent.
+   */
   readonly notTaken?: boolean;
   /** How long to wait before a retry, in milliseconds. Sent to the client. */
   readonly retryAfterMs?: number | undefined;
@@ -50,7 +56,10 @@ export class RpcError extends Error {
   readonly retryable: boolean;
   readonly notTaken: boolean;
   readonly retryAfterMs: number | undefined;
-  /** What was tried before the call failed, the latest 10 attempts in order. Empty unless a `ClusterClient` made the call. Never sent to the client. */
+  /**
+   * What was tried before the call failed, the latest 10 attempts in order. Empty unless a
+   * `ClusterClient` made the call. Never sent to the client.
+   */
   readonly attempts: readonly FailedAttempt[];
   /** `Service.method` of the call that failed. Absent from errors that do not come from a call. */
   declare readonly method?: string;
@@ -69,8 +78,9 @@ export class RpcError extends Error {
   }
 
   /**
-   * Turns anything thrown into an `RpcError`: an `RpcError` is returned as it is, an `AbortError` becomes `CANCELLED`, a `TimeoutError` becomes
-   * `DEADLINE_EXCEEDED`, and everything else gets the code `fallback`.
+   * Turns anything thrown into an `RpcError`: an `RpcError` is returned as it is, an `AbortError`
+   * becomes `CANCELLED`, a `TimeoutError` becomes `DEADLINE_EXCEEDED`, and everything else gets the
+   * code `fallback`.
    */
   static from(thrown: unknown, fallback: ErrorCode = 'INTERNAL'): RpcError {
     try {
@@ -94,7 +104,10 @@ export class RpcError extends Error {
   }
 }
 
-/** Returns a copy with some parts changed. Calls on one connection may share an error, so it never changes itself. */
+/**
+ * Returns a copy with some parts changed. Calls on one connection may share an error, so it never
+ * changes itself.
+ */
 export function changedError(error: RpcError, changes: RpcErrorOptions & { readonly message?: string }): RpcError {
   const changed = new RpcError(error.code, changes.message ?? error.message, {
     cause: error.cause,
@@ -106,14 +119,17 @@ export function changedError(error: RpcError, changes: RpcErrorOptions & { reado
   return changed;
 }
 
-/** Whether an error is a refusal, also one that has lost `notTaken` because an earlier attempt of its call reached a handler. */
+/**
+ * Whether an error is a refusal, also one that has lost `notTaken` because an earlier attempt of
+ * its call reached a handler.
+ */
 export function isFromNoHandler(error: RpcError): boolean {
   return error.notTaken || FORMER_REFUSALS.has(error);
 }
 
 /**
- * The error of a handler that only relays its call, when what is behind it has not taken the call. Its caller gets it as `notTaken`, and
- * can send any call elsewhere.
+ * The error of a handler that only relays its call, when what is behind it has not taken the call.
+ * Its caller gets it as `notTaken`, and can send any call elsewhere.
  */
 export function relayRefusal(message: string, options: RpcErrorOptions & { readonly retryAfterMs: number }): RpcError {
   const error = peerError('UNAVAILABLE', message, { ...options, notTaken: true });
@@ -139,16 +155,28 @@ export function isUnreadable(error: RpcError): boolean {
 /** The reason in the details of such a refusal. */
 export const UNREADABLE = 'unreadable';
 
-/** In the metadata of `DEADLINE_EXCEEDED`: a call that the handler made has timed out, so the stream is not resumed. */
+/**
+ * In the metadata of `DEADLINE_EXCEEDED`: a call that the handler made has timed out, so the stream
+ * is not resumed.
+ */
 export const INNER_TIMEOUT_KEY = 'rpcnet-inner-timeout';
 
-/** In the metadata of `UNAVAILABLE`: the key of the call has moved, which costs the call as little as a graceful shutdown. */
+/**
+ * In the metadata of `UNAVAILABLE`: the key of the call has moved, which costs the call as little
+ * as a graceful shutdown.
+ */
 export const KEY_MOVED_KEY = 'rpcnet-key-moved';
 
-/** In the metadata of the refusal of a worker that does not own the call's key: the hash of the key as its handler would have got it. */
+/**
+ * In the metadata of the refusal of a worker that does not own the call's key: the hash of the key
+ * as its handler would have got it.
+ */
 export const KEY_HASH_KEY = 'rpcnet-key-hash';
 
-/** Marks the error of a call whose server had announced its shutdown, and returns it. The mark never leaves the process. */
+/**
+ * Marks the error of a call whose server had announced its shutdown, and returns it. The mark never
+ * leaves the process.
+ */
 export function fromShutdown(error: RpcError): RpcError {
   if (error.code === 'UNAVAILABLE' && !error.notTaken) SHUTDOWNS.add(error);
   return error;
@@ -164,7 +192,8 @@ const RELAY_REFUSALS = new WeakSet<RpcError>();
 const FORMER_REFUSALS = new WeakSet<RpcError>();
 
 /**
- * Marks an error as the outcome of a call, made or received by its client, and returns it. A handler that does not catch it has not meant it for its own caller.
+ * Marks an error as the outcome of a call, made or received by its client, and returns it. A
+ * handler that does not catch it has not meant it for its own caller.
  */
 export function callOutcome(thrown: unknown): RpcError {
   const error = RpcError.from(thrown);
@@ -178,7 +207,10 @@ export function isCallOutcome(error: RpcError): boolean {
   return OUTCOME in error;
 }
 
-/** Makes an error about what a peer did. It has no stack: that says nothing, costs more than the peer's work, and a hostile peer can cause many. */
+/**
+ * Makes an error about what a peer did. It has no stack: that says nothing, costs more than the
+ * peer's work, and a hostile peer can cause many.
+ */
 export function peerError(code: ErrorCode, message: string, options?: RpcErrorOptions): RpcError {
   return withoutStack(() => new RpcError(code, message, options));
 }
@@ -194,12 +226,18 @@ export function withoutStack(create: () => RpcError): RpcError {
   }
 }
 
-/** Like `instanceof Error`, but also for errors of another realm. In a test that Jest runs, all errors of Node.js itself are such. */
+/**
+ * Like `instanceof Error`, but also for errors of another realm. In a test that Jest runs, all
+ * errors of Node.js itself are such.
+ */
 export function isError(value: unknown): value is Error {
   return value instanceof Error || /^\[object (?:Error|DOMException)\]$/.test(Object.prototype.toString.call(value));
 }
 
-/** The stack of anything thrown, if it has one. V8 may make it only now, and throws for a name or message that is no text. */
+/**
+ * The stack of anything thrown, if it has one. V8 may make it only now, and throws for a name or
+ * message that is no text.
+ */
 export function stackOf(thrown: unknown): string | undefined {
   try {
     return isError(thrown) ? thrown.stack : undefined;

@@ -1,6 +1,10 @@
-// People give a key where its path is expected, most often in CI, whose logs many can read. No message may repeat such a value.
+// People give a key where its path is expected, most often in CI, whose logs many can read. No
+// message may repeat such a value.
 
-/** Whether a text has PEM in it, or a private key in another usual form: base64 of PEM or of DER, or a JSON Web Key. */
+/**
+ * Whether a text has PEM in it, or a private key in another usual form: base64 of PEM or of DER, or
+ * a JSON Web Key.
+ */
 export function hasKeyText(text: string): boolean {
   if (PEM_OR_JWK.test(text)) return true;
   return base64Runs(text, 40).some((run) => {
@@ -19,7 +23,10 @@ export function hasFileExtension(path: string): boolean {
   return /\.[a-z]{2,4}$/u.test(path);
 }
 
-/** Returns a message without the keys that are among the arguments of a command. A shell splits a key without quotes into many arguments. */
+/**
+ * Returns a message without the keys that are among the arguments of a command. A shell splits a
+ * key without quotes into many arguments.
+ */
 export function withoutKeys(message: string, args: readonly string[]): string {
   const first = args.findIndex(hasKeyText);
   if (first === -1) return message;

@@ -1,8 +1,10 @@
 /** Resolves the names of a cluster's seeds. Asks again each time: nothing is cached. */
 export interface NameResolver {
   /**
-   * Returns the IP addresses of a host name (A and AAAA records). An IP address is returned as it is.
-   * @throws RpcError `UNAVAILABLE` when the name has no address or the lookup timed out; the message says which, and what to check.
+   * Returns the IP addresses of a host name (A and AAAA records). An IP address is returned as it
+   * is.
+   * @throws RpcError `UNAVAILABLE` when the name has no address or the lookup timed out; the
+   * message says which, and what to check.
    */
   addresses(host: string): Promise<readonly string[]>;
   /**
@@ -27,18 +29,27 @@ export interface ServiceRecord {
 export interface DatagramSocket {
   /** `host:port` with the real port. */
   readonly address: string;
-  /** Sends one datagram, which may get lost. Ignores invalid addresses. The bytes can be reused when this returns. */
+  /**
+   * Sends one datagram, which may get lost. Ignores invalid addresses. The bytes can be reused when
+   * this returns.
+   */
   send(bytes: Uint8Array, address: string): void;
   /** Idempotent. No message arrives after it. */
   close(): Promise<void>;
 }
 
 export interface DatagramNetwork {
-  /** Binds `host:port` (port 0: chosen by the system). @throws RpcError `ALREADY_EXISTS` when the port is in use. */
+  /**
+   * Binds `host:port` (port 0: chosen by the system). @throws RpcError `ALREADY_EXISTS` when the
+   * port is in use.
+   */
   bind(address: string, onMessage: (bytes: Uint8Array, from: string) => void): Promise<DatagramSocket>;
   /** Resolves host names. Default: names are used as they are, and there are no SRV records. */
   readonly names?: NameResolver;
-  /** Returns the IP address of this machine that another one sees, by its own IP address; undefined when it cannot be reached. Sends nothing. */
+  /**
+   * Returns the IP address of this machine that another one sees, by its own IP address; undefined
+   * when it cannot be reached. Sends nothing.
+   */
   readonly hostSeenFrom?: (ip: string) => Promise<string | undefined>;
   /** The name of this machine. */
   readonly hostName?: string;
@@ -48,9 +59,15 @@ export interface DatagramNetwork {
 export interface Clock {
   /** Monotonic milliseconds, with fractions; for durations and deadlines. */
   now(): number;
-  /** Milliseconds since 1970. Jumps when the machine's clock is set, so it is only for people to read and for a node's epoch. */
+  /**
+   * Milliseconds since 1970. Jumps when the machine's clock is set, so it is only for people to
+   * read and for a node's epoch.
+   */
   wallNow(): number;
-  /** Runs `task` once after `delayMs`, never earlier. The timer keeps the process alive unless `unref` is set. */
+  /**
+   * Runs `task` once after `delayMs`, never earlier. The timer keeps the process alive unless
+   * `unref` is set.
+   */
   schedule(delayMs: number, task: () => void, options?: { readonly unref?: boolean }): ScheduledTask;
   /** Runs `task` once the input that has already arrived was handled (`setImmediate`). */
   afterInput(task: () => void): void;
@@ -66,12 +83,16 @@ export interface ScheduledTask {
 export type LogFields = Readonly<Record<string, string | number | boolean | undefined>>;
 
 /**
- * Receives log lines. The default logger writes warnings and errors to standard error; `RPCNET_LOG` sets the level.
+ * Receives log lines. The default logger writes warnings and errors to standard error; `RPCNET_LOG`
+ * sets the level.
  *
  * If a logger throws, the line goes to the default logger instead.
  */
 export interface Logger {
-  /** The least important level that is written. With `debug`, there is a line for every call. Read when a server or client is made. */
+  /**
+   * The least important level that is written. With `debug`, there is a line for every call. Read
+   * when a server or client is made.
+   */
   readonly level?: string;
   debug(message: string, fields?: LogFields): void;
   info(message: string, fields?: LogFields): void;

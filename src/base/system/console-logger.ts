@@ -12,9 +12,15 @@ export type LogFormat = 'text' | 'json';
 export interface ConsoleLoggerOptions {
   /** Default: the environment variable `RPCNET_LOG`, or `warn` without it. */
   readonly level?: LogLevel;
-  /** `text` is for people, `json` (one object a line) for programs that collect logs. Default: the environment variable `RPCNET_LOG_FORMAT`, or `text` without it. */
+  /**
+   * `text` is for people, `json` (one object a line) for programs that collect logs. Default: the
+   * environment variable `RPCNET_LOG_FORMAT`, or `text` without it.
+   */
   readonly format?: LogFormat;
-  /** Called with each line, newline included. Default: writes to standard error, and drops lines that it does not take. */
+  /**
+   * Called with each line, newline included. Default: writes to standard error, and drops lines
+   * that it does not take.
+   */
   readonly write?: (line: string) => void;
   /** Default: the system clock. */
   readonly clock?: Pick<Clock, 'wallNow'>;
@@ -23,10 +29,12 @@ export interface ConsoleLoggerOptions {
 }
 
 /**
- * Creates a logger that writes one line per message: time, level, message, then `key=value` for each field; or all of it as a JSON object. Of a field above 4,096 characters, the middle is left out.
+ * Creates a logger that writes one line per message: time, level, message, then `key=value` for
+ * each field; or all of it as a JSON object. Of a field above 4,096 characters, the middle is left
+ * out.
  *
- * The environment is read when the logger is first used, so a program can set it after importing the library. An invalid value is reported once, and the default is
- * used instead.
+ * The environment is read when the logger is first used, so a program can set it after importing
+ * the library. An invalid value is reported once, and the default is used instead.
  *
  * @throws RpcError `INVALID_ARGUMENT` for an invalid `level` or `format`.
  */
@@ -102,7 +110,10 @@ class ConsoleLogger implements Logger {
   }
 }
 
-/** A full disk or a closed pipe loses the line, but must not end the process. The stream emits the error after it has called back. */
+/**
+ * A full disk or a closed pipe loses the line, but must not end the process. The stream emits the
+ * error after it has called back.
+ */
 function writeToStandardError(line: string): void {
   process.stderr.write(line, (error) => {
     if (error) process.stderr.off('error', ignore).once('error', ignore);
@@ -125,7 +136,10 @@ function formatText(value: string): string {
   return /^[^\s"=\p{Cc}\u202a-\u202e\u2066-\u2069]+$/u.test(value) ? value : escapeControls(JSON.stringify(value));
 }
 
-/** Keeps a message on one line, and text from a peer from controlling the terminal or changing the order in which it is shown. */
+/**
+ * Keeps a message on one line, and text from a peer from controlling the terminal or changing the
+ * order in which it is shown.
+ */
 function escapeControls(text: string): string {
   return text.replace(/[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu, (char) => {
     if (char === '\n') return '\\n';

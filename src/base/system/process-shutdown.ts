@@ -4,15 +4,17 @@ import { Deferred } from '../util/wait.ts';
 import { systemClock } from './system-clock.ts';
 
 /**
- * Ends the process gracefully. While nothing is added, SIGTERM and SIGINT (Ctrl+C) do what they do without this. States:
+ * Ends the process gracefully. While nothing is added, SIGTERM and SIGINT (Ctrl+C) do what they do
+ * without this. States:
  *
  * - *running* until the first signal, which starts to close everything that was added.
- * - *waiting*, if the program listens for that signal too. It may end by itself, until it sends the signal again or until
- *   {@link OWN_SHUTDOWN_MS} after the close.
- * - *ending*: after the close, awaits the `beforeExit` listeners, which `process.exit()` would skip, and exits.
+ * - *waiting*, if the program listens for that signal too. It may end by itself, until it sends the
+ *   signal again or until {@link OWN_SHUTDOWN_MS} after the close.
+ * - *ending*: after the close, awaits the `beforeExit` listeners, which `process.exit()` would
+ *   skip, and exits.
  *
- * Any other signal exits at once. A program that only calls gets the status of the signal in place of 0, unless it ends by itself and
- * has lost no call.
+ * Any other signal exits at once. A program that only calls gets the status of the signal in place
+ * of 0, unless it ends by itself and has lost no call.
  */
 export class ProcessShutdown {
   readonly #process: Target;
@@ -31,7 +33,8 @@ export class ProcessShutdown {
   /** Has `close` run at a signal. Returns a function that takes it back. */
   add(close: CloseTask, calls: () => CallState = () => 'possible'): () => void {
     const isUnused = (): boolean => this.#tasks.size === 0 && this.#started === undefined;
-    // In front, so that the listeners which the program has added with `once` are still there to be counted.
+    // In front, so that the listeners which the program has added with `once` are still there to be
+    // counted.
     if (isUnused()) for (const signal of SIGNALS) this.#process.prependListener(signal, this.#onSignal);
     this.#tasks.set(close, calls);
     return () => {
@@ -40,7 +43,10 @@ export class ProcessShutdown {
     };
   }
 
-  /** Notes that the program has a server with services, or a gateway, so a signal is its normal end. Returns a function that takes it back. */
+  /**
+   * Notes that the program has a server with services, or a gateway, so a signal is its normal end.
+   * Returns a function that takes it back.
+   */
   noteServing(kind: 'server' | 'gateway'): () => void {
     const token = Symbol(kind);
     this.#serving[kind].add(token);
@@ -48,8 +54,8 @@ export class ProcessShutdown {
   }
 
   /**
-   * Has `sayGoodbye` run synchronously when the process exits, unless a gateway is open: operators must see that as a failure. Returns a
-   * function that takes it back.
+   * Has `sayGoodbye` run synchronously when the process exits, unless a gateway is open: operators
+   * must see that as a failure. Returns a function that takes it back.
    */
   addGoodbye(sayGoodbye: () => void): () => void {
     if (this.#goodbyes.size === 0) this.#process.prependListener('exit', this.#sayGoodbyes);
@@ -72,7 +78,8 @@ export class ProcessShutdown {
     const isEcho = started.expectsEcho && !isLate;
     started.expectsEcho = false;
     if (isEcho) return;
-    // Vite, NestJS and others stop listening and send the signal again when their own shutdown is over. Another library may still listen.
+    // Vite, NestJS and others stop listening and send the signal again when their own shutdown is
+    // over. Another library may still listen.
     const isSentAgain = (signal === started.signal && !hasOwnListener) || (signal === 'SIGTERM' && isLate);
     if (started.state === 'waiting' && isSentAgain) void this.#end(started);
     else if (isLate) this.#process.exit(statusOf(signal));
@@ -89,12 +96,14 @@ export class ProcessShutdown {
     const isInterrupted = (): boolean => !isServing && tasks.some(([, calls]) => calls() !== 'none');
     const started: Shutdown = { signal, at, isInterrupted, closed, expectsEcho, state: 'waiting' };
     this.#started = started;
-    // A script whose calls are refused may reach its end, or its `process.exit(0)`, before the close is over.
+    // A script whose calls are refused may reach its end, or its `process.exit(0)`, before the
+    // close is over.
     this.#process.prependListener('exit', () => {
       if (started.state === 'ending' || tasks.some(([, calls]) => calls() === 'lost')) this.#setStatus(started);
     });
     void closed.then(() => this.#clock.schedule(OWN_SHUTDOWN_MS, () => this.#exit(started), { unref: true }));
-    // One more iteration of the event loop delivers a signal that the program has sent as its last act.
+    // One more iteration of the event loop delivers a signal that the program has sent as its last
+    // act.
     if (hasOwnListener)
       this.#process.once('beforeExit', () => this.#clock.afterInput(() => this.#programDone.resolve()));
     else void this.#end(started);
@@ -142,12 +151,15 @@ type Target = Pick<
 >;
 
 /**
- * Must not reject. Gets `programDone` if the program listens for the signal too: that resolves when the program sends the signal again,
- * or when nothing keeps the process alive.
+ * Must not reject. Gets `programDone` if the program listens for the signal too: that resolves when
+ * the program sends the signal again, or when nothing keeps the process alive.
  */
 type CloseTask = (programDone: Promise<void> | undefined) => Promise<void>;
 
-/** The program's calls to workers: it has no client for them, it may make some, or the close has refused or cancelled one. */
+/**
+ * The program's calls to workers: it has no client for them, it may make some, or the close has
+ * refused or cancelled one.
+ */
 type CallState = 'none' | 'possible' | 'lost';
 
 interface Shutdown {
@@ -155,7 +167,10 @@ interface Shutdown {
   /** False if a signal is the normal end of the program, as of a worker or a seed. */
   readonly isInterrupted: () => boolean;
   readonly closed: Promise<unknown>;
-  /** npm repeats a signal to its process group. After a listener of `once`, that would look as if the program had sent it again. */
+  /**
+   * npm repeats a signal to its process group. After a listener of `once`, that would look as if
+   * the program had sent it again.
+   */
   expectsEcho: boolean;
   state: 'waiting' | 'ending';
   /** When that state began. */
@@ -163,8 +178,9 @@ interface Shutdown {
 }
 
 /**
- * The listeners of the package `signal-exit`, which execa and many others use, do nothing while there is another one. Its versions 3 and 4
- * publish their number for each other. Stepping aside for them instead would kill subprocesses that calls still need.
+ * The listeners of the package `signal-exit`, which execa and many others use, do nothing while
+ * there is another one. Its versions 3 and 4 publish their number for each other. Stepping aside
+ * for them instead would kill subprocesses that calls still need.
  */
 function countPassiveListeners(target: Target): number {
   const emitters: ({ readonly count?: unknown } | undefined)[] = [
@@ -190,5 +206,8 @@ const SHARED = Symbol.for('rpcnet.shutdown.1');
 if (!(SHARED in globalThis))
   Reflect.defineProperty(globalThis, SHARED, { value: new ProcessShutdown(process, systemClock) });
 
-/** Shared by all copies of this package in a process, which would otherwise take each other's listeners for the program's. */
+/**
+ * Shared by all copies of this package in a process, which would otherwise take each other's
+ * listeners for the program's.
+ */
 export const systemShutdown: ProcessShutdown = Reflect.get(globalThis, SHARED);

@@ -40,7 +40,8 @@ class SystemTimer implements ScheduledTask {
   }
 
   #onTimeout(): void {
-    // setTimeout can run up to 1 ms early, because it counts whole milliseconds of the event loop's cached time.
+    // setTimeout can run up to 1 ms early, because it counts whole milliseconds of the event loop's
+    // cached time.
     const remainingMs = this.#dueAt - performance.now();
     if (remainingMs > 0) this.#arm(remainingMs);
     else this.#task();

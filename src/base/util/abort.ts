@@ -4,8 +4,10 @@ export type AnySignal = AbortSignal | LazySignal;
 /**
  * Runs `task` once when the signal aborts. Returns a function that calls it off.
  *
- * A program may give one signal, such as that of its shutdown, to every call it ever makes. So however many tasks wait, the signal has one listener (Node.js warns of a
- * leak above ten), and none when none waits. `AbortSignal.any` would leave up to 200 bytes at such a signal for each use (measured on Node 20 and 22).
+ * A program may give one signal, such as that of its shutdown, to every call it ever makes. So
+ * however many tasks wait, the signal has one listener (Node.js warns of a leak above ten), and
+ * none when none waits. `AbortSignal.any` would leave up to 200 bytes at such a signal for each use
+ * (measured on Node 20 and 22).
  */
 export function onAbort(signal: AnySignal, task: () => void): () => void {
   if (signal instanceof LazySignal) return signal.add(task);
@@ -20,11 +22,12 @@ export function onAbort(signal: AnySignal, task: () => void): () => void {
 }
 
 /**
- * The cancellation of one call. Its `AbortSignal` is created only when an application asks for it: on Node.js 20, that signal and one
- * listener cost more than a whole call.
+ * The cancellation of one call. Its `AbortSignal` is created only when an application asks for it:
+ * on Node.js 20, that signal and one listener cost more than a whole call.
  *
- * It listens to its parent only while a task waits for it, or something {@link hold}s it. So each layer of a call leaves the layer above
- * when the call is over, and the caller's signal keeps nothing of an abandoned stream.
+ * It listens to its parent only while a task waits for it, or something {@link hold}s it. So each
+ * layer of a call leaves the layer above when the call is over, and the caller's signal keeps
+ * nothing of an abandoned stream.
  */
 export class LazySignal {
   #isAborted = false;
@@ -37,7 +40,10 @@ export class LazySignal {
   #leaveParent: (() => void) | undefined;
   readonly #hooks: LazySignalHooks | undefined;
 
-  /** The new signal also aborts when `parent` does. JavaScript programs may pass null for none, as `fetch` allows. */
+  /**
+   * The new signal also aborts when `parent` does. JavaScript programs may pass null for none, as
+   * `fetch` allows.
+   */
   constructor(parent?: AnySignal | null, hooks?: LazySignalHooks) {
     this.#parent = parent || undefined;
     this.#hooks = hooks;
@@ -76,7 +82,10 @@ export class LazySignal {
     };
   }
 
-  /** Keeps the `AbortSignal` up to date until {@link release}, for code of the application that may listen to it meanwhile. */
+  /**
+   * Keeps the `AbortSignal` up to date until {@link release}, for code of the application that may
+   * listen to it meanwhile.
+   */
   hold(): void {
     this.#holds++;
     if (this.#parent?.aborted) this.abort();
@@ -126,15 +135,23 @@ export class LazySignal {
 }
 
 export interface LazySignalHooks {
-  /** Called when the `AbortSignal` is first asked for. Its listeners run in the scope that this returns. */
+  /**
+   * Called when the `AbortSignal` is first asked for. Its listeners run in the scope that this
+   * returns.
+   */
   readonly createScope?: () => ListenerScope;
-  /** Whether the application listens to the `AbortSignal`, which is a reason to go on listening to the parent. */
+  /**
+   * Whether the application listens to the `AbortSignal`, which is a reason to go on listening to
+   * the parent.
+   */
   readonly hasListeners?: (signal: AbortSignal) => boolean;
   /** Called before the tasks. Unlike those, it is no reason to listen to the parent. */
   readonly onAborted?: () => void;
 }
 
-/** The library's listeners to an `AbortSignal` count at the {@link LazySignal} that has created it. */
+/**
+ * The library's listeners to an `AbortSignal` count at the {@link LazySignal} that has created it.
+ */
 const OWNER: unique symbol = Symbol('owner');
 type OwnedSignal = AbortSignal & { readonly [OWNER]?: LazySignal };
 
@@ -142,13 +159,19 @@ interface ListenerScope {
   runInAsyncScope(task: () => void): void;
 }
 
-/** Aborts the controller when the signal aborts, with its reason. Returns a function that separates them. */
+/**
+ * Aborts the controller when the signal aborts, with its reason. Returns a function that separates
+ * them.
+ */
 export function followSignal(controller: Pick<AbortController, 'abort'>, signal: AnySignal): () => void {
   if (signal.aborted) controller.abort(signal.reason);
   return onAbort(signal, () => controller.abort(signal.reason));
 }
 
-/** Has no field for its signal: only a full garbage collection frees a key of a `WeakMap` that its own value refers to. */
+/**
+ * Has no field for its signal: only a full garbage collection frees a key of a `WeakMap` that its
+ * own value refers to.
+ */
 class AbortGroup {
   readonly #tasks = new Set<() => void>();
   readonly #run = (): void => {

@@ -1,9 +1,13 @@
 /**
- * The only place where the core meets `src/deprecated`. Methods can be added to a class from outside, but the arguments of its constructor cannot be
- * translated there. So constructors pass them through {@link adapt}, and the entry points fill in {@link ADAPTERS} when they are loaded.
+ * The only place where the core meets `src/deprecated`. Methods can be added to a class from
+ * outside, but the arguments of its constructor cannot be translated there. So constructors pass
+ * them through {@link adapt}, and the entry points fill in {@link ADAPTERS} when they are loaded.
  */
 
-/** Returns the current form of a value that may have a deprecated one. Not for the path of a call. @internal */
+/**
+ * Returns the current form of a value that may have a deprecated one. Not for the path of a call.
+ * @internal
+ */
 export function adapt<T>(what: Adaptable, value: T): T {
   const adapter = ADAPTERS[what];
   return adapter === undefined ? value : (adapter(value as never) as T);

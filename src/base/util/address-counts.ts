@@ -1,4 +1,7 @@
-/** Counts connections by where they come from: an IPv4 address, or the /64 network of an IPv6 address, because one host usually has all of it. */
+/**
+ * Counts connections by where they come from: an IPv4 address, or the /64 network of an IPv6
+ * address, because one host usually has all of it.
+ */
 export class AddressCounts {
   readonly #counts = new Map<string, number>();
 

@@ -1,4 +1,6 @@
-/** A host and a port, as users write them: `127.0.0.1:61000`, `[::1]:61000`, `worker.local:61000`. */
+/**
+ * A host and a port, as users write them: `127.0.0.1:61000`, `[::1]:61000`, `worker.local:61000`.
+ */
 export interface HostPort {
   readonly host: string;
   readonly port: number;
@@ -18,12 +20,18 @@ export function formatAddress(host: string, port: number): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** Whether a server that listens on this host takes connections on every address of its machine. Others cannot connect to it. */
+/**
+ * Whether a server that listens on this host takes connections on every address of its machine.
+ * Others cannot connect to it.
+ */
 export function isWildcard(host: string): boolean {
   return host === '0.0.0.0' || host === '::';
 }
 
-/** Calls `listen` with the address. For `[::]` on a system whose IPv6 is turned off, calls it again with `0.0.0.0`, so that `[::]` means every address everywhere. */
+/**
+ * Calls `listen` with the address. For `[::]` on a system whose IPv6 is turned off, calls it again
+ * with `0.0.0.0`, so that `[::]` means every address everywhere.
+ */
 export async function listenWithIpv4Fallback<T>(address: string, listen: (address: string) => Promise<T>): Promise<T> {
   try {
     return await listen(address);

@@ -1,6 +1,6 @@
 /**
- * The options `T`, where each optional one may also be `undefined`, which is the same as leaving it out. This matters only with the
- * compiler option `exactOptionalPropertyTypes`.
+ * The options `T`, where each optional one may also be `undefined`, which is the same as leaving it
+ * out. This matters only with the compiler option `exactOptionalPropertyTypes`.
  */
 export type AllowUndefined<T> = {
   [K in keyof T]:

@@ -1,24 +1,29 @@
 /**
- * A cursor over received bytes. Every read checks what is left, so no input makes it read beyond the end. Decoded values can take much more
- * memory than their bytes, so code that decodes collections and objects charges a budget: see {@link take}.
+ * A cursor over received bytes. Every read checks what is left, so no input makes it read beyond
+ * the end. Decoded values can take much more memory than their bytes, so code that decodes
+ * collections and objects charges a budget: see {@link take}.
  *
- * @throws {MalformedBytesError} from every `read…` method when the bytes end too soon or cannot be what they claim.
+ * @throws {MalformedBytesError} from every `read…` method when the bytes end too soon or cannot be
+ * what they claim.
  */
 export class ByteReader {
   /** Replaced by {@link reset} only. */
   bytes: Buffer;
   position: number;
-  /** One past the last readable byte. A struct reader narrows it for the length of the struct and restores it after. */
+  /**
+   * One past the last readable byte. A struct reader narrows it for the length of the struct and
+   * restores it after.
+   */
   end: number;
   /**
-   * The same memory for floats and short copies, made once there are many: it halves the time of a read, and making it costs as much as
-   * forty reads without it (measured on Node 20).
+   * The same memory for floats and short copies, made once there are many: it halves the time of a
+   * read, and making it costs as much as forty reads without it (measured on Node 20).
    */
   #view: DataView | undefined;
   #slowReads = 0;
   /**
-   * Part of the input as Latin-1, from {@link latin1Start} to {@link latin1End}: many short strings are cut out of it for the price of one
-   * native call.
+   * Part of the input as Latin-1, from {@link latin1Start} to {@link latin1End}: many short strings
+   * are cut out of it for the price of one native call.
    */
   latin1 = '';
   latin1Start = 0;
@@ -26,20 +31,27 @@ export class ByteReader {
   /** What the values read so far take in memory, in bytes. @internal */
   memoryTaken = 0;
   /**
-   * How much more than its bytes the text read so far takes in memory. No part of the budget: it is at most the size of the message.
+   * How much more than its bytes the text read so far takes in memory. No part of the budget: it is
+   * at most the size of the message.
    * @internal
    */
   wideTextBytes = 0;
-  /** The combinations of optional fields seen in a large message, each with its number. @internal */
+  /**
+   * The combinations of optional fields seen in a large message, each with its number. @internal
+   */
   combinations: Map<string, number> | undefined = undefined;
   /** The number of the combination that the latest presence word ended. @internal */
   lastCombination = 0;
   /**
-   * Whether short byte values may share memory with those of other messages. That is faster, but each of them keeps all of it.
+   * Whether short byte values may share memory with those of other messages. That is faster, but
+   * each of them keeps all of it.
    * @internal
    */
   isSharing = true;
-  /** Keeps the application from transferring memory of which it gets a view of `length` bytes. Returns whether it did. @internal */
+  /**
+   * Keeps the application from transferring memory of which it gets a view of `length` bytes.
+   * Returns whether it did. @internal
+   */
   protect: ((memory: Buffer, length: number) => boolean) | undefined = undefined;
   #isProtected = false;
   #chunkBytes = -1;
@@ -75,8 +87,8 @@ export class ByteReader {
   }
 
   /**
-   * Charges the decode budget of the message. Call it before making the value. The budget is counted, so a message that is accepted once
-   * is accepted always.
+   * Charges the decode budget of the message. Call it before making the value. The budget is
+   * counted, so a message that is accepted once is accepted always.
    *
    * @param bytes roughly what the value takes in V8's heap, without the content of text and bytes
    * @param _unused passed by code of earlier generators
@@ -94,7 +106,8 @@ export class ByteReader {
   }
 
   /**
-   * The size of the memory behind the input. Finding that out is a call into the runtime, so it is done once for all its frames.
+   * The size of the memory behind the input. Finding that out is a call into the runtime, so it is
+   * done once for all its frames.
    * @internal
    */
   get chunkBytes(): number {
@@ -137,7 +150,10 @@ export class ByteReader {
     return floats === undefined ? this.#readFloat(start) : floats.getFloat64(start, true);
   }
 
-  /** A faster way to read the input, once it has been asked for often enough to be worth making. @internal */
+  /**
+   * A faster way to read the input, once it has been asked for often enough to be worth making.
+   * @internal
+   */
   viewIfOften(): DataView | undefined {
     if (this.#view === undefined && ++this.#slowReads === MANY_READS) this.#view = viewOf(this.bytes);
     return this.#view;
@@ -190,8 +206,9 @@ export class ByteReader {
   }
 
   /**
-   * Reads a count of items that are at least `minItemBytes` long: a count the rest of the input cannot hold is malformed. Charges for their
-   * collection: `itemMemory` bytes for each item, and some for the collection itself. Code of earlier generators passes a third argument.
+   * Reads a count of items that are at least `minItemBytes` long: a count the rest of the input
+   * cannot hold is malformed. Charges for their collection: `itemMemory` bytes for each item, and
+   * some for the collection itself. Code of earlier generators passes a third argument.
    */
   readCount(minItemBytes = 1, itemMemory = 8, _unused?: number): number {
     const count = this.readVarint();
@@ -202,8 +219,8 @@ export class ByteReader {
   }
 
   /**
-   * Reads text of the protocol itself. It is limited before it is decoded, because megabytes that are not UTF-8 take hundreds of
-   * milliseconds.
+   * Reads text of the protocol itself. It is limited before it is decoded, because megabytes that
+   * are not UTF-8 take hundreds of milliseconds.
    */
   readString(maxBytes: number = MAX_STRING_BYTES): string {
     const length = this.readVarint();
@@ -235,7 +252,10 @@ export class ByteReader {
     return rest;
   }
 
-  /** A decoded value is a view of `length` bytes of the input, which may hold other messages too. @internal */
+  /**
+   * A decoded value is a view of `length` bytes of the input, which may hold other messages too.
+   * @internal
+   */
   lend(length: number): void {
     this.#isProtected ||= this.protect?.(this.bytes, length) ?? false;
   }
@@ -259,15 +279,23 @@ export class ByteReader {
   }
 }
 
-/** Received bytes are malformed. The layer above turns it into a protocol error or an `RpcError`. */
+/**
+ * Received bytes are malformed. The layer above turns it into a protocol error or an `RpcError`.
+ */
 export class MalformedBytesError extends Error {
   override readonly name = 'MalformedBytesError';
 }
 
-/** The bytes have a literal, a member of a union or an integer that only a newer definition has. @internal */
+/**
+ * The bytes have a literal, a member of a union or an integer that only a newer definition has.
+ * @internal
+ */
 export class UnknownValueError extends MalformedBytesError {}
 
-/** Returns the bytes, or a copy if they would keep much other memory. The copy avoids Node's pool, which is shared too. @internal */
+/**
+ * Returns the bytes, or a copy if they would keep much other memory. The copy avoids Node's pool,
+ * which is shared too. @internal
+ */
 export function unshared(bytes: Buffer): Buffer {
   if (bytes.length * 1.25 >= bytes.buffer.byteLength) return bytes;
   const copy = Buffer.allocUnsafeSlow(bytes.length);
@@ -301,7 +329,10 @@ export const LOW: 0 | 1 = new Uint8Array(new Uint16Array([1]).buffer)[0] === 1 ?
 
 const MAX_VARINT_BYTES = 8;
 
-/** A string that is cut out of a longer one may keep that in memory, so this is also how much memory a short string can hold. */
+/**
+ * A string that is cut out of a longer one may keep that in memory, so this is also how much memory
+ * a short string can hold.
+ */
 const LATIN1_BYTES = 256;
 
 const MAX_STRING_BYTES = 65_536;

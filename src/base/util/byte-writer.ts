@@ -3,15 +3,19 @@ import { MIN_SPARE_BYTES, takeSpare } from './spare-buffer.ts';
 /**
  * A growing byte buffer. Frames, gossip messages and generated codecs are written with it.
  *
- * Integers are little endian. A varint has 7 bits a byte, least significant first, and at most 8 bytes (53 bits).
- * A writer can be reused for many messages: {@link reset} keeps the memory, {@link take} copies the content.
+ * Integers are little endian. A varint has 7 bits a byte, least significant first, and at most 8
+ * bytes (53 bits). A writer can be reused for many messages: {@link reset} keeps the memory,
+ * {@link take} copies the content.
  */
 export class ByteWriter {
   /** The memory of the writer. Its content ends at {@link position}. Replaced when it grows. */
   buffer: Buffer;
   /** Where the next byte goes. Setting it back drops what was written after it. */
   position = 0;
-  /** The same memory for floats: a DataView writes one in a quarter of the time that copying from a scratch array takes (measured on Node 20). */
+  /**
+   * The same memory for floats: a DataView writes one in a quarter of the time that copying from a
+   * scratch array takes (measured on Node 20).
+   */
   #floats: DataView | undefined;
   /** The buffer that {@link #floats} looks into: the buffer may have been replaced since. */
   #floatsOf: Buffer | undefined;
@@ -110,7 +114,10 @@ export class ByteWriter {
     this.position = position;
   }
 
-  /** Writes the byte length as a varint, then UTF-8. A lone surrogate becomes U+FFFD: callers that must refuse it check first. */
+  /**
+   * Writes the byte length as a varint, then UTF-8. A lone surrogate becomes U+FFFD: callers that
+   * must refuse it check first.
+   */
   writeString(value: string): void {
     const { length } = value;
     this.ensure(8 + length * 3);
@@ -134,7 +141,10 @@ export class ByteWriter {
     this.position += value.length;
   }
 
-  /** For short ASCII text a loop beats the native call; on the first other character the caller starts over. */
+  /**
+   * For short ASCII text a loop beats the native call; on the first other character the caller
+   * starts over.
+   */
   #writeShortAscii(value: string, length: number): boolean {
     const { buffer, position } = this;
     for (let i = 0; i < length; i++) {

@@ -1,6 +1,9 @@
 import { TIME_SLICE_MS } from './scheduler.ts';
 
-/** An entry of a {@link DeadlineHeap}. The heap owns both fields while the entry is in it, so that it finds entries without a lookup. */
+/**
+ * An entry of a {@link DeadlineHeap}. The heap owns both fields while the entry is in it, so that
+ * it finds entries without a lookup.
+ */
 export interface HeapEntry {
   /** Milliseconds on the monotonic clock; `Infinity` is never due. */
   deadlineAt: number;
@@ -12,7 +15,8 @@ export interface HeapEntry {
 export const NOT_IN_HEAP = -1;
 
 /**
- * A binary min-heap of deadlines: the earliest in O(1), adding and removing any entry in O(log n), no allocation per operation.
+ * A binary min-heap of deadlines: the earliest in O(1), adding and removing any entry in O(log n),
+ * no allocation per operation.
  *
  * An entry is in at most one heap at a time. Entries with equal deadlines come out in any order.
  */
@@ -109,7 +113,10 @@ export class DeadlineHeap<T extends HeapEntry> {
 
 /** Something that ends at `deadlineAt`. */
 export interface DeadlineEntry extends HeapEntry {
-  /** The deadline has passed. The entry was removed and may be added again with a new one. `now` is at or after `deadlineAt`. */
+  /**
+   * The deadline has passed. The entry was removed and may be added again with a new one. `now` is
+   * at or after `deadlineAt`.
+   */
   onDeadline(now: number): void;
 }
 
@@ -122,8 +129,9 @@ export interface DeadlineClock {
 /**
  * One timer for all deadlines of a process.
  *
- * It is set again only when it fires or when a new entry comes before all others. Removing an entry does not touch it: a timer that finds nothing due is set for
- * the next entry. It never keeps the process alive: open connections do that.
+ * It is set again only when it fires or when a new entry comes before all others. Removing an entry
+ * does not touch it: a timer that finds nothing due is set for the next entry. It never keeps the
+ * process alive: open connections do that.
  */
 export class DeadlineTimer {
   readonly #clock: DeadlineClock;
@@ -179,7 +187,10 @@ export class DeadlineTimer {
     if (errors.length > 1) throw new AggregateError(errors, `${errors.length} deadline handlers failed`);
   }
 
-  /** Runs what is due, or after {@link TIME_SLICE_MS} leaves the rest to the next timer. An entry that throws does not stop the others. */
+  /**
+   * Runs what is due, or after {@link TIME_SLICE_MS} leaves the rest to the next timer. An entry
+   * that throws does not stop the others.
+   */
   #runDue(now: number): unknown[] {
     const errors: unknown[] = [];
     // At most as many as there were: an entry that adds itself again runs at the next timer.

@@ -1,4 +1,7 @@
-/** FNV-1a over the UTF-16 code units, finished with a mixer so that similar ids spread: an unsigned 32-bit number. */
+/**
+ * FNV-1a over the UTF-16 code units, finished with a mixer so that similar ids spread: an unsigned
+ * 32-bit number.
+ */
 export function hashText(text: string): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < text.length; i++) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193);
@@ -7,7 +10,10 @@ export function hashText(text: string): number {
   return (hash ^ (hash >>> 16)) >>> 0;
 }
 
-/** The `crc32` of `node:zlib` (RFC 1952, section 8), for pure code. `before` is the result for the preceding bytes. */
+/**
+ * The `crc32` of `node:zlib` (RFC 1952, section 8), for pure code. `before` is the result for the
+ * preceding bytes.
+ */
 export function crc32(bytes: Uint8Array, before = 0): number {
   let crc = ~before;
   for (let at = 0; at < bytes.length; at++)

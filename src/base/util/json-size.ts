@@ -14,7 +14,10 @@ export interface JsonSize {
   readonly keyBytes: number;
 }
 
-/** Measures JSON text without parsing or validating it. Stops at the end of the outermost value, or at a string too many, as a parser does. */
+/**
+ * Measures JSON text without parsing or validating it. Stops at the end of the outermost value, or
+ * at a string too many, as a parser does.
+ */
 export function measureJson(bytes: Uint8Array): JsonSize {
   const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0 };
   const widths = Array<number>(32).fill(0);

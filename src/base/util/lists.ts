@@ -6,8 +6,9 @@ export interface Linked<T extends Linked<T>> {
 }
 
 /**
- * A doubly linked list: any item can be removed in constant time. For items that come and go all the time: a `Set` that is emptied again and again gets new
- * memory each time, in the part of the heap that only a full garbage collection cleans up.
+ * A doubly linked list: any item can be removed in constant time. For items that come and go all
+ * the time: a `Set` that is emptied again and again gets new memory each time, in the part of the
+ * heap that only a full garbage collection cleans up.
  */
 export class LinkedList<T extends Linked<T>> {
   first: T | undefined;
@@ -103,7 +104,10 @@ export function keepRecent<T>(
   }
 }
 
-/** Binary search in a sorted list. Returns the index of the first item for which `isBefore` is false, or the length if there is none. */
+/**
+ * Binary search in a sorted list. Returns the index of the first item for which `isBefore` is
+ * false, or the length if there is none.
+ */
 export function partitionPoint<T>(list: readonly T[], isBefore: (item: T) => boolean): number {
   let low = 0;
   let high = list.length;

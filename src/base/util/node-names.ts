@@ -1,6 +1,7 @@
 /**
- * The subject name that makes a certificate that of a node: `rpcnet:node:worker-7`. With `*` it fits every node. So does a self-signed certificate, which is its own
- * authority. Any other certificate is not a node's, so its holder can call services but not take part in a cluster.
+ * The subject name that makes a certificate that of a node: `rpcnet:node:worker-7`. With `*` it
+ * fits every node. So does a self-signed certificate, which is its own authority. Any other
+ * certificate is not a node's, so its holder can call services but not take part in a cluster.
  */
 export function nodeName(nodeId: string): string {
   return PREFIX + encodeURIComponent(nodeId).replaceAll('%3A', ':').replaceAll("'", '%27');
@@ -18,7 +19,9 @@ export function namesAnyNode(certificate: Named): boolean {
   return nodeNamesIn(certificate).length > 0;
 }
 
-/** Whether a certificate with these subject names belongs to some of these nodes, and to no other. */
+/**
+ * Whether a certificate with these subject names belongs to some of these nodes, and to no other.
+ */
 export function namesOnly(certificate: Named, nodeIds: readonly string[]): boolean {
   const names = nodeNamesIn(certificate);
   return (
@@ -27,13 +30,19 @@ export function namesOnly(certificate: Named, nodeIds: readonly string[]): boole
   );
 }
 
-/** The node that a certificate with these subject names belongs to; undefined when it is not a node's. */
+/**
+ * The node that a certificate with these subject names belongs to; undefined when it is not a
+ * node's.
+ */
 export function nodeIdIn(certificate: Named): string | undefined {
   const [name] = nodeNamesIn(certificate);
   return name === undefined ? undefined : decodeURIComponent(name.slice(`URI:${PREFIX}`.length));
 }
 
-/** The node that a certificate with these subject names belongs to; undefined unless it fits exactly one. */
+/**
+ * The node that a certificate with these subject names belongs to; undefined unless it fits exactly
+ * one.
+ */
 export function soleNodeIdIn(certificate: Named): string | undefined {
   const nodeId = nodeIdIn(certificate);
   return nodeId !== undefined && namesOnly(certificate, [nodeId]) ? nodeId : undefined;

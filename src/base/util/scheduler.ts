@@ -1,6 +1,9 @@
 import { Queue } from './lists.ts';
 
-/** Cooperative scheduler: runs queued tasks round-robin, {@link TIME_SLICE_MS} per event-loop iteration, after the input that has already arrived. */
+/**
+ * Cooperative scheduler: runs queued tasks round-robin, {@link TIME_SLICE_MS} per event-loop
+ * iteration, after the input that has already arrived.
+ */
 export class Scheduler {
   readonly clock: SchedulerClock;
   readonly #queue = new Queue<Task>();
@@ -17,7 +20,10 @@ export class Scheduler {
     this.#runLater();
   }
 
-  /** Resolves in a later event-loop iteration. The clock cannot see what follows a promise, so only one resolves in each. */
+  /**
+   * Resolves in a later event-loop iteration. The clock cannot see what follows a promise, so only
+   * one resolves in each.
+   */
   yield(): Promise<void> {
     return new Promise((resolve) => {
       const resume = (): void => {
@@ -45,8 +51,9 @@ export class Scheduler {
 }
 
 /**
- * Makes loops yield to the event loop whose steps follow each other as promises settle, such as the items of a stream. They yield after {@link MAX_STEPS}, or
- * sooner if those take longer than a time slice.
+ * Makes loops yield to the event loop whose steps follow each other as promises settle, such as the
+ * items of a stream. They yield after {@link MAX_STEPS}, or sooner if those take longer than a time
+ * slice.
  */
 export class YieldCounter {
   readonly #clock: SchedulerClock;

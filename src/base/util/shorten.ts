@@ -1,6 +1,10 @@
-// The text of an error often quotes a request, which can have megabytes. Logs and traces must neither process nor keep all of that.
+// The text of an error often quotes a request, which can have megabytes. Logs and traces must
+// neither process nor keep all of that.
 
-/** Returns a copy of a text, without the middle if it is long. Of a stack, the start of the message and the frames remain. */
+/**
+ * Returns a copy of a text, without the middle if it is long. Of a stack, the start of the message
+ * and the frames remain.
+ */
 export function shorten(text: string): string {
   const short =
     text.length <= MAX_LENGTH

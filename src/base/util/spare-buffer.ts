@@ -1,14 +1,18 @@
 /**
- * Reused memory for large messages: it is expensive to get from the system, and throwing it away makes the garbage collector run sooner. One store for the
- * process.
+ * Reused memory for large messages: it is expensive to get from the system, and throwing it away
+ * makes the garbage collector run sooner. One store for the process.
  *
- * V8 starts a full collection when its heap is above 8 MB and memory outside of it has grown by 8 MB, or 0.7 times the heap if that is more.
- * Each message needs twice its size in such memory. For the same reason, an entry point loads no code that it does not need.
+ * V8 starts a full collection when its heap is above 8 MB and memory outside of it has grown by 8
+ * MB, or 0.7 times the heap if that is more. Each message needs twice its size in such memory. For
+ * the same reason, an entry point loads no code that it does not need.
  */
 const spares: ArrayBufferLike[] = [];
 let spareBytes = 0;
 
-/** Returns memory of at least `bytes` bytes, not cleared: a piece from {@link leaveSpare} if one fits and is not far too large, otherwise a new one. */
+/**
+ * Returns memory of at least `bytes` bytes, not cleared: a piece from {@link leaveSpare} if one
+ * fits and is not far too large, otherwise a new one.
+ */
 export function takeSpare(bytes: number): Buffer {
   let best = -1;
   for (let i = 0; i < spares.length; i++) {
@@ -24,8 +28,8 @@ export function takeSpare(bytes: number): Buffer {
 }
 
 /**
- * Offers all the memory behind a buffer for reuse; it must not be read or written any more. Keeps the last 8 MiB, in pieces from {@link MIN_SPARE_BYTES} to
- * 2 MiB.
+ * Offers all the memory behind a buffer for reuse; it must not be read or written any more. Keeps
+ * the last 8 MiB, in pieces from {@link MIN_SPARE_BYTES} to 2 MiB.
  */
 export function leaveSpare(buffer: Buffer): void {
   const memory = buffer.buffer;

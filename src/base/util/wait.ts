@@ -23,8 +23,9 @@ export interface WaitLimits {
 }
 
 /**
- * Waits until `promise` resolves, `ms` have passed or `signal` is aborted, and returns which came first. Removes its timer and listener. Without a promise it
- * waits for the time or the signal. Rejects when `promise` does.
+ * Waits until `promise` resolves, `ms` have passed or `signal` is aborted, and returns which came
+ * first. Removes its timer and listener. Without a promise it waits for the time or the signal.
+ * Rejects when `promise` does.
  *
  * @example
  * if ((await waitFor(ready.promise, { clock, ms: timeoutMs, signal })) === 'timeout') throw tooLate();
@@ -56,7 +57,10 @@ export interface BackoffSettings {
   readonly factor: number;
   /** The longest delay, before jitter. */
   readonly maxMs: number;
-  /** Random variation as a fraction: 0.2 is 20 % either way. Clients that failed together then do not retry together. */
+  /**
+   * Random variation as a fraction: 0.2 is 20 % either way. Clients that failed together then do
+   * not retry together.
+   */
   readonly jitter: number;
 }
 

@@ -160,7 +160,9 @@ async function benchMethod(
   if (crossed.length > 0) throw new ProblemFound();
 }
 
-/** Makes a call that was due at this time, and notes how long it took from then on. Never rejects. */
+/**
+ * Makes a call that was due at this time, and notes how long it took from then on. Never rejects.
+ */
 type TimedCall = (dueAt: number) => Promise<void>;
 
 /** For how long, unless it is ended earlier. */

@@ -203,7 +203,10 @@ function printMetadata(metadata: Metadata): void {
     console.error(printable(`${key}: ${typeof value === 'string' ? value : Buffer.from(value).toString('base64')}`));
 }
 
-/** Bytes of a raw method are written as they are, but nothing that could steer a terminal is written to one. On a terminal JSON is indented. */
+/**
+ * Bytes of a raw method are written as they are, but nothing that could steer a terminal is written
+ * to one. On a terminal JSON is indented.
+ */
 function printResponse(value: unknown, { json }: { readonly json?: true }): void {
   if (value instanceof Uint8Array)
     process.stdout.write(process.stdout.isTTY ? printable(Buffer.from(value).toString()) : value);
@@ -230,7 +233,10 @@ async function* readLines({ layout }: ServedLayout, source: Readable = process.s
   }
 }
 
-/** Turns a stream that begins with the byte order mark of UTF-16 into UTF-8, and passes on any other. */
+/**
+ * Turns a stream that begins with the byte order mark of UTF-16 into UTF-8, and passes on any
+ * other.
+ */
 function fromUtf16(): Transform {
   let decoder: InstanceType<typeof TextDecoder> | undefined;
   return new Transform({

@@ -13,7 +13,9 @@ import {
 } from '../../transports/certs/development-certificates.ts';
 import { certificateFileName } from '../../transports/certs/load-identity.ts';
 
-/** `rpcnet certs`: writes a certificate authority for development, and certificates that it signed. */
+/**
+ * `rpcnet certs`: writes a certificate authority for development, and certificates that it signed.
+ */
 export function certsCommand(): Command {
   return new Command('certs')
     .description(
@@ -53,7 +55,10 @@ async function runCerts(options: CertsOptions): Promise<void> {
   );
 }
 
-/** Returns the paths of what it wrote. @throws RpcError `ALREADY_EXISTS` without `force` when a file exists, `FAILED_PRECONDITION` when one cannot be written. */
+/**
+ * Returns the paths of what it wrote. @throws RpcError `ALREADY_EXISTS` without `force` when a file
+ * exists, `FAILED_PRECONDITION` when one cannot be written.
+ */
 export async function writeCertificates(options: CertsOptions): Promise<readonly string[]> {
   const { out, days = 365, force = false } = options;
   if (hasKeyText(out)) throw invalidSecret('--out', 'the path of a folder, not the text of a key or certificate');
@@ -80,7 +85,10 @@ export async function writeCertificates(options: CertsOptions): Promise<readonly
   return files;
 }
 
-/** What to issue, by the first part of the files' names. `test` is the one that the examples and the tutorial use. */
+/**
+ * What to issue, by the first part of the files' names. `test` is the one that the examples and the
+ * tutorial use.
+ */
 function wantedCertificates({
   node = [],
   client = [],
@@ -107,7 +115,10 @@ function fileName(name: string): string {
   return name === ANY_NODE ? 'operator' : certificateFileName(name);
 }
 
-/** The authority that an earlier run wrote. @throws RpcError `FAILED_PRECONDITION` when its key is missing */
+/**
+ * The authority that an earlier run wrote. @throws RpcError `FAILED_PRECONDITION` when its key is
+ * missing
+ */
 async function readAuthority(out: string): Promise<DevelopmentAuthority | undefined> {
   const [cert, key] = ['ca_cert.pem', 'ca_key.pem'].map((name) => join(out, name)) as [string, string];
   if (!(await exists(cert))) return undefined;
@@ -145,7 +156,9 @@ async function exists(path: string): Promise<boolean> {
   }
 }
 
-/** Only the owner may read a key. An existing file is removed first, because it would keep its mode. */
+/**
+ * Only the owner may read a key. An existing file is removed first, because it would keep its mode.
+ */
 async function writeKey(path: string, key: string): Promise<void> {
   await rm(path, { force: true });
   await writeFile(path, key, { mode: 0o600, flag: 'wx' });

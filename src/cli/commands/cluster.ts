@@ -223,7 +223,9 @@ interface StatFigures {
   readonly avoided: readonly { readonly nodeId: string; readonly by: readonly string[] }[];
 }
 
-/** What the active nodes have counted. Nodes that do not answer have no report: `check` names them. */
+/**
+ * What the active nodes have counted. Nodes that do not answer have no report: `check` names them.
+ */
 async function sample(client: Client, options: CallOptions, only: string | undefined): Promise<Sample> {
   const status = await client.unary(viewMethod, '', options);
   const answers = await askEach(only === undefined ? activeIn(status) : [only], async (nodeId) => {

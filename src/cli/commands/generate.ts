@@ -27,8 +27,9 @@ export interface GenerateSurroundings extends CommandOutput {
 /**
  * Runs `rpcnet-gen` with the arguments after the command's name.
  *
- * Exit codes: 0 done; 1 errors in definitions, with `--check` files that are out of date, with `--check-breaking` a breaking change; 2 the command line is
- * wrong, or a file cannot be read or written.
+ * Exit codes: 0 done; 1 errors in definitions, with `--check` files that are out of date, with
+ * `--check-breaking` a breaking change; 2 the command line is wrong, or a file cannot be read or
+ * written.
  */
 export async function runGenerate(args: readonly string[], surroundings: GenerateSurroundings): Promise<number> {
   let exitCode = 0;
@@ -146,7 +147,10 @@ async function optionsFor(
   throw new RpcError('INVALID_ARGUMENT', `no input: name definitions with --input, ${place}`);
 }
 
-/** Prints results for people, errors on the error stream, or for programs: then each is one line of JSON. Methods return the exit code. */
+/**
+ * Prints results for people, errors on the error stream, or for programs: then each is one line of
+ * JSON. Methods return the exit code.
+ */
 class Report {
   readonly #output: CommandOutput;
   readonly #json: boolean;

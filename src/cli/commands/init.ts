@@ -105,7 +105,10 @@ interface Lock {
   readonly packages?: { readonly [path: string]: { readonly resolved?: string } };
 }
 
-/** Packs this package into the project, so that it can be installed there again, also in an image. Returns what to depend on. */
+/**
+ * Packs this package into the project, so that it can be installed there again, also in an image.
+ * Returns what to depend on.
+ */
 async function copyPackage(folder: string, { version, files }: Manifest): Promise<string> {
   // pnpm installs equal files as hard links, which npm would pack as links and then not unpack.
   const copy = await mkdtemp(join(tmpdir(), 'rpcnet-'));
@@ -136,7 +139,8 @@ interface NpmOptions {
 }
 
 /**
- * Runs npm. On Windows only a shell can run npm, so paths go in `cwd` and `env`, where they need no quoting.
+ * Runs npm. On Windows only a shell can run npm, so paths go in `cwd` and `env`, where they need no
+ * quoting.
  *
  * @throws RpcError `UNAVAILABLE` when it fails
  */

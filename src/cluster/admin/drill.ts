@@ -5,10 +5,16 @@ import type { Runtime } from '../../rpc/runtime.ts';
 export type DrillOptions =
   /** The process hangs: it neither answers nor does anything else. */
   | { readonly kind: 'dead'; readonly forMs: number }
-  /** The process hangs for `delayMs` again and again, so that everything takes at least that much longer. */
+  /**
+   * The process hangs for `delayMs` again and again, so that everything takes at least that much
+   * longer.
+   */
   | { readonly kind: 'slow'; readonly delayMs: number; readonly forMs: number };
 
-/** Blocks the event loop of this process. Resolves when the drill is over. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Blocks the event loop of this process. Resolves when the drill is over. @throws RpcError
+ * `INVALID_ARGUMENT`
+ */
 export async function runDrill(
   options: DrillOptions,
   { clock, logger }: Pick<Runtime, 'clock' | 'logger'>,

@@ -58,7 +58,10 @@ export class EventLog {
     else this.#servers.delete(node.nodeId);
   }
 
-  /** A killed sidecar is often found to have failed after its successor has joined, and that must not read as a failure of the server. */
+  /**
+   * A killed sidecar is often found to have failed after its successor has joined, and that must
+   * not read as a failure of the server.
+   */
   #textOf(event: ClusterEvent): string {
     if (!('node' in event) || event.node.state === 'alive') return eventText(event);
     const address = serverAddressOf(event.node);

@@ -2,11 +2,11 @@ import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import { tagBytes } from '../swim/tags.ts';
 
 /**
- * The nodes, with as many of their tags and services as fit into a response to an operator. They may take 64 MB in all, and six times that
- * as JSON.
+ * The nodes, with as many of their tags and services as fit into a response to an operator. They
+ * may take 64 MB in all, and six times that as JSON.
  *
- * Active nodes come first, and of those the ones with the least. The others keep a short `role`, and get a tag with the key `…` for the
- * rest, and a service `…` in place of theirs.
+ * Active nodes come first, and of those the ones with the least. The others keep a short `role`,
+ * and get a tag with the key `…` for the rest, and a service `…` in place of theirs.
  */
 export function fitTags(nodes: readonly NodeInfo[]): readonly NodeInfo[] {
   const sized = nodes.map((node) => ({ node, rank: (isActive(node.state) ? 0 : MAX_BYTES) + sizeOf(node) }));

@@ -1,4 +1,7 @@
-/** Reads what the tags of a node say about the model server behind it. `src/gateways/models` sets these tags. */
+/**
+ * Reads what the tags of a node say about the model server behind it. `src/gateways/models` sets
+ * these tags.
+ */
 
 import { isServing, NOT_RESPONDING_TAG } from '../pool/routing/worker.ts';
 import type { Tags } from '../swim/node-info.ts';
@@ -6,7 +9,9 @@ import { FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG, SERVER_TAG } from './mod
 
 /** A model server as operators see it. */
 export interface ModelServerStatus {
-  /** `host:port`. Absent if the node runs its model itself, or is a sidecar of an earlier version. */
+  /**
+   * `host:port`. Absent if the node runs its model itself, or is a sidecar of an earlier version.
+   */
   readonly address?: string;
   /** The names of its first few models, or its paths if it has no models. */
   readonly models: string;
@@ -39,7 +44,10 @@ export function modelServerOf(node: TaggedNode): ModelServerStatus | undefined {
   };
 }
 
-/** What operators call a node. A sidecar has the address of its server, and its node id too if that is a chosen name. */
+/**
+ * What operators call a node. A sidecar has the address of its server, and its node id too if that
+ * is a chosen name.
+ */
 export function labelOf(node: TaggedNode): string {
   const address = serverAddressOf(node);
   if (address === undefined) return node.nodeId;

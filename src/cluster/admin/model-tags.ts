@@ -1,12 +1,23 @@
-/** The names by which a node announces its model server. `src/gateways/models` sets and routes by them, and operators' tools read them. */
+/**
+ * The names by which a node announces its model server. `src/gateways/models` sets and routes by
+ * them, and operators' tools read them.
+ */
 
 /** The service by which gateways call model servers. */
 export const MODEL_SERVICE = 'ModelServer';
-/** A worker has the tag `model:NAME` for each of its models. That is also the name of the model's row for operators. */
+/**
+ * A worker has the tag `model:NAME` for each of its models. That is also the name of the model's
+ * row for operators.
+ */
 export const MODEL_TAG = 'model:';
-/** A worker has the tag `path:PATH` for each path that it was given by name, except the three of chats, completions and embeddings. */
+/**
+ * A worker has the tag `path:PATH` for each path that it was given by name, except the three of
+ * chats, completions and embeddings.
+ */
 export const PATH_TAG = 'path:';
-/** A worker has the tag `idempotent:PATH` for each of its paths whose requests are safe to repeat. */
+/**
+ * A worker has the tag `idempotent:PATH` for each of its paths whose requests are safe to repeat.
+ */
 export const IDEMPOTENT_TAG = 'idempotent:';
 /** The tag with the `host:port` of a sidecar's server. */
 export const SERVER_TAG = 'modelServer';
@@ -19,7 +30,10 @@ export const FALLBACK_TAG = 'modelServerFallback';
 /** The tag of a worker that is known to continue a last assistant message. */
 export const CONTINUES_TAG = 'continuesText';
 
-/** Whether a row of the services is that of a model or a path. Its calls are in the row of {@link MODEL_SERVICE} too. */
+/**
+ * Whether a row of the services is that of a model or a path. Its calls are in the row of
+ * {@link MODEL_SERVICE} too.
+ */
 export function isModelRow(name: string): boolean {
   return name.startsWith(MODEL_TAG) || name.startsWith(PATH_TAG);
 }

@@ -12,15 +12,20 @@ import { type ClusterEvent, isAboutPresence, netEvents } from './net-events.ts';
 /** How a listener gets events. */
 export interface SubscribeOptions {
   /**
-   * Milliseconds for which changes are collected before the listener gets their net result: one event for several changes of a node, none when it is back where it
-   * was. At most 60,000; 0 delivers each change at once. Higher means fewer calls during churn, and later ones. Default: `tuning.eventCoalesceMs` of the cluster.
+   * Milliseconds for which changes are collected before the listener gets their net result: one
+   * event for several changes of a node, none when it is back where it was. At most 60,000; 0
+   * delivers each change at once. Higher means fewer calls during churn, and later ones. Default:
+   * `tuning.eventCoalesceMs` of the cluster.
    */
   readonly coalesceMs?: number;
 }
 
 /** How an iterator gets events. */
 export interface EventsOptions extends SubscribeOptions {
-  /** Most events that wait to be read, about 500 bytes each. Higher tolerates a slower reader. Default 1000. */
+  /**
+   * Most events that wait to be read, about 500 bytes each. Higher tolerates a slower reader.
+   * Default 1000.
+   */
   readonly capacity?: number;
 }
 
@@ -48,7 +53,10 @@ export class EventHub {
     this.#coalesceMs = coalesceMs;
   }
 
-  /** Calls `listener` with every event from now on. Returns a function that unsubscribes it. @throws RpcError `INVALID_ARGUMENT` */
+  /**
+   * Calls `listener` with every event from now on. Returns a function that unsubscribes it. @throws
+   * RpcError `INVALID_ARGUMENT`
+   */
   subscribe(listener: (event: ClusterEvent) => void, options: SubscribeOptions = {}): () => void {
     if (typeof listener !== 'function') throw invalidArgument('listener', 'a function that takes an event', listener);
     expectNames('', options, { coalesceMs: true });
@@ -71,7 +79,8 @@ export class EventHub {
   }
 
   /**
-   * Returns an iterator over a snapshot and all later events. A reader that falls `capacity` events behind loses them and gets `eventsDropped` with a new snapshot.
+   * Returns an iterator over a snapshot and all later events. A reader that falls `capacity` events
+   * behind loses them and gets `eventsDropped` with a new snapshot.
    * @throws RpcError `INVALID_ARGUMENT`
    */
   events(options: EventsOptions = {}): AsyncIterableIterator<ClusterEvent> {
@@ -94,7 +103,9 @@ export class EventHub {
     return iterator;
   }
 
-  /** `version` is that of the view after the event; omit it for events that do not change the view. */
+  /**
+   * `version` is that of the view after the event; omit it for events that do not change the view.
+   */
   emit(event: MembershipEvent, version: number = this.#version): void {
     this.#version = Math.max(this.#version, version);
     const versioned: ClusterEvent = { ...event, version: this.#version };
@@ -102,7 +113,10 @@ export class EventHub {
     for (const { deliver } of [...this.#listeners]) deliver(versioned);
   }
 
-  /** Ends all current and future iterators, so that handlers reading them do not hold up a closing server. */
+  /**
+   * Ends all current and future iterators, so that handlers reading them do not hold up a closing
+   * server.
+   */
   endIterators(): void {
     this.#hasEndedIterators = true;
     for (const iterator of [...this.#iterators]) iterator.close();
@@ -124,7 +138,10 @@ export function expectCoalesceMs(name: string, value: unknown): asserts value is
     throw invalidArgument(name, `at most ${MAX_COALESCE_MS}, so that no change is held back for long`, value);
 }
 
-/** Calls a listener of the application. An exception is logged, so that the other listeners and the membership go on. */
+/**
+ * Calls a listener of the application. An exception is logged, so that the other listeners and the
+ * membership go on.
+ */
 export function callListener(logger: Logger, event: string, listener: () => unknown): void {
   settleQuietly(listener, (error) => logger.error('a membership listener threw', { event, error: explain(error) }));
 }
@@ -145,7 +162,10 @@ interface IteratorOptions {
   readonly onClose: () => void;
 }
 
-/** The events of one reader: a snapshot first, then what changed since. When too many wait, a new snapshot replaces them. */
+/**
+ * The events of one reader: a snapshot first, then what changed since. When too many wait, a new
+ * snapshot replaces them.
+ */
 class EventIterator implements AsyncIterableIterator<ClusterEvent> {
   readonly #options: IteratorOptions;
   readonly #queue = new Queue<ClusterEvent>();
@@ -165,7 +185,10 @@ class EventIterator implements AsyncIterableIterator<ClusterEvent> {
     this.#knownVersion = this.#first.version;
   }
 
-  /** Skips an event that the last snapshot already includes: the engine's view is ahead of its events. */
+  /**
+   * Skips an event that the last snapshot already includes: the engine's view is ahead of its
+   * events.
+   */
   push(event: ClusterEvent): void {
     const isKnown = event.version <= this.#knownVersion;
     if (isKnown && isAboutPresence(event)) return;
@@ -236,7 +259,10 @@ interface WindowOptions {
   readonly deliver: (event: ClusterEvent) => void;
 }
 
-/** Collects the events of one subscriber for `forMs` after the first, then delivers their net result. */
+/**
+ * Collects the events of one subscriber for `forMs` after the first, then delivers their net
+ * result.
+ */
 class EventWindow {
   readonly #options: WindowOptions;
   #collected: ClusterEvent[] = [];

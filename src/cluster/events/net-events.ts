@@ -3,15 +3,17 @@ import { isActive } from '../swim/node-info.ts';
 import { hasSameTags } from '../swim/tags.ts';
 
 /**
- * An event as subscribers get it. `version` counts the changes of this node's view: it never decreases, differs between nodes, and restarts with the process. No
- * event after a `snapshot` or `eventsDropped` repeats what its `nodes` include.
+ * An event as subscribers get it. `version` counts the changes of this node's view: it never
+ * decreases, differs between nodes, and restarts with the process. No event after a `snapshot` or
+ * `eventsDropped` repeats what its `nodes` include.
  */
 export type ClusterEvent = MembershipEvent & { readonly version: number };
 
 /**
- * The net result of several events: for each node the few events that lead to the same end, in their order. They still follow the rules for single events:
- * `nodeJoined` comes first, and only a return follows `nodeFailed` and `nodeLeft`. Of `localHealth` the last remains; expulsions and events that are not about a
- * node all remain.
+ * The net result of several events: for each node the few events that lead to the same end, in
+ * their order. They still follow the rules for single events: `nodeJoined` comes first, and only a
+ * return follows `nodeFailed` and `nodeLeft`. Of `localHealth` the last remains; expulsions and
+ * events that are not about a node all remain.
  */
 export function netEvents(events: readonly ClusterEvent[]): readonly ClusterEvent[] {
   const byNode = new Map<string, NodeEvent[]>();
@@ -28,7 +30,10 @@ export function netEvents(events: readonly ClusterEvent[]): readonly ClusterEven
   return [...aboutNodes, ...kept].sort((a, b) => a.version - b.version);
 }
 
-/** Events that change the presence of a node. `nodeExpelled` does not, because `nodeLeft` precedes it. */
+/**
+ * Events that change the presence of a node. `nodeExpelled` does not, because `nodeLeft` precedes
+ * it.
+ */
 type NodeEvent = Exclude<Extract<ClusterEvent, { readonly node: unknown }>, { readonly kind: 'nodeExpelled' }>;
 type Presence = 'absent' | 'alive' | 'suspect' | 'failed' | 'left';
 
@@ -43,7 +48,10 @@ function addTo(byNode: Map<string, NodeEvent[]>, event: NodeEvent): void {
   else events.push(event);
 }
 
-/** Keeps the end of the life that the subscriber knew, and drops lives that began and ended in the meantime. */
+/**
+ * Keeps the end of the life that the subscriber knew, and drops lives that began and ended in the
+ * meantime.
+ */
 function netOfNode(events: readonly NodeEvent[]): readonly NodeEvent[] {
   const lives = splitIntoLives(events);
   const [first = []] = lives;
@@ -85,8 +93,9 @@ function netOfLife(events: readonly NodeEvent[]): readonly NodeEvent[] {
 }
 
 /**
- * The node is forgotten in the end: how it went counts only for those who did not know it as gone. One that joined may have been known as one that left
- * before, and then this is the end of that too.
+ * The node is forgotten in the end: how it went counts only for those who did not know it as gone.
+ * One that joined may have been known as one that left before, and then this is the end of that
+ * too.
  */
 function netOfEnd(events: readonly NodeEvent[], was: Presence): readonly NodeEvent[] {
   const end = events.slice(-1);

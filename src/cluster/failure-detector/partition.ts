@@ -2,10 +2,12 @@ import { expectNumber } from '../../base/errors/expect.ts';
 import { parseAddress } from '../../base/util/address.ts';
 
 /**
- * Notices that this node can reach only part of the cluster. A hint, not consensus: no node can tell a partition from a crash of the others.
+ * Notices that this node can reach only part of the cluster. A hint, not consensus: no node can
+ * tell a partition from a crash of the others.
  *
- * The cluster counts as split if at most `threshold` of the expected nodes is reachable, or if many were lost together and are still missed. The first is how
- * a smaller side finds out, the second how the larger side does.
+ * The cluster counts as split if at most `threshold` of the expected nodes is reachable, or if many
+ * were lost together and are still missed. The first is how a smaller side finds out, the second
+ * how the larger side does.
  * ```
  * whole       -> doubtful     split                               (suspected, if many were lost together)
  * doubtful    -> whole        not split any more
@@ -13,7 +15,8 @@ import { parseAddress } from '../../base/util/address.ts';
  * partitioned -> partitioned  this side became the minority       (detected, once more)
  *             -> whole        the others came back, were replaced, or left for good   (healed)
  * ```
- * The minority is the smaller side, and at exactly half the side without the lowest node id. Times are monotonic milliseconds.
+ * The minority is the smaller side, and at exactly half the side without the lowest node id. Times
+ * are monotonic milliseconds.
  */
 export class PartitionDetector {
   readonly #settings: PartitionSettings;
@@ -63,12 +66,18 @@ export class PartitionDetector {
     return lostMs !== undefined && (this.#isPartitioned || nowMs - lostMs < this.#settings.expectForMs);
   }
 
-  /** This process was blocked for `byMs` and could hear no other node, so that time does not count towards the grace time. */
+  /**
+   * This process was blocked for `byMs` and could hear no other node, so that time does not count
+   * towards the grace time.
+   */
   shift(byMs: number): void {
     if (this.#doubtfulSinceMs !== undefined) this.#doubtfulSinceMs += byMs;
   }
 
-  /** Whether this side reaches more than half of the expected nodes, or exactly half with the lowest node id. Ignores the grace time. */
+  /**
+   * Whether this side reaches more than half of the expected nodes, or exactly half with the lowest
+   * node id. Ignores the grace time.
+   */
   hasQuorum(nowMs: number): boolean {
     const { reachable, expected } = this.#nodesAt(nowMs);
     return reachable === expected || !this.#isMinority(reachable, expected);
@@ -140,13 +149,19 @@ function lowest(nodeIds: Iterable<string>): string {
 
 /** When a cluster counts as split. */
 export interface PartitionSettings {
-  /** A partition is detected if at most this share of the expected nodes is reachable, or if many were lost together. 0 turns detection off. Default 0.5. */
+  /**
+   * A partition is detected if at most this share of the expected nodes is reachable, or if many
+   * were lost together. 0 turns detection off. Default 0.5.
+   */
   readonly threshold: number;
-  /** How long that must last, in milliseconds. Longer ignores more crashes of many nodes that are soon repaired. Default 30,000. */
+  /**
+   * How long that must last, in milliseconds. Longer ignores more crashes of many nodes that are
+   * soon repaired. Default 30,000.
+   */
   readonly graceMs: number;
   /**
-   * How long a failed node is expected, in milliseconds. Never more nodes are expected than were there at once in this time. During a partition neither
-   * runs out. Default 600,000.
+   * How long a failed node is expected, in milliseconds. Never more nodes are expected than were
+   * there at once in this time. During a partition neither runs out. Default 600,000.
    */
   readonly expectForMs: number;
   /** Many nodes are lost at once if there are at least this many. Default 3. */
@@ -163,7 +178,10 @@ const DEFAULTS: PartitionSettings = {
   burstShare: 0.2,
 };
 
-/** A change of the verdict. `reachable` and `expected` include this node. `lost` is how many nodes were lost together. */
+/**
+ * A change of the verdict. `reachable` and `expected` include this node. `lost` is how many nodes
+ * were lost together.
+ */
 export type PartitionChange =
   | { readonly kind: 'suspected'; readonly lost: number; readonly reachable: number; readonly expected: number }
   | { readonly kind: 'detected'; readonly reachable: number; readonly expected: number; readonly isMinority: boolean }
@@ -179,12 +197,14 @@ interface LossTimes {
 }
 
 /**
- * The nodes that should be there: this one, those that are, and lost ones that are missed. Not every lost node is missed. Otherwise nodes that crash
- * and come back under new names would add up to a cluster that never existed.
+ * The nodes that should be there: this one, those that are, and lost ones that are missed. Not
+ * every lost node is missed. Otherwise nodes that crash and come back under new names would add up
+ * to a cluster that never existed.
  *
- * - A node is missed if it had been there for two grace times. Two nodes are missed if they were there side by side and were lost within one grace time.
- * - It is no longer missed if another name turns up at its address, or a new name on its host about when it fell silent or later. Each new name replaces
- *   one lost node.
+ * - A node is missed if it had been there for two grace times. Two nodes are missed if they were
+ *   there side by side and were lost within one grace time.
+ * - It is no longer missed if another name turns up at its address, or a new name on its host about
+ *   when it fell silent or later. Each new name replaces one lost node.
  * - Never more nodes are expected than were there at once in the last `expectForMs`.
  */
 class ExpectedNodes {
@@ -210,7 +230,10 @@ class ExpectedNodes {
     return Math.max(this.reachable, Math.min(this.reachable + missed, this.#peak.of(this.reachable)));
   }
 
-  /** How many nodes were lost in a burst and are still missed. 0 if so many were replaced or came back that it no longer is a burst. */
+  /**
+   * How many nodes were lost in a burst and are still missed. 0 if so many were replaced or came
+   * back that it no longer is a burst.
+   */
   get lostTogether(): number {
     const { reachable, expected } = this;
     let count = 0;
@@ -292,7 +315,9 @@ class ExpectedNodes {
     }
   }
 
-  /** A newcomer replaces a node that was lost at its address, or else one that was lost on its host. */
+  /**
+   * A newcomer replaces a node that was lost at its address, or else one that was lost on its host.
+   */
   #replaceOne(arrival: Present): void {
     let replaced: string | undefined;
     for (const [nodeId, lost] of this.#lost) {
@@ -333,7 +358,10 @@ class ExpectedNodes {
     return Math.max(this.#settings.burstNodes, this.#settings.burstShare * expected);
   }
 
-  /** Marks the nodes that were lost together with the one that fell silent at `silentSinceMs`, if they are enough for a burst. */
+  /**
+   * Marks the nodes that were lost together with the one that fell silent at `silentSinceMs`, if
+   * they are enough for a burst.
+   */
   #markBurst(silentSinceMs: number, windowMs: number): void {
     const before: Lost[] = [];
     const after: Lost[] = [];
@@ -341,14 +369,18 @@ class ExpectedNodes {
       const distanceMs = loss.silentSinceMs - silentSinceMs;
       if (!loss.isMissed || Math.abs(distanceMs) > windowMs) continue;
       if (distanceMs <= 0) before.push(loss);
-      // Suspicions last longer the fewer nodes share them, so nodes need not fail in the order in which they fell silent.
+      // Suspicions last longer the fewer nodes share them, so nodes need not fail in the order in
+      // which they fell silent.
       if (distanceMs >= 0) after.push(loss);
     }
     const atLeast = this.#burstSize(this.expected);
     for (const group of [before, after]) if (group.length >= atLeast) for (const loss of group) loss.isInBurst = true;
   }
 
-  /** Forgets losses that will never be missed, then the oldest, so that no more are remembered than could be missed. */
+  /**
+   * Forgets losses that will never be missed, then the oldest, so that no more are remembered than
+   * could be missed.
+   */
   #bound(nowMs: number): void {
     for (const [nodeId, lost] of this.#lost) {
       if (nowMs - lost.lostMs <= this.#settings.graceMs) break;
@@ -385,7 +417,10 @@ interface Lost {
   isInBurst: boolean;
 }
 
-/** The largest size that the cluster had within a window of time. Uses memory only while the cluster shrinks. */
+/**
+ * The largest size that the cluster had within a window of time. Uses memory only while the cluster
+ * shrinks.
+ */
 class PeakSize {
   /** Sizes, and until when the cluster had them. The oldest and largest first. */
   readonly #past: { readonly size: number; readonly untilMs: number }[] = [];

@@ -2,8 +2,9 @@ import { expectInteger, expectNames, expectNumber, invalidArgument } from '../..
 import { hashText } from '../../base/util/hash-text.ts';
 
 /**
- * Watches the heartbeats of a few peers, and measures how suspicious their silence is. It watches the peers of its {@link WatchSet} and those with an open
- * connection. It never decides that a node has failed. Times are monotonic milliseconds.
+ * Watches the heartbeats of a few peers, and measures how suspicious their silence is. It watches
+ * the peers of its {@link WatchSet} and those with an open connection. It never decides that a node
+ * has failed. Times are monotonic milliseconds.
  *
  * This folder holds the detectors, which know nothing of the membership engine that feeds them.
  */
@@ -14,7 +15,10 @@ export class PhiDetector {
   readonly #accruals = new Map<string, PhiAccrual>();
   #watched: readonly string[] | undefined;
 
-  /** `nodeId`: the watching node. @throws RpcError `INVALID_ARGUMENT` for settings that make no sense. */
+  /**
+   * `nodeId`: the watching node. @throws RpcError `INVALID_ARGUMENT` for settings that make no
+   * sense.
+   */
   constructor(nodeId: string, options: PhiOptions = {}, heartbeatIntervalMs = 1000) {
     this.#settings = resolvePhiSettings(options, heartbeatIntervalMs);
     this.#watchSet = new WatchSet(nodeId, this.#settings.watchCount);
@@ -97,34 +101,52 @@ export class PhiDetector {
 /** How the phi detector judges silence, and how many peers it watches. */
 export interface PhiSettings {
   /**
-   * Phi at which a full probe starts at once. At 8 the model gives a chance of one in 10^8 that the peer is still there. Lower is faster and costs needless
-   * probes, but never a false failure. From 0.1 to 100. Default 8.
+   * Phi at which a full probe starts at once. At 8 the model gives a chance of one in 10^8 that the
+   * peer is still there. Lower is faster and costs needless probes, but never a false failure. From
+   * 0.1 to 100. Default 8.
    */
   readonly threshold: number;
   /**
-   * Intervals remembered for each watched peer, 8 bytes each. More intervals give a steadier deviation (known to about `70 / sqrt(windowSize)` percent) and
-   * follow changes of the network more slowly. From 2 to 10,000. Default 100.
+   * Intervals remembered for each watched peer, 8 bytes each. More intervals give a steadier
+   * deviation (known to about `70 / sqrt(windowSize)` percent) and follow changes of the network
+   * more slowly. From 2 to 10,000. Default 100.
    */
   readonly windowSize: number;
   /**
-   * Lower limit for the measured deviation, in milliseconds. Without it, a very steady network would cause needless probes. Each millisecond more delays the
-   * threshold by 5.6. At least 1. Default `heartbeatIntervalMs / 10`, at least 100.
+   * Lower limit for the measured deviation, in milliseconds. Without it, a very steady network
+   * would cause needless probes. Each millisecond more delays the threshold by 5.6. At least 1.
+   * Default `heartbeatIntervalMs / 10`, at least 100.
    */
   readonly minDeviationMs: number;
-  /** Extra silence to accept, for pauses of the peer and one lost heartbeat, in milliseconds. Default `heartbeatIntervalMs`, at least 1000. */
+  /**
+   * Extra silence to accept, for pauses of the peer and one lost heartbeat, in milliseconds.
+   * Default `heartbeatIntervalMs`, at least 1000.
+   */
   readonly acceptablePauseMs: number;
-  /** The expected interval between heartbeats in milliseconds, until it is measured. Default and minimum `heartbeatIntervalMs`. */
+  /**
+   * The expected interval between heartbeats in milliseconds, until it is measured. Default and
+   * minimum `heartbeatIntervalMs`.
+   */
   readonly firstEstimateMs: number;
-  /** Peers that each node watches. Each costs two small datagrams every `heartbeatIntervalMs`. At most 1000. Default 4. */
+  /**
+   * Peers that each node watches. Each costs two small datagrams every `heartbeatIntervalMs`. At
+   * most 1000. Default 4.
+   */
   readonly watchCount: number;
-  /** The most peers to watch in addition because there is an open connection to them, at the same cost. At most 1000. Default 16. */
+  /**
+   * The most peers to watch in addition because there is an open connection to them, at the same
+   * cost. At most 1000. Default 16.
+   */
   readonly maxConnectedWatched: number;
 }
 
 /** The settings that differ from the defaults. */
 export type PhiOptions = Partial<PhiSettings>;
 
-/** Fills in the defaults. @throws RpcError `INVALID_ARGUMENT` naming the first value that makes no sense, alone or with the others. */
+/**
+ * Fills in the defaults. @throws RpcError `INVALID_ARGUMENT` naming the first value that makes no
+ * sense, alone or with the others.
+ */
 export function resolvePhiSettings(options: PhiOptions = {}, heartbeatIntervalMs = 1000): PhiSettings {
   const defaults = defaultsFor(heartbeatIntervalMs);
   expectNames('tuning.phi', options, defaults);
@@ -190,8 +212,10 @@ function checkTogether(settings: PhiSettings, heartbeatIntervalMs: number): void
 const DEVIATIONS_TOLERATED = 5;
 
 /**
- * Phi accrual for one peer (Hayashibara et al., 2004): how surprising its silence is. `phi = -log10(P)`, where P is the probability that a heartbeat still
- * comes after this silence, if intervals follow a normal distribution. So at phi 1, one suspicion in ten is wrong, and at phi 8 one in a hundred million.
+ * Phi accrual for one peer (Hayashibara et al., 2004): how surprising its silence is.
+ * `phi = -log10(P)`, where P is the probability that a heartbeat still comes after this silence, if
+ * intervals follow a normal distribution. So at phi 1, one suspicion in ten is wrong, and at phi 8
+ * one in a hundred million.
  */
 export class PhiAccrual {
   readonly #settings: PhiSettings;
@@ -199,7 +223,10 @@ export class PhiAccrual {
   readonly #deviationsAtThreshold: number;
   /** Start of the present silence. */
   #heardMs: number;
-  /** Start of the present interval. Undefined after this process was blocked, because the interval would measure that and not the peer. */
+  /**
+   * Start of the present interval. Undefined after this process was blocked, because the interval
+   * would measure that and not the peer.
+   */
   #lastHeartbeatMs: number | undefined;
 
   constructor(settings: PhiSettings, nowMs: number) {
@@ -209,7 +236,10 @@ export class PhiAccrual {
     this.#heardMs = nowMs;
   }
 
-  /** A heartbeat was answered. An interval that reached the threshold is not normal, so it is no sample. */
+  /**
+   * A heartbeat was answered. An interval that reached the threshold is not normal, so it is no
+   * sample.
+   */
   heartbeat(nowMs: number): void {
     const last = this.#lastHeartbeatMs;
     if (last !== undefined && nowMs > last && this.#phiAfter(nowMs - last) < this.#settings.threshold)
@@ -256,8 +286,9 @@ export class PhiAccrual {
 }
 
 /**
- * Phi for a silence of this many standard deviations above the mean. A logistic function approximates the tail of the normal distribution, as in Akka. Where
- * a double cannot tell it from 0, the exponent is used, so that phi keeps growing.
+ * Phi for a silence of this many standard deviations above the mean. A logistic function
+ * approximates the tail of the normal distribution, as in Akka. Where a double cannot tell it from
+ * 0, the exponent is used, so that phi keeps growing.
  */
 export function phiOf(deviations: number): number {
   const exponent = deviations * (1.5976 + 0.070566 * deviations * deviations);
@@ -280,8 +311,9 @@ export function deviationsAt(phi: number): number {
 }
 
 /**
- * The last intervals between the heartbeats of one peer, with their mean and deviation. It starts with two estimated samples around the expected interval,
- * so that the first real ones do not count too much.
+ * The last intervals between the heartbeats of one peer, with their mean and deviation. It starts
+ * with two estimated samples around the expected interval, so that the first real ones do not count
+ * too much.
  */
 class HeartbeatWindow {
   readonly #samples: Float64Array;
@@ -331,7 +363,10 @@ class HeartbeatWindow {
     return this.#samples[(this.#first + index) % this.#samples.length] as number;
   }
 
-  /** Adds from scratch each time, so that rounding errors do not accumulate. That is at most a few hundred additions a second for each peer. */
+  /**
+   * Adds from scratch each time, so that rounding errors do not accumulate. That is at most a few
+   * hundred additions a second for each peer.
+   */
   #sumUp(): void {
     this.#sum = 0;
     this.#sumOfSquares = 0;
@@ -346,8 +381,9 @@ class HeartbeatWindow {
 const ESTIMATE_SPREAD = 0.25;
 
 /**
- * Chooses the peers that a node watches: the `count` peers with the highest hash of watcher and peer (rendezvous hashing). No node has to ask for that, a change
- * of the membership moves few choices, and in a large cluster about `count` nodes watch each one.
+ * Chooses the peers that a node watches: the `count` peers with the highest hash of watcher and
+ * peer (rendezvous hashing). No node has to ask for that, a change of the membership moves few
+ * choices, and in a large cluster about `count` nodes watch each one.
  */
 export class WatchSet {
   readonly #watcher: string;
@@ -378,7 +414,10 @@ export class WatchSet {
     return this.#weights.has(peer);
   }
 
-  /** The chosen peers, heaviest first. Takes time in proportion to the number of peers only after a chosen one has gone. */
+  /**
+   * The chosen peers, heaviest first. Takes time in proportion to the number of peers only after a
+   * chosen one has gone.
+   */
   chosen(): readonly string[] {
     if (this.#isStale) this.#choose();
     return this.#best.map(({ peer }) => peer);

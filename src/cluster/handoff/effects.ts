@@ -20,7 +20,10 @@ export interface HandoffView {
   matches(tags: Tags): boolean;
 }
 
-/** `silent`: half of the nodes or more do not respond. `minority`: they were declared failed, and the rest has no quorum. */
+/**
+ * `silent`: half of the nodes or more do not respond. `minority`: they were declared failed, and
+ * the rest has no quorum.
+ */
 export type Reach = 'majority' | 'silent' | 'minority';
 
 /** One silent node is never enough, so that the survivor of two goes on. */
@@ -33,11 +36,17 @@ export type HandoffEffect =
   | { readonly kind: 'sendStanding'; readonly to: Life; readonly standing: Standing }
   /** Exchange views of the cluster with a peer, because gossip has missed its news. */
   | { readonly kind: 'syncView'; readonly peer: Life }
-  /** End the calls for keys that `share` does not hold, run the listeners, and then call `handleReleased`. */
+  /**
+   * End the calls for keys that `share` does not hold, run the listeners, and then call
+   * `handleReleased`.
+   */
   | { readonly kind: 'release'; readonly share: Share; readonly isStale: boolean }
   | { readonly kind: 'warn'; readonly about: HandoffWarning; readonly nodeId?: string };
 
 export type HandoffWarning = 'silentPeer' | 'unreachablePeer' | 'fenced' | 'fenceExpired' | 'replaced';
 
-/** How long keys wait for silent nodes. Silent connections close before it, with their delayed calls, and a default timeout ends after it. */
+/**
+ * How long keys wait for silent nodes. Silent connections close before it, with their delayed
+ * calls, and a default timeout ends after it.
+ */
 export const MAX_WAIT_MS = 25_000;

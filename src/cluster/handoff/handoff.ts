@@ -1,8 +1,10 @@
 /**
- * This folder keeps each key of a service with `@ownerOf` at one worker, by the five rules of `docs/internals/handoff.md`. It is pure:
- * `cluster/ownership` sends its messages, holds its calls and runs its listeners.
+ * This folder keeps each key of a service with `@ownerOf` at one worker, by the five rules of
+ * `docs/internals/handoff.md`. It is pure: `cluster/ownership` sends its messages, holds its calls
+ * and runs its listeners.
  *
- * Rendezvous hashing ranks two workers alike, whatever the others are. So it is enough that each pair of workers agrees.
+ * Rendezvous hashing ranks two workers alike, whatever the others are. So it is enough that each
+ * pair of workers agrees.
  */
 import { type HandoffEffect, type HandoffView, isHalf, MAX_WAIT_MS } from './effects.ts';
 import type { KeyPeer } from './key-peer.ts';
@@ -19,7 +21,8 @@ interface HandoffOptions {
 }
 
 /**
- * The keys of one service at one worker. Call {@link poll} after every input, and at {@link dueAt}. Times are monotonic milliseconds.
+ * The keys of one service at one worker. Call {@link poll} after every input, and at {@link dueAt}.
+ * Times are monotonic milliseconds.
  * ```
  * idle      -> claiming   the worker is ready
  * claiming  -> serving    all peers have released its keys
@@ -29,8 +32,8 @@ interface HandoffOptions {
  * retiring  -> idle       its handlers and listeners have ended
  *           -> claiming   it is ready again
  * ```
- * In any phase, it is *in doubt* while it is fenced, or a peer has yet to say whether it has served its keys. No call and no listener
- * begins then.
+ * In any phase, it is *in doubt* while it is fenced, or a peer has yet to say whether it has served
+ * its keys. No call and no listener begins then.
  */
 export class Handoff {
   readonly #options: HandoffOptions;
@@ -61,7 +64,10 @@ export class Handoff {
     return this.#dueAt;
   }
 
-  /** Rule 1, check: a call runs if its key is here, waits if the key is on its way here, and is refused otherwise. */
+  /**
+   * Rule 1, check: a call runs if its key is here, waits if the key is on its way here, and is
+   * refused otherwise.
+   */
   check(hash: number): 'run' | 'hold' | 'refuse' {
     const { latest } = this.#releases;
     if (this.#served?.owns(hash) && (latest === this.#served || latest.holds(hash))) return 'run';
@@ -71,7 +77,10 @@ export class Handoff {
       : 'hold';
   }
 
-  /** A handler or job begins. The reads of a worker that is cut off must not cost the majority its state. Needs no {@link poll}. */
+  /**
+   * A handler or job begins. The reads of a worker that is cut off must not cost the majority its
+   * state. Needs no {@link poll}.
+   */
   noteServed(hash: number, isSafe: boolean, now: number): void {
     if (!isSafe || this.#fence.kind === 'open') this.#peers.noteServed(this.#view.self, hash, now);
   }
@@ -91,13 +100,19 @@ export class Handoff {
     this.#followReach(workers, now);
   }
 
-  /** Rule 2, ask: others may have declared this worker failed, because it was suspected, or did not run for `pausedMs`. */
+  /**
+   * Rule 2, ask: others may have declared this worker failed, because it was suspected, or did not
+   * run for `pausedMs`.
+   */
   handleAbsence(pausedMs: number): void {
     for (const peer of this.#peers.all) peer.discountPause(pausedMs);
     this.#ask(this.#peers.all);
   }
 
-  /** Takes a peer's standing. Call {@link respondTo} before the next {@link poll}, which would send the same news in a request. */
+  /**
+   * Takes a peer's standing. Call {@link respondTo} before the next {@link poll}, which would send
+   * the same news in a request.
+   */
   handleRequest(standing: Standing, now: number): void {
     const wasAsking = this.#isAsking;
     const tookPart = this.#peers.find(standing)?.takesPart;
@@ -147,7 +162,10 @@ export class Handoff {
     this.#releases.repeat();
   }
 
-  /** A retiring worker cannot wait for answers any longer. Its state counts as stale if it is in doubt, or `mayBeReplaced`. */
+  /**
+   * A retiring worker cannot wait for answers any longer. Its state counts as stale if it is in
+   * doubt, or `mayBeReplaced`.
+   */
   handleDeadline(mayBeReplaced: boolean, now: number): void {
     if (mayBeReplaced || this.#isInDoubt) this.#dropStale(now);
   }
@@ -182,7 +200,10 @@ export class Handoff {
     this.#ask(this.#peers.all);
   }
 
-  /** Asks the holders that a peer has named. So of two workers that start at the same time, at least one learns of the other. */
+  /**
+   * Asks the holders that a peer has named. So of two workers that start at the same time, at least
+   * one learns of the other.
+   */
   #meetHolders(holders: readonly Life[], now: number): void {
     for (const life of holders) {
       const known = this.#peers.find(life);
@@ -193,7 +214,10 @@ export class Handoff {
     }
   }
 
-  /** Rule 4, confess. Each confession counts once, because the delay of a later message would make it look more recent. */
+  /**
+   * Rule 4, confess. Each confession counts once, because the delay of a later message would make
+   * it look more recent.
+   */
   #isConfession({ stoodInAt, sentAt, toEpoch }: Standing, peer: KeyPeer, now: number): boolean {
     if (stoodInAt === undefined || stoodInAt === peer.standing?.stoodInAt || toEpoch !== this.#view.self.epoch)
       return false;
@@ -292,7 +316,8 @@ export class Handoff {
     const releases = this.#releases;
     const { isStale } = releases;
     this.#served = undefined;
-    // Listeners must not save what may be stale, and those of a newcomer wait until it has its keys.
+    // Listeners must not save what may be stale, and those of a newcomer wait until it has its
+    // keys.
     if (!isStale && (this.#isInDoubt || (this.phase === 'claiming' && releases.isEmpty))) return;
     const peers = this.#peers.all;
     const share = new Share(this.#view.self, {
@@ -323,7 +348,10 @@ export class Handoff {
     }
   }
 
-  /** Gossip misses a node now and then. Callers rely on the view of a worker that refuses them, so it must not stay behind. */
+  /**
+   * Gossip misses a node now and then. Callers rely on the view of a worker that refuses them, so
+   * it must not stay behind.
+   */
   #repairView(now: number): void {
     for (const peer of this.#peers.all) {
       if (peer.needsViewSync(2 * this.#options.gossipMs, now)) this.#effects.push({ kind: 'syncView', peer });

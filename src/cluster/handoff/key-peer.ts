@@ -5,10 +5,16 @@ import { Outbox } from './outbox.ts';
 import type { Rival } from './share.ts';
 import { type Life, type Standing, wantsKeys } from './standing.ts';
 
-/** What gossip says of a node. One that is `ready` or `unready` has the service and matches its filter; an `other` one does not. */
+/**
+ * What gossip says of a node. One that is `ready` or `unready` has the service and matches its
+ * filter; an `other` one does not.
+ */
 export type Sight = 'ready' | 'unready' | 'other' | 'failed' | 'left' | 'unknown';
 
-/** A `confession` says whether the peer has served keys of this worker. A `release` also says that it has given them up. */
+/**
+ * A `confession` says whether the peer has served keys of this worker. A `release` also says that
+ * it has given them up.
+ */
 export interface Question {
   readonly id: number;
   readonly kind: 'confession' | 'release';
@@ -47,7 +53,9 @@ export class KeyPeer implements Rival {
   #silence: { readonly since: number; readonly isLogged: boolean } | undefined;
   /** When to stop waiting for gossip to confirm the peer's standing. */
   #syncAt: number | undefined;
-  /** The peer has failed, and did not respond while most other nodes did. It is asked nothing more. */
+  /**
+   * The peer has failed, and did not respond while most other nodes did. It is asked nothing more.
+   */
   #isDead = false;
   /** From the peer's standing, or presumed until the next one. */
   #claims = false;
@@ -166,7 +174,8 @@ export class KeyPeer implements Rival {
     const [before, state] = [this.#sight, this.#state];
     if (sight === before) return false;
     this.#sight = sight;
-    // A peer that has just been answered relies on that, and gossip may only be late with its refutation. So it is asked once more.
+    // A peer that has just been answered relies on that, and gossip may only be late with its
+    // refutation. So it is asked once more.
     if (sight === 'failed' && state === 'open' && now - this.#heardAt < LATE_GOSSIP_MS) this.outbox.refresh();
     else if (sight === 'failed') this.#giveUp('failed');
     else if (sight === 'ready' || state === 'failed' || (state === 'unreachable' && before === 'ready'))

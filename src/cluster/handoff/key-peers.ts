@@ -4,7 +4,10 @@ import { KeyPeer, type Question } from './key-peer.ts';
 import { outranks, type Rival } from './share.ts';
 import type { Life } from './standing.ts';
 
-/** The peers of a worker: who they are, which of them owe it an answer, and whose keys it has served. */
+/**
+ * The peers of a worker: who they are, which of them owe it an answer, and whose keys it has
+ * served.
+ */
 export class KeyPeers {
   readonly #byId = new Map<string, KeyPeer>();
   /** A copy for the path of a call. */
@@ -27,7 +30,10 @@ export class KeyPeers {
     return peer?.epoch === epoch ? peer : undefined;
   }
 
-  /** Returns the peer, which may be new. Undefined for this worker itself, and for a life that is over. */
+  /**
+   * Returns the peer, which may be new. Undefined for this worker itself, and for a life that is
+   * over.
+   */
   meet(life: Life, view: HandoffView, now: number): KeyPeer | undefined {
     const known = this.#byId.get(life.nodeId);
     if (known !== undefined && known.epoch >= life.epoch) return this.find(life);
@@ -43,7 +49,10 @@ export class KeyPeers {
     this.#byId.delete(peer.nodeId);
   }
 
-  /** Applies a view. Returns the peers that have begun to take part, and those of them that are back from a failure. */
+  /**
+   * Applies a view. Returns the peers that have begun to take part, and those of them that are back
+   * from a failure.
+   */
   follow(
     view: HandoffView,
     now: number,
@@ -71,12 +80,18 @@ export class KeyPeers {
     for (const peer of this.#replaced) if (outranks(peer, self, hash)) peer.recordTakeover(now);
   }
 
-  /** This worker has released all keys, so workers that it meets from now on have had none of them at the same time. */
+  /**
+   * This worker has released all keys, so workers that it meets from now on have had none of them
+   * at the same time.
+   */
   noteIdle(): void {
     this.#servedAt = undefined;
   }
 
-  /** Warns of awaited peers that are silent, and in the end gives them up. Returns when to call it again. */
+  /**
+   * Warns of awaited peers that are silent, and in the end gives them up. Returns when to call it
+   * again.
+   */
   limitWaits(wantsKeys: boolean, now: number, effects: HandoffEffect[]): number {
     let dueAt = Number.POSITIVE_INFINITY;
     for (const peer of this.#byId.values()) {

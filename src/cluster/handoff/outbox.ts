@@ -1,6 +1,9 @@
 import { type Standing, wantsKeys } from './standing.ts';
 
-/** Decides when a peer is sent a standing: one at a time, when it has news, and again after a failure. */
+/**
+ * Decides when a peer is sent a standing: one at a time, when it has news, and again after a
+ * failure.
+ */
 export class Outbox {
   #last: Standing | undefined;
   #inFlight: Standing | undefined;
@@ -14,8 +17,8 @@ export class Outbox {
   }
 
   /**
-   * Returns when to send `next`. A peer that `isAwaited` sends its news by itself, and is reminded only to learn that it is still there.
-   * `isItsKey` tells the keys that it waits for.
+   * Returns when to send `next`. A peer that `isAwaited` sends its news by itself, and is reminded
+   * only to learn that it is still there. `isItsKey` tells the keys that it waits for.
    */
   dueAt(next: Standing, isAwaited: boolean, isItsKey: (hash: number) => boolean): number {
     const last = this.#last;

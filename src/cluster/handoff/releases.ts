@@ -1,8 +1,14 @@
 import type { Share } from './share.ts';
 
-/** What the listeners have been told. They get one share at a time, and skip those that are replaced meanwhile. */
+/**
+ * What the listeners have been told. They get one share at a time, and skip those that are replaced
+ * meanwhile.
+ */
 export class Releases {
-  /** The last share whose listeners have ended. The worker has no state outside of this one and {@link latest}. */
+  /**
+   * The last share whose listeners have ended. The worker has no state outside of this one and
+   * {@link latest}.
+   */
   finished: Share;
   /** The last share whose listeners have begun. */
   latest: Share;
@@ -33,7 +39,10 @@ export class Releases {
     if (this.#due === 'atChange') this.#due = 'repeat';
   }
 
-  /** Returns whether the listeners are to get {@link latest} now. That stays the same object for a mere repeat. */
+  /**
+   * Returns whether the listeners are to get {@link latest} now. That stays the same object for a
+   * mere repeat.
+   */
   begin(share: Share): boolean {
     const isSame = !this.isStale && share.equals(this.latest);
     if (this.#isRunning || (isSame && this.#due === 'atChange')) return false;

@@ -8,7 +8,10 @@ export interface Rival extends Life {
   readonly tags: Tags;
 }
 
-/** Whether `one` gets a key before `other` does. Agrees with `chooseByHash`, whatever the other workers are. */
+/**
+ * Whether `one` gets a key before `other` does. Agrees with `chooseByHash`, whatever the other
+ * workers are.
+ */
 export function outranks(one: Rival, other: Rival, hash: number): boolean {
   return one.idHash === other.idHash ? one.nodeId < other.nodeId : mix(hash ^ one.idHash) > mix(hash ^ other.idHash);
 }

@@ -11,28 +11,44 @@ export interface Life {
   readonly address: string;
 }
 
-/** All that one worker has to tell another about the keys of a service. A later standing replaces an earlier one. */
+/**
+ * All that one worker has to tell another about the keys of a service. A later standing replaces an
+ * earlier one.
+ */
 export interface Standing extends Life {
   /** Rises with each standing of the sender. */
   readonly sequence: number;
-  /** The tags with which the sender last claimed keys. They tell whether both workers share their keys. */
+  /**
+   * The tags with which the sender last claimed keys. They tell whether both workers share their
+   * keys.
+   */
   readonly tags: Tags;
   readonly phase: Phase;
   /** Whether the sender wants its keys, or has yet to release them. */
   readonly claims: boolean;
-  /** The hashes of keys that it has lost, and keeps until their handlers and listeners have ended. */
+  /**
+   * The hashes of keys that it has lost, and keeps until their handlers and listeners have ended.
+   */
   readonly busy: readonly number[];
   /** The number of its open question, or 0. */
   readonly question: number;
   /** The epoch of the receiver, and the last question of that life that the sender has heard. */
   readonly toEpoch: number;
   readonly answers: number;
-  /** Whether it has released the keys for which the receiver outranks it, apart from the `busy` ones. */
+  /**
+   * Whether it has released the keys for which the receiver outranks it, apart from the `busy`
+   * ones.
+   */
   readonly hasReleased: boolean;
-  /** When it last served a key that the receiver may have held, and the present, on its own clock. */
+  /**
+   * When it last served a key that the receiver may have held, and the present, on its own clock.
+   */
   readonly stoodInAt: number | undefined;
   readonly sentAt: number;
-  /** A checksum of the workers that may hold keys. `holders` lists them for a receiver that asks with another checksum. */
+  /**
+   * A checksum of the workers that may hold keys. `holders` lists them for a receiver that asks
+   * with another checksum.
+   */
   readonly digest: number;
   readonly holders: readonly Life[];
 }

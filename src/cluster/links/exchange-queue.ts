@@ -7,7 +7,10 @@ import { isActive, type NodeInfo } from '../swim/node-info.ts';
 interface ExchangeQueueOptions {
   readonly clock: Clock;
   readonly random: Random;
-  /** Exchanges views with a node. Returns the milliseconds after which a busy node may be asked again, else undefined. Never rejects. */
+  /**
+   * Exchanges views with a node. Returns the milliseconds after which a busy node may be asked
+   * again, else undefined. Never rejects.
+   */
   readonly exchange: (to: NodeDestination) => Promise<number | undefined>;
   /** Exchanges at a time. Default 4, so that a few silent nodes do not block the rest. */
   readonly maxRunning?: number;
@@ -16,10 +19,12 @@ interface ExchangeQueueOptions {
 /**
  * Exchanges views with a few nodes at a time, in the order of the requests.
  *
- * A node is waiting for its turn, running, or pausing because it was busy. A request for a running one runs it once more afterwards, because its message was created
- * before; a request for a waiting or pausing one changes nothing.
+ * A node is waiting for its turn, running, or pausing because it was busy. A request for a running
+ * one runs it once more afterwards, because its message was created before; a request for a waiting
+ * or pausing one changes nothing.
  *
- * A bad member can make up addresses and names without end. So a node waits only with its latest address, and above a limit the oldest requests are dropped.
+ * A bad member can make up addresses and names without end. So a node waits only with its latest
+ * address, and above a limit the oldest requests are dropped.
  */
 export class ExchangeQueue {
   readonly #options: ExchangeQueueOptions;
@@ -34,7 +39,9 @@ export class ExchangeQueue {
     this.#maxRunning = options.maxRunning ?? MAX_RUNNING;
   }
 
-  /** Requests an exchange with a node. An address that it `hasProved` waits beside its latest one. */
+  /**
+   * Requests an exchange with a node. An address that it `hasProved` waits beside its latest one.
+   */
   add(to: NodeDestination, hasProved = false): void {
     const place = `${hasProved} ${to.nodeId}`;
     if (!this.#joinUnderWay(to) && this.#waiting.get(place)?.to.address !== to.address)
@@ -42,9 +49,10 @@ export class ExchangeQueue {
   }
 
   /**
-   * Requests exchanges with all other active nodes of a small cluster, or with `ln n + 6` random ones of a larger one. When every node that learns something
-   * new does the same, a node is missed in one case of 400 (each with probability `e ^ -(ln n + 6)`), and learns of it in its own next exchange.
-   * Exchanging with all would cost a thousand nodes a million connections.
+   * Requests exchanges with all other active nodes of a small cluster, or with `ln n + 6` random
+   * ones of a larger one. When every node that learns something new does the same, a node is missed
+   * in one case of 400 (each with probability `e ^ -(ln n + 6)`), and learns of it in its own next
+   * exchange. Exchanging with all would cost a thousand nodes a million connections.
    */
   addActive(nodes: readonly NodeInfo[]): void {
     const others = nodes.filter(({ isLocal, state }) => !isLocal && isActive(state));
@@ -125,11 +133,15 @@ interface Turn {
 }
 
 const MAX_RUNNING = 4;
-/** If all are silent, they take three minutes. Regular exchanges make up for those that are dropped. */
+/**
+ * If all are silent, they take three minutes. Regular exchanges make up for those that are dropped.
+ */
 const MAX_WAITING = 256;
 /** Makes it unlikely that a node is missed. */
 const SPARE_EXCHANGES = 6;
-/** A view of 10,000 members with the longest tags needs fewer. Above it, the other side never ends. */
+/**
+ * A view of 10,000 members with the longest tags needs fewer. Above it, the other side never ends.
+ */
 const MAX_REPEATS = 100;
 /** After that, the next regular exchange must do. */
 const MAX_REFUSALS = 5;

@@ -22,14 +22,16 @@ interface GossipFallbackOptions {
 }
 
 /**
- * Carries gossip over the link between two nodes while UDP does not pass between them, in either direction.
+ * Carries gossip over the link between two nodes while UDP does not pass between them, in either
+ * direction.
  *
  * ```
  * unknown, open -> blocked   the peer answers calls, but none of a series of echoes; or the peer says so
  * blocked       -> open      it answers an echo, of which it gets one every few seconds; or the peer says so
  * ```
- * A path is tested when a connection is there anyway: after a join, and after an unanswered probe. Only a blocked path leads to tests of
- * further members, so a cluster with working UDP opens no connection for this.
+ * A path is tested when a connection is there anyway: after a join, and after an unanswered probe.
+ * Only a blocked path leads to tests of further members, so a cluster with working UDP opens no
+ * connection for this.
  */
 export class GossipFallback {
   readonly #options: GossipFallbackOptions;
@@ -49,7 +51,10 @@ export class GossipFallback {
     return this.#blocked.size > 0;
   }
 
-  /** Called for each packet sent over UDP. Sends it over the link too if its path is blocked; the receiver drops a second copy. */
+  /**
+   * Called for each packet sent over UDP. Sends it over the link too if its path is blocked; the
+   * receiver drops a second copy.
+   */
   send(packet: Uint8Array, gossipAddress: string): void {
     for (const path of this.#blocked) {
       if (path.node.gossipAddress !== gossipAddress || path.packets >= MAX_PACKETS_IN_FLIGHT) continue;
@@ -72,7 +77,10 @@ export class GossipFallback {
     if (path !== undefined && !path.isTesting && !path.isUnsupported) void this.#runTest(path);
   }
 
-  /** Forgets the path of a member that is gone or has restarted. If most paths are blocked, tests that of a new or returning member too. */
+  /**
+   * Forgets the path of a member that is gone or has restarted. If most paths are blocked, tests
+   * that of a new or returning member too.
+   */
   noteMember({ nodeId, epoch, state }: Pick<NodeInfo, 'nodeId' | 'epoch' | 'state'>): void {
     const isMostlyBlocked = 2 * this.#blocked.size > this.#paths.size;
     const known = this.#paths.get(nodeId);
@@ -147,7 +155,8 @@ export class GossipFallback {
   }
 
   async #testOpen(path: Path): Promise<void> {
-    // A peer of a release without this fallback rejects this call. It would ignore echoes, and so look blocked.
+    // A peer of a release without this fallback rejects this call. It would ignore echoes, and so
+    // look blocked.
     await this.#tell(path, 'unknown');
     if (await this.#isEchoed(path, ECHOES)) return;
     await this.#tell(path, 'blocked');
@@ -166,7 +175,10 @@ export class GossipFallback {
       this.test(nodeId);
   }
 
-  /** Tests whether UDP works again. A failed test makes a call, which keeps the link open, so that gossip need not wait for a handshake. */
+  /**
+   * Tests whether UDP works again. A failed test makes a call, which keeps the link open, so that
+   * gossip need not wait for a handshake.
+   */
   async #testBlocked(path: Path): Promise<void> {
     if (!(await this.#isEchoed(path, 1))) return;
     this.#setState(path, 'open');
@@ -193,7 +205,8 @@ export class GossipFallback {
     try {
       await calls.call(this.#calleeOf(path), udpMethod, state);
     } catch (error) {
-      // The link itself may be a QUIC connection that has lost its UDP. A new one falls back to TLS.
+      // The link itself may be a QUIC connection that has lost its UDP. A new one falls back to
+      // TLS.
       if (RpcError.from(error).code !== 'DEADLINE_EXCEEDED' || !this.#isCurrent(path) || !calls.retire(path.node))
         throw error;
       await calls.call(this.#calleeOf(path), udpMethod, state);
@@ -258,15 +271,22 @@ interface Path {
   nextTest?: ScheduledTask;
 }
 
-/** How many echoes a test sends before it calls a path blocked. With 30 % loss each way, a working path fails one in 50,000 tests. */
+/**
+ * How many echoes a test sends before it calls a path blocked. With 30 % loss each way, a working
+ * path fails one in 50,000 tests.
+ */
 const ECHOES = 16;
 const ECHO_SPACING_MS = 10;
 /**
- * How many other members are tested when a path turns out blocked. If over a third of all paths are blocked, each one found leads to more
- * than one other on average, so the tests spread through the cluster.
+ * How many other members are tested when a path turns out blocked. If over a third of all paths are
+ * blocked, each one found leads to more than one other on average, so the tests spread through the
+ * cluster.
  */
 const FURTHER_TESTS = 3;
-/** How often a blocked path is tested again. Shorter than the idle timeout of a link, so that the tests keep the link open. */
+/**
+ * How often a blocked path is tested again. Shorter than the idle timeout of a link, so that the
+ * tests keep the link open.
+ */
 const RETEST_MS = 5_000;
 const CATCH_UP_MS = 1_500;
 /** Long enough for a connection that tries QUIC first. */

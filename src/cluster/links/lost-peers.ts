@@ -13,11 +13,13 @@ interface LostPeersOptions {
 }
 
 /**
- * Remembers the last few nodes with which this one exchanged views, and calls those that vanish from its view a few more times.
+ * Remembers the last few nodes with which this one exchanged views, and calls those that vanish
+ * from its view a few more times.
  *
- * The engine retries only failed nodes, at the address on record. A bad member can say that all others left or moved, or crowd them out of the view, and
- * without a live seed the nodes would never meet again. It cannot put false entries into this list, because an exchange takes a certificate. A real goodbye costs the
- * whole cluster a few dozen calls at any size.
+ * The engine retries only failed nodes, at the address on record. A bad member can say that all
+ * others left or moved, or crowd them out of the view, and without a live seed the nodes would
+ * never meet again. It cannot put false entries into this list, because an exchange takes a
+ * certificate. A real goodbye costs the whole cluster a few dozen calls at any size.
  */
 export class LostPeers {
   readonly #options: LostPeersOptions;
@@ -37,12 +39,18 @@ export class LostPeers {
     this.#timer = this.#options.clock.schedule(CHECK_EVERY_MS, check, { unref: true });
   }
 
-  /** A node has answered at this address and with this epoch, or the first seed of this node says that it would. */
+  /**
+   * A node has answered at this address and with this epoch, or the first seed of this node says
+   * that it would.
+   */
   note({ nodeId, address, epoch }: NodeDestination & { readonly epoch: number }): void {
     keepRecent(this.#peers, { key: nodeId, value: { address, epoch, calls: 0, dueMs: 0 }, limit: MAX_PEERS });
   }
 
-  /** The epoch with which a node answered last. Unlike that in the view, no other member can have made it up. */
+  /**
+   * The epoch with which a node answered last. Unlike that in the view, no other member can have
+   * made it up.
+   */
   epochOf(nodeId: string): number | undefined {
     return this.#peers.get(nodeId)?.epoch;
   }
@@ -73,7 +81,10 @@ interface Peer {
   dueMs: number;
 }
 
-/** Whether the engine calls the node at this address. It may answer probes while its address for calls is forged. */
+/**
+ * Whether the engine calls the node at this address. It may answer probes while its address for
+ * calls is forged.
+ */
 function isInSight(node: NodeInfo | undefined, address: string): boolean {
   return node?.address === address && node.state !== 'left';
 }

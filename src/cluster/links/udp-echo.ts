@@ -1,6 +1,10 @@
-// The datagrams by which two nodes test their UDP path. They are sealed like gossip, and never reach the membership engine.
+// The datagrams by which two nodes test their UDP path. They are sealed like gossip, and never
+// reach the membership engine.
 
-/** A request is answered at the gossip address on record for its sender, so a reply proves both advertised addresses. */
+/**
+ * A request is answered at the gossip address on record for its sender, so a reply proves both
+ * advertised addresses.
+ */
 export interface Echo {
   readonly isReply: boolean;
   /** The sender. */

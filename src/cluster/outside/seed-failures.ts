@@ -12,7 +12,10 @@ export class SeedFailures {
     this.#bySeed = new Map(seeds.map((seed) => [seed, new Map()]));
   }
 
-  /** A refusal is final when it comes twice in a row, because a starting node listens a moment before it serves its view. */
+  /**
+   * A refusal is final when it comes twice in a row, because a starting node listens a moment
+   * before it serves its view.
+   */
   note(seed: Seed, label: string, cause: RpcError): void {
     const error = explain(cause);
     const failures = this.#bySeed.get(seed) ?? new Map();

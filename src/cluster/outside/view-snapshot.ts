@@ -3,7 +3,10 @@ import { hasSameServices, withServices } from '../swim/services.ts';
 import { hasSameTags } from '../swim/tags.ts';
 import type { ViewedNode, ViewPart, ViewStatus } from './view-protocol.ts';
 
-/** A node's view at one moment. It encodes the update from an earlier snapshot once, for all callers that have that one. Pure. */
+/**
+ * A node's view at one moment. It encodes the update from an earlier snapshot once, for all callers
+ * that have that one. Pure.
+ */
 export class ViewSnapshot {
   readonly atMs: number;
   readonly #status: ViewStatus;
@@ -11,7 +14,9 @@ export class ViewSnapshot {
   readonly #nodes = new Map<string, NodeInfo>();
   readonly #updates = new WeakMap<object, readonly Uint8Array[]>();
 
-  /** Shares the unchanged nodes with `previous`, because each idle caller keeps a snapshot alive. */
+  /**
+   * Shares the unchanged nodes with `previous`, because each idle caller keeps a snapshot alive.
+   */
   constructor(view: NodeView, previous?: ViewSnapshot) {
     this.atMs = view.atMs;
     this.#status = view.status;
@@ -22,7 +27,10 @@ export class ViewSnapshot {
     }
   }
 
-  /** Returns the messages that bring a caller from `sent`, or from nothing, to this snapshot. There is at least one. */
+  /**
+   * Returns the messages that bring a caller from `sent`, or from nothing, to this snapshot. There
+   * is at least one.
+   */
   updateFrom(sent: ViewSnapshot | undefined): readonly Uint8Array[] {
     const messages = this.#updates.get(sent ?? NOTHING) ?? split(this.#changesFrom(sent));
     this.#updates.set(sent ?? NOTHING, messages);
@@ -45,7 +53,10 @@ export class ViewSnapshot {
     };
   }
 
-  /** Omits the nodes that left a while ago. A caller that comes from another node may still have calls at those that left just now. */
+  /**
+   * Omits the nodes that left a while ago. A caller that comes from another node may still have
+   * calls at those that left just now.
+   */
   #firstNodes(): readonly NodeInfo[] {
     const all = [...this.#nodes.values()];
     const listed = all.filter(({ nodeId, state }) => state !== 'left' || this.#recentlyLeft.has(nodeId));

@@ -14,7 +14,10 @@ export interface ReceivedView {
   readonly loads: ReadonlyMap<string, ViewPart['loads'][number]>;
 }
 
-/** One call of `rpcnet.pool.view` on a connection of its own. It joins the messages of each update, and notices a silent node. */
+/**
+ * One call of `rpcnet.pool.view` on a connection of its own. It joins the messages of each update,
+ * and notices a silent node.
+ */
 export class ViewStream {
   readonly #client: Client;
   readonly #nodes = new Map<string, ViewedNode>();
@@ -31,7 +34,10 @@ export class ViewStream {
     return this.#client.address;
   }
 
-  /** Yields the view after each update, until the node or {@link close} ends the stream. @throws RpcError */
+  /**
+   * Yields the view after each update, until the node or {@link close} ends the stream. @throws
+   * RpcError
+   */
   async *views(): AsyncGenerator<ReceivedView, void> {
     let status: ViewStatus | undefined;
     let hasChanged = true;
@@ -54,7 +60,10 @@ export class ViewStream {
     this.#nextReport.resolve(demand);
   }
 
-  /** Called once a second. Fails the stream after `limit` seconds without a message. Seconds in which this process was blocked count as one. */
+  /**
+   * Called once a second. Fails the stream after `limit` seconds without a message. Seconds in
+   * which this process was blocked count as one.
+   */
   expectMessage(limit: number): void {
     if (this.#unanswered++ >= limit)
       this.#client.abort(new RpcError('UNAVAILABLE', `it has not responded for ${limit} s`));

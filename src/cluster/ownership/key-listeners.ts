@@ -3,7 +3,10 @@ import { hashText } from '../../base/util/hash-text.ts';
 import type { Rival, Share } from '../handoff/share.ts';
 import type { KeySubscription } from '../pool/pool-host.ts';
 
-/** The listeners of `onOwnersChange` for one service of this node. They may come before the service does. */
+/**
+ * The listeners of `onOwnersChange` for one service of this node. They may come before the service
+ * does.
+ */
 export class KeyListeners {
   /** Each with the last share that it has got. */
   readonly #told = new Map<KeySubscription, Share | undefined>();
@@ -13,7 +16,10 @@ export class KeyListeners {
     return this.#told.size;
   }
 
-  /** The listener whose filters say which workers share the keys. It stays when it unsubscribes, so that no key moves then. */
+  /**
+   * The listener whose filters say which workers share the keys. It stays when it unsubscribes, so
+   * that no key moves then.
+   */
   get scope(): KeySubscription | undefined {
     return this.#scope;
   }
@@ -39,7 +45,10 @@ export class KeyListeners {
       );
   }
 
-  /** Runs the listeners that have not got this share. `onOwn` gets each key that they find to be this worker's. Never rejects. */
+  /**
+   * Runs the listeners that have not got this share. `onOwn` gets each key that they find to be
+   * this worker's. Never rejects.
+   */
   async tell(share: Share, isStale: boolean, onOwn: (hash: number) => void): Promise<void> {
     const ownerOf = (key: string): Rival | undefined => {
       const hash = hashText(key);

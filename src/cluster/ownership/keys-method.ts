@@ -10,7 +10,10 @@ export interface KeysRequest {
 /** Enough for 10,000 holders, and a busy key for each call of a full server. */
 const LIMITS: JsonLimits = { maxBytes: 4_194_304, maxKeys: 40_000, maxWidth: 256 };
 
-/** Exchanges the standings of two workers. There is none in the response if the two share no keys of the service. */
+/**
+ * Exchanges the standings of two workers. There is none in the response if the two share no keys of
+ * the service.
+ */
 export const keysMethod: MethodDescriptor<KeysRequest, Standing | undefined> = {
   name: 'rpcnet.cluster.keys',
   kind: 'unary',

@@ -1,4 +1,7 @@
-/** This folder is the shell around the handoff engine in `cluster/handoff/`. A node without a method with `@ownerOf` has no engine and no timer. */
+/**
+ * This folder is the shell around the handoff engine in `cluster/handoff/`. A node without a method
+ * with `@ownerOf` has no engine and no timer.
+ */
 
 import type { ScheduledTask } from '../../base/interfaces/environment.ts';
 import { hashText } from '../../base/util/hash-text.ts';
@@ -27,7 +30,10 @@ interface NodeKeysParts extends Pick<NodeParts, 'swim' | 'link' | 'hub'> {
   isMember(): boolean;
 }
 
-/** The keys of all services of a node: shows each engine the cluster, and passes it its calls, messages and listeners. */
+/**
+ * The keys of all services of a node: shows each engine the cluster, and passes it its calls,
+ * messages and listeners.
+ */
 export class NodeKeys implements LocalKeys {
   readonly #parts: NodeKeysParts;
   readonly #services = new Map<string, ServiceKeys>();
@@ -66,7 +72,10 @@ export class NodeKeys implements LocalKeys {
     this.noteChange();
   }
 
-  /** Starts an engine for each new keyed service of the server. @throws RpcError `INVALID_ARGUMENT` if its listeners have different filters */
+  /**
+   * Starts an engine for each new keyed service of the server. @throws RpcError `INVALID_ARGUMENT`
+   * if its listeners have different filters
+   */
   followServer(): void {
     for (const service of this.#parts.server.keyedServices)
       if (!this.has(service) && !this.#isStopped) this.#start(service);
@@ -81,14 +90,20 @@ export class NodeKeys implements LocalKeys {
     return this.#services.get(service)?.respond(standing);
   }
 
-  /** The view of the cluster may have changed. The engines get it a little later, and so never in the middle of a handler or listener. */
+  /**
+   * The view of the cluster may have changed. The engines get it a little later, and so never in
+   * the middle of a handler or listener.
+   */
   noteChange(): void {
     if (this.#isOutdated || this.#services.size === 0) return;
     this.#isOutdated = true;
     this.#parts.server.runtime.clock.afterInput(() => this.#catchUp());
   }
 
-  /** Announces that the keyed services are not ready, and hands their keys over. Undefined without such services. Idempotent. */
+  /**
+   * Announces that the keyed services are not ready, and hands their keys over. Undefined without
+   * such services. Idempotent.
+   */
   release(graceMs: number): Promise<unknown> | undefined {
     if (this.#services.size === 0 || this.#isStopped || this.#released !== undefined) return this.#released;
     this.#released = Promise.all([...this.#services.values()].map((keys) => keys.release(graceMs)));

@@ -2,7 +2,10 @@ import { isHalf, type Reach } from '../handoff/effects.ts';
 import { baseSuspicionMs, type SwimSettings } from '../swim/settings.ts';
 import type { Swim } from '../swim/swim.ts';
 
-/** Tells whether other nodes may be about to declare this one failed, or may have done so. Its times are shorter than any suspicion. */
+/**
+ * Tells whether other nodes may be about to declare this one failed, or may have done so. Its times
+ * are shorter than any suspicion.
+ */
 export class Presence {
   /** How often {@link update} must be called. */
   readonly intervalMs: number;
@@ -30,7 +33,9 @@ export class Presence {
     this.#refutations = swim.refutations;
   }
 
-  /** Whether this node was paused or suspected since the last update. Cheap enough for every call. */
+  /**
+   * Whether this node was paused or suspected since the last update. Cheap enough for every call.
+   */
   wasAbsent(now: number): boolean {
     return now - this.#updatedAt > this.#pauseMs || this.#swim.refutations !== this.#refutations;
   }
@@ -59,7 +64,8 @@ export class Presence {
   #findReach(now: number): Reach {
     const swim = this.#swim;
     const missed = this.#countLost(swim.partition.missedIds(now).map((nodeId) => swim.node(nodeId) ?? { nodeId }));
-    // The watched nodes are a sample that shows a cut within seconds. Suspicions take longer, but cover all nodes.
+    // The watched nodes are a sample that shows a cut within seconds. Suspicions take longer, but
+    // cover all nodes.
     const silent = [...this.#watchedSince].flatMap(([nodeId, since]) => {
       const node = swim.node(nodeId);
       return node && now - Math.max(since, node.lastContactMs ?? since) > this.#silenceMs ? [node] : [];

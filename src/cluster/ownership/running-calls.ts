@@ -12,7 +12,10 @@ interface RunningCallsParts {
   warn(about: 'slowHandler' | 'cutHandler', method: string): void;
 }
 
-/** The keyed calls of a service whose handlers run. A unary one keeps its key from moving; a stream ends when its key moves. */
+/**
+ * The keyed calls of a service whose handlers run. A unary one keeps its key from moving; a stream
+ * ends when its key moves.
+ */
 export class RunningCalls {
   readonly #parts: RunningCallsParts;
   readonly #unary = new LinkedList<KeyedCall>();
@@ -46,7 +49,10 @@ export class RunningCalls {
     return response;
   }
 
-  /** Ends the calls whose keys the share does not hold, and limits the time of those that keep a lost key. */
+  /**
+   * Ends the calls whose keys the share does not hold, and limits the time of those that keep a
+   * lost key.
+   */
   follow(share: Share): void {
     for (const keyed of this.#streams) if (!share.holds(keyed.hash)) keyed.call.failNow(KEY_MOVED);
     for (const keyed of this.#unary.toArray()) {

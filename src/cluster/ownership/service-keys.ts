@@ -27,7 +27,10 @@ interface ServiceKeysParts {
   isReadOnly(): boolean;
 }
 
-/** The shell of one service's {@link Handoff}: carries out its effects, and runs, holds or refuses calls as it says. */
+/**
+ * The shell of one service's {@link Handoff}: carries out its effects, and runs, holds or refuses
+ * calls as it says.
+ */
 export class ServiceKeys {
   readonly engine: Handoff;
   readonly #parts: ServiceKeysParts;
@@ -64,7 +67,8 @@ export class ServiceKeys {
   pass(keyed: KeyedCall): unknown {
     const now = this.#parts.catchUp();
     const verdict = this.engine.check(keyed.hash);
-    // A call that a cut has delayed may have its cancellation right behind it, because its retry has long run elsewhere.
+    // A call that a cut has delayed may have its cancellation right behind it, because its retry
+    // has long run elsewhere.
     const mayBeLate = now - this.#staleAt < MAX_WAIT_MS;
     if (verdict !== 'hold' && !mayBeLate) return this.#begin(keyed, verdict === 'run', now);
     const outcome = new Deferred<unknown>();
@@ -86,7 +90,10 @@ export class ServiceKeys {
     return response;
   }
 
-  /** Waits until the worker, which must not be ready, has released its keys. After `graceMs`, its listeners get a last chance to save. */
+  /**
+   * Waits until the worker, which must not be ready, has released its keys. After `graceMs`, its
+   * listeners get a last chance to save.
+   */
   async release(graceMs: number): Promise<void> {
     const { clock } = this.#parts;
     const idle = new Deferred<void>();
@@ -172,7 +179,8 @@ export class ServiceKeys {
     const { clock, listeners } = this.#parts;
     if (isStale) {
       this.#staleAt = clock.now();
-      // Held calls may have waited in a socket while their retries ran elsewhere. A caller that still wants one sends it again.
+      // Held calls may have waited in a socket while their retries ran elsewhere. A caller that
+      // still wants one sends it again.
       for (const [keyed, { goOn }] of this.#held) if (this.#held.delete(keyed)) goOn(false);
     }
     this.#running.follow(share);

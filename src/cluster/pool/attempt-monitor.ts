@@ -29,12 +29,15 @@ interface MonitoredAttempt extends Pick<CallHandle, 'call' | 'cancelled'> {
 }
 
 /**
- * Outlier detection for one attempt: records its latency and outcome for the worker, and asks for a hedge when it is overdue.
+ * Outlier detection for one attempt: records its latency and outcome for the worker, and asks for a
+ * hedge when it is overdue.
  *
- * A quiet stream may be healthy. So silence alone sends no stream to a second worker, unless the caller has chosen `hedging` or
- * `itemTimeoutMs`, and the time to the first item of a resumed stream says nothing about its worker.
+ * A quiet stream may be healthy. So silence alone sends no stream to a second worker, unless the
+ * caller has chosen `hedging` or `itemTimeoutMs`, and the time to the first item of a resumed
+ * stream says nothing about its worker.
  *
- * A relayed request takes as long as its prompt and its answer need. So its delay counts against a server only until the answer is complete.
+ * A relayed request takes as long as its prompt and its answer need. So its delay counts against a
+ * server only until the answer is complete.
  */
 export class AttemptMonitor implements DeadlineEntry {
   /** When to check the attempt next. */
@@ -47,13 +50,22 @@ export class AttemptMonitor implements DeadlineEntry {
   readonly #isResumed: boolean;
   /** Since when the reader of a stream has waited for an item after the first. */
   #waitingSince: number | undefined;
-  /** How long the reader had waited before. The time that the reader takes itself says nothing about the worker. */
+  /**
+   * How long the reader had waited before. The time that the reader takes itself says nothing about
+   * the worker.
+   */
   #waitedMs = 0;
   /** How many requests had been sent when the last item came. */
   #answeredCount = 0;
-  /** The age of the attempt when its delay last counted as a failure of the worker; 0 if it never has. */
+  /**
+   * The age of the attempt when its delay last counted as a failure of the worker; 0 if it never
+   * has.
+   */
   #overdueAtMs = 0;
-  /** Whether the attempt is overdue, but has used up one of its worker's excuses: see {@link CallTimes.tryExcuse}. */
+  /**
+   * Whether the attempt is overdue, but has used up one of its worker's excuses: see
+   * {@link CallTimes.tryExcuse}.
+   */
   #isExcused = false;
   /** Another worker began later and responded first. */
   #isOvertaken = false;
@@ -102,7 +114,10 @@ export class AttemptMonitor implements DeadlineEntry {
     this.#waitingSince = undefined;
   }
 
-  /** A hedge that began later has won. The time so far counts as a latency, or hedging would hide all slow calls from the estimate. */
+  /**
+   * A hedge that began later has won. The time so far counts as a latency, or hedging would hide
+   * all slow calls from the estimate.
+   */
   overtaken(now: number): void {
     if (this.#isResumed) return;
     this.#isOvertaken = true;
@@ -114,7 +129,10 @@ export class AttemptMonitor implements DeadlineEntry {
     if (this.heapIndex !== NOT_IN_HEAP) this.#route.context.runtime.deadlines.remove(this);
   }
 
-  /** The attempt has ended with a response. An attempt reports one of `succeeded`, `abandoned` and `failed`, and then frees its slot. */
+  /**
+   * The attempt has ended with a response. An attempt reports one of `succeeded`, `abandoned` and
+   * `failed`, and then frees its slot.
+   */
   succeeded(now: number): void {
     if (this.#waitingSince !== undefined) this.#times.noteStream(this.#totalWaitMs(now));
     this.#recordRate(false);
@@ -174,7 +192,8 @@ export class AttemptMonitor implements DeadlineEntry {
 
   #recordRate(hasFailed: boolean): void {
     const { cancelled, owner, worker } = this.#attempt;
-    // Calls that choose their worker do not count: a request that fails anywhere would always count against the same one.
+    // Calls that choose their worker do not count: a request that fails anywhere would always count
+    // against the same one.
     if (cancelled !== undefined || owner.options.affinity !== undefined || this.#route.address !== undefined) return;
     if (this.#route.context.registry.isCurrent(worker)) this.#route.stats.errorRates.note(this.#nodeId, hasFailed);
   }
@@ -185,7 +204,10 @@ export class AttemptMonitor implements DeadlineEntry {
     this.#route.stats.failed(this.#nodeId, { startedAt, lateAfterMs, peers: this.#route.peers }, now);
   }
 
-  /** Counts a success for the worker, unless the attempt was so late that it has already counted as a failure. */
+  /**
+   * Counts a success for the worker, unless the attempt was so late that it has already counted as
+   * a failure.
+   */
   #recordHealthy(now: number): void {
     const { stats } = this.#route;
     if (stats.hasFailingKeys) stats.noteWorking(this.#nodeId, this.#affinityKey, now);
@@ -193,7 +215,10 @@ export class AttemptMonitor implements DeadlineEntry {
     else stats.succeeded(this.#nodeId, this.#attempt.startedAt, now);
   }
 
-  /** Checks an attempt that takes long. Asks for a second one if the worker is gone or in trouble, or with hedging if the call is late. */
+  /**
+   * Checks an attempt that takes long. Asks for a second one if the worker is gone or in trouble,
+   * or with hedging if the call is late.
+   */
   onDeadline(now: number): void {
     const attempt = this.#attempt;
     const { stats, context } = this.#route;
@@ -225,8 +250,9 @@ export class AttemptMonitor implements DeadlineEntry {
   }
 
   /**
-   * Whether the delay of the attempt counts as a failure of its worker now. Some calls just take long, so an overdue call counts once, and
-   * only if the worker has no excuse left. A call that hangs always counts, and again whenever its age has doubled.
+   * Whether the delay of the attempt counts as a failure of its worker now. Some calls just take
+   * long, so an overdue call counts once, and only if the worker has no excuse left. A call that
+   * hangs always counts, and again whenever its age has doubled.
    */
   #isTroubling(now: number): boolean {
     const ms = this.#workerMs(now);
@@ -263,7 +289,10 @@ export class AttemptMonitor implements DeadlineEntry {
     return Math.max(0, now - sender.waitsForServerSince);
   }
 
-  /** An untrusted client may have chosen the timeout or the affinity key, and must not get healthy workers avoided with them. */
+  /**
+   * An untrusted client may have chosen the timeout or the affinity key, and must not get healthy
+   * workers avoided with them.
+   */
   #isCallersFault({ code }: RpcError, now: number): boolean {
     const { lateMs } = this.#times;
     const isEarly = this.#workerMs(now) < (lateMs === Number.POSITIVE_INFINITY ? 1 : lateMs);
@@ -272,7 +301,10 @@ export class AttemptMonitor implements DeadlineEntry {
     return key !== undefined && this.#route.stats.blameKey(this.#nodeId, key, now);
   }
 
-  /** Whether a stream reached its deadline before its worker had the usual time. Earlier workers have used up some of a resumed stream's. */
+  /**
+   * Whether a stream reached its deadline before its worker had the usual time. Earlier workers
+   * have used up some of a resumed stream's.
+   */
   #isCutShort(now: number): boolean {
     if (now < this.#attempt.owner.deadlineAt - 1) return false;
     return this.#isResumed || (this.#waitingSince !== undefined && this.#totalWaitMs(now) < this.#times.streamMs);
@@ -297,7 +329,10 @@ function hasItemTimeout({ itemTimeoutMs = 0 }: CallOptions): boolean {
   return itemTimeoutMs > 0 && itemTimeoutMs < Number.POSITIVE_INFINITY;
 }
 
-/** Whether the error shows that the worker has the method. A worker looks the method up before it refuses a call for being full. */
+/**
+ * Whether the error shows that the worker has the method. A worker looks the method up before it
+ * refuses a call for being full.
+ */
 function provesMethod({ kind, error: { code, notTaken, retryAfterMs } }: Failure): boolean {
   if (notTaken) return kind === 'callError' || (kind === 'full' && retryAfterMs !== undefined);
   return kind !== 'lost' && kind !== 'shutdown' && code !== 'CANCELLED' && code !== 'DEADLINE_EXCEEDED';

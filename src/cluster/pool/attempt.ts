@@ -36,7 +36,10 @@ export interface AttemptedCall {
     | undefined;
 }
 
-/** One call at one worker. It holds a slot there until it ends. {@link AttemptMonitor} judges the worker by it. */
+/**
+ * One call at one worker. It holds a slot there until it ends. {@link AttemptMonitor} judges the
+ * worker by it.
+ */
 export class Attempt implements CallHandle {
   readonly owner: AttemptedCall;
   readonly worker: Worker;
@@ -48,7 +51,10 @@ export class Attempt implements CallHandle {
   onEnded: CallHandle['onEnded'] = undefined;
   /** Set when another attempt has won. */
   cancelled: RpcError | undefined = undefined;
-  /** Whether the caller has received this attempt's response metadata. No second attempt may run beside it then. */
+  /**
+   * Whether the caller has received this attempt's response metadata. No second attempt may run
+   * beside it then.
+   */
   isCommitted = false;
   readonly #load: CallToken;
   readonly #meter: MethodMeter | undefined;
@@ -163,7 +169,10 @@ export class Attempt implements CallHandle {
     this.call?.cancel(error, { keepsItems: true });
   }
 
-  /** Frees the slot at the worker. Idempotent. A stream may be read, and its worker judged, much later or never. */
+  /**
+   * Frees the slot at the worker. Idempotent. A stream may be read, and its worker judged, much
+   * later or never.
+   */
   release(error: RpcError | undefined): void {
     this.#release(error, this.#now());
   }
@@ -184,7 +193,10 @@ export class Attempt implements CallHandle {
     this.#load.release();
   }
 
-  /** Turns any error that kept the connection from opening, such as an odd address or a broken handshake, into `UNAVAILABLE`. */
+  /**
+   * Turns any error that kept the connection from opening, such as an odd address or a broken
+   * handshake, into `UNAVAILABLE`.
+   */
   translate(error: RpcError): RpcError {
     const { code, notTaken, message } = error;
     if (!notTaken || this.call !== undefined || code === 'CANCELLED' || CONNECTION_ERRORS.has(code)) return error;

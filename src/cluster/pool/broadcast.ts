@@ -1,4 +1,7 @@
-/** A call at every worker that has its service. Each worker gets an ordinary call that names it, and so waits for a slot there. */
+/**
+ * A call at every worker that has its service. Each worker gets an ordinary call that names it, and
+ * so waits for a slot there.
+ */
 import { passedOn } from '../../base/errors/failed-call.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { LazySignal } from '../../base/util/abort.ts';
@@ -13,12 +16,18 @@ import type { AnyMethod } from '../../rpc/wire/method.ts';
 import { expectNoAddress } from './call-options.ts';
 import type { Worker } from './routing/worker.ts';
 
-/** What one worker answered to a call that went to all: its response, one item of its stream, or its error. */
+/**
+ * What one worker answered to a call that went to all: its response, one item of its stream, or its
+ * error.
+ */
 export type WorkerOutcome<T = Uint8Array> =
   | { readonly worker: Worker; readonly ok: true; readonly value: T }
   | { readonly worker: Worker; readonly ok: false; readonly error: RpcError };
 
-/** The methods of a client, each of which calls every worker. A response becomes a list of outcomes, and a stream a stream of outcomes. */
+/**
+ * The methods of a client, each of which calls every worker. A response becomes a list of outcomes,
+ * and a stream a stream of outcomes.
+ */
 export type Broadcast<TClient> = {
   readonly [Name in keyof TClient as Exclude<Name, symbol | OwnMethod<TClient>>]: TClient[Name] extends (
     ...args: infer Args
@@ -39,7 +48,10 @@ type OwnMethod<TClient> = TClient extends AsyncDisposable ? 'close' : never;
 export interface BroadcastPool {
   /** Makes the call to one worker. It waits for a slot, but not for a worker that is gone. */
   readonly channel: Channel;
-  /** Runs `task` with the workers that have the method's service, and with the options that have the remaining time. */
+  /**
+   * Runs `task` with the workers that have the method's service, and with the options that have the
+   * remaining time.
+   */
   withWorkers<T>(
     method: AnyMethod,
     options: CallOptions,
@@ -47,7 +59,10 @@ export interface BroadcastPool {
   ): Promise<Awaited<T>>;
 }
 
-/** Returns a client on a channel that turns each call into one for each worker. @throws RpcError `INVALID_ARGUMENT` for anything but a client. */
+/**
+ * Returns a client on a channel that turns each call into one for each worker. @throws RpcError
+ * `INVALID_ARGUMENT` for anything but a client.
+ */
 export function createBroadcast<TClient>(source: ClientSource<TClient>, pool: BroadcastPool): Broadcast<TClient> {
   const channel = {
     unary: (method: AnyMethod, request: unknown, options: CallOptions = {}) =>
@@ -109,7 +124,10 @@ function expectBroadcastable({ method, request, options }: BroadcastCall): void 
   expectNoAddress('broadcast', options);
 }
 
-/** The streams of several workers as one, in the order of arrival. It reads at most one item ahead in each. */
+/**
+ * The streams of several workers as one, in the order of arrival. It reads at most one item ahead
+ * in each.
+ */
 class MergedStreams {
   readonly #method: AnyMethod;
   readonly #signal: AbortSignal;

@@ -30,15 +30,19 @@ export interface Sender<T> {
   discard?(response: T): void;
 }
 
-/** What a call makes of its outcome. It runs inside the retry loop, because a second promise would cost as much as choosing a worker. */
+/**
+ * What a call makes of its outcome. It runs inside the retry loop, because a second promise would
+ * cost as much as choosing a worker.
+ */
 export interface Ending<T, TResult> {
   succeeded(success: Success<T>): TResult;
   failed(error: RpcError): TResult;
 }
 
 /**
- * The retry loop of one call. {@link WorkerSearch} finds a worker, or {@link WorkerWait} waits for one. An {@link Attempt} runs there, in a
- * {@link HedgeRace} if the call is idempotent. After a failure, the {@link RetryPolicy} says whether and when the call goes on.
+ * The retry loop of one call. {@link WorkerSearch} finds a worker, or {@link WorkerWait} waits for
+ * one. An {@link Attempt} runs there, in a {@link HedgeRace} if the call is idempotent. After a
+ * failure, the {@link RetryPolicy} says whether and when the call goes on.
  */
 export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   readonly route: Route;
@@ -59,7 +63,10 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   readonly #sender: Sender<T>;
   readonly #isIdempotent: boolean;
   readonly #streamsRequests: boolean;
-  /** A stream of requests that can be read only once. It goes to another worker only until one has accepted it. */
+  /**
+   * A stream of requests that can be read only once. It goes to another worker only until one has
+   * accepted it.
+   */
   readonly #requests: ReplayableRequests | undefined;
   readonly #search: WorkerSearch;
   /** Most calls never wait, so this is created at the first use. */
@@ -101,8 +108,9 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   /**
-   * Sends the call to one worker after the other, until one responds. Waits while no worker can take it.
-   * `ending` gets the success or the error: the last failure, `UNAVAILABLE` if there was no worker in time, `CANCELLED` if the caller gave up.
+   * Sends the call to one worker after the other, until one responds. Waits while no worker can
+   * take it. `ending` gets the success or the error: the last failure, `UNAVAILABLE` if there was
+   * no worker in time, `CANCELLED` if the caller gave up.
    */
   async run<TResult>(ending: Ending<T, TResult>): Promise<TResult> {
     let outcome: Success<T> | Failure;
@@ -169,7 +177,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
 
   hedgeOf({ worker }: Attempt, budget: RetryBudget): Attempt | undefined {
     const now = this.#now();
-    // An upload is too costly to send twice for being late, and a call with an address has only one worker.
+    // An upload is too costly to send twice for being late, and a call with an address has only one
+    // worker.
     if (this.#streamsRequests || this.route.address !== undefined || !this.#mayHedge(now) || budget.left(now) === 0)
       return undefined;
     const other = this.#search.findNow(now, worker);
@@ -186,7 +195,10 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     return this.#wait.forReplacement(worker, (other, now) => this.#attemptAt(other, 'hedge', now), signal);
   }
 
-  /** Has later attempts send this upload. Returns false if it can be read only once, since a full worker may refuse it. */
+  /**
+   * Has later attempts send this upload. Returns false if it can be read only once, since a full
+   * worker may refuse it.
+   */
   #switchTo(source: unknown): boolean {
     const requests = toRequests(source as Iterable<unknown>);
     if (isReplayable(requests)) this.#request = requests;
@@ -237,7 +249,10 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     if (!cancelled) this.policy.failed(failure, now);
   }
 
-  /** Waits until it is time for the next attempt. @throws RpcError the failure, when it ends the call. */
+  /**
+   * Waits until it is time for the next attempt. @throws RpcError the failure, when it ends the
+   * call.
+   */
   async #pauseAfter(failure: Failure): Promise<void> {
     const { error } = failure;
     const { context, method } = this.route;
@@ -263,7 +278,10 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     if (this.#now() >= this.deadlineAt) throw error;
   }
 
-  /** Interceptors may read a stream of requests ahead, so the connection has to be there first, and the worker must have the method. */
+  /**
+   * Interceptors may read a stream of requests ahead, so the connection has to be there first, and
+   * the worker must have the method.
+   */
   async #connect(worker: Worker): Promise<void> {
     const { context, method } = this.route;
     const { clock } = context.runtime;

@@ -1,4 +1,7 @@
-/** Checks the method and the options that steer a call of a pool. Applications often take them from the requests of their own callers. */
+/**
+ * Checks the method and the options that steer a call of a pool. Applications often take them from
+ * the requests of their own callers.
+ */
 import { expectText, invalidArgument, invalidSecret } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { CallOptions } from '../../rpc/channel.ts';
@@ -7,7 +10,10 @@ import { keyOf } from '../../rpc/wire/method-key.ts';
 import type { Affinity } from './routing/affinity.ts';
 import type { Address } from './routing/pick.ts';
 
-/** Returns the one worker that the options ask for, if they do. @throws RpcError `INVALID_ARGUMENT` for wrong or contradictory options. */
+/**
+ * Returns the one worker that the options ask for, if they do. @throws RpcError `INVALID_ARGUMENT`
+ * for wrong or contradictory options.
+ */
 export function addressOf({ priority = 0, affinity, nodeId }: CallOptions): Address | undefined {
   if (typeof priority !== 'number' || Number.isNaN(priority)) throw invalidArgument('priority', 'a number', priority);
   if (nodeId !== undefined) {
@@ -23,7 +29,10 @@ export function addressOf({ priority = 0, affinity, nodeId }: CallOptions): Addr
   throw invalidSecret('affinity', 'a string or { prefixOf: string }, or else { ownerOf: string }');
 }
 
-/** Returns the owner of the key in a request of a method with `ownerOf`. @throws RpcError `INVALID_ARGUMENT` if the options ask for another worker. */
+/**
+ * Returns the owner of the key in a request of a method with `ownerOf`. @throws RpcError
+ * `INVALID_ARGUMENT` if the options ask for another worker.
+ */
 export function keyedAddress(method: AnyMethod, request: unknown, options: CallOptions): Address {
   const key = keyOf(method, request);
   const asked = addressOf(options);
@@ -45,7 +54,10 @@ export function preferenceOf({ affinity }: CallOptions): Affinity | undefined {
   return typeof affinity === 'string' || affinity?.prefixOf !== undefined ? (affinity as Affinity) : undefined;
 }
 
-/** Throws if the options of a call to all workers ask for one worker. `name` is the function that was called. */
+/**
+ * Throws if the options of a call to all workers ask for one worker. `name` is the function that
+ * was called.
+ */
 export function expectNoAddress(name: string, options: CallOptions): void {
   if (addressOf(options) === undefined && options.affinity === undefined) return;
   const option = options.nodeId === undefined ? 'affinity' : 'nodeId';
@@ -56,8 +68,8 @@ export function expectNoAddress(name: string, options: CallOptions): void {
 }
 
 /**
- * A cluster client calls with the node's certificate. If an application passes on method names from its clients, those clients must not get
- * the gossip key that way.
+ * A cluster client calls with the node's certificate. If an application passes on method names from
+ * its clients, those clients must not get the gossip key that way.
  */
 export function expectPublic(method: string): void {
   if (/^rpcnet\.(?!health\.|reflection\.|layout$)/u.test(method))

@@ -26,14 +26,20 @@ export interface CallTracer {
   beginWait(call: Omit<WatchedCall, 'request'>): () => void;
 }
 
-/** Published on {@link CALL_WATCH_CHANNEL} when a cluster client is made. Subscribers add to the list. */
+/**
+ * Published on {@link CALL_WATCH_CHANNEL} when a cluster client is made. Subscribers add to the
+ * list.
+ */
 export interface CallWatchMessage {
   readonly tracers: CallTracer[];
 }
 
 export const CALL_WATCH_CHANNEL = 'rpcnet:call-watch';
 
-/** Shows the calls of one cluster client to operators, in the figures of its node and in traces, and its streams to {@link OwnCalls}. */
+/**
+ * Shows the calls of one cluster client to operators, in the figures of its node and in traces, and
+ * its streams to {@link OwnCalls}.
+ */
 export class CallWatch {
   readonly #host: PoolHost;
   readonly #atWorkers: () => readonly CallsAtWorker[];
@@ -76,8 +82,8 @@ export class CallWatch {
   }
 
   /**
-   * The call begins to wait for a worker; to be called in its async context. `since` is when it began, if no handler has had it yet.
-   * Returns what to call once when the wait has ended.
+   * The call begins to wait for a worker; to be called in its async context. `since` is when it
+   * began, if no handler has had it yet. Returns what to call once when the wait has ended.
    */
   beginWait(call: Omit<WatchedCall, 'request'>, since: number | undefined): () => void {
     const { runtime } = this.#host;
@@ -118,7 +124,10 @@ export class CallWatch {
   }
 }
 
-/** Notes the time to the first item, from the first read: that starts the call. Later items pass through without another promise. */
+/**
+ * Notes the time to the first item, from the first read: that starts the call. Later items pass
+ * through without another promise.
+ */
 class TimedStream<T> implements AsyncIterableIterator<T> {
   readonly #items: AsyncIterator<T>;
   readonly #clock: Clock;

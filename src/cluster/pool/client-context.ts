@@ -51,15 +51,24 @@ export interface ClusterCall {
   readonly isBroadcast?: boolean | undefined;
   /** Shared by the calls of one resumed stream or relayed request. Default: a new one. */
   readonly policy?: RetryPolicy | undefined;
-  /** Returns the workers that this call prefers now, ahead of the option `prefer`. Each set narrows those of the one before. */
+  /**
+   * Returns the workers that this call prefers now, ahead of the option `prefer`. Each set narrows
+   * those of the one before.
+   */
   readonly prefer?: (() => readonly NodeIds[]) | undefined;
   /** Returns what a relayed request waits for now, if no worker is free. */
   readonly patience?: (() => Patience) | undefined;
   /** Called when a relayed request begins to wait. */
   readonly onWait?: (() => void) | undefined;
-  /** For an idempotent upload that is resumed instead of retried: returns what a second worker gets if the first one is gone. */
+  /**
+   * For an idempotent upload that is resumed instead of retried: returns what a second worker gets
+   * if the first one is gone.
+   */
   readonly secondRequest?: (() => Promise<unknown>) | undefined;
-  /** Makes the stream of each attempt, for a caller that alone can tell from the items whether the worker has failed. */
+  /**
+   * Makes the stream of each attempt, for a caller that alone can tell from the items whether the
+   * worker has failed.
+   */
   readonly open?: ((target: WorkerTarget) => AsyncIterableIterator<unknown>) | undefined;
 }
 

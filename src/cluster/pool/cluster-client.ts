@@ -39,29 +39,41 @@ import { WorkerStream } from './worker-stream.ts';
 /** Settings of a {@link ClusterClient}; every one optional. */
 export interface ClusterClientOptions {
   /**
-   * How to connect to workers. Default: the cluster's `tls`, else the certificate, key and `ca` that its server has at that time;
-   * `connectTimeoutMs` 2000. Attempts in the background get five times that.
+   * How to connect to workers. Default: the cluster's `tls`, else the certificate, key and `ca`
+   * that its server has at that time; `connectTimeoutMs` 2000. Attempts in the background get five
+   * times that.
    */
   readonly connection?: ConnectionOptions;
   /**
-   * Attempts of one call, the first included; those that reached no handler do not count. Default 3; more than 5 counts as 5. `@retry` in a
-   * definition overrides it.
+   * Attempts of one call, the first included; those that reached no handler do not count. Default
+   * 3; more than 5 counts as 5. `@retry` in a definition overrides it.
    */
   readonly maxAttempts?: number;
-  /** Timeout of unary calls that have none, for all attempts together. Default 30,000 ms; 0 is no timeout. */
+  /**
+   * Timeout of unary calls that have none, for all attempts together. Default 30,000 ms; 0 is no
+   * timeout.
+   */
   readonly defaultTimeoutMs?: number;
   /**
-   * How long a call waits while no worker is ready for it, for example because the only one restarts or loads its model. Default 10,000 ms;
-   * 0 is not at all. For workers that are busy it waits until its timeout.
+   * How long a call waits while no worker is ready for it, for example because the only one
+   * restarts or loads its model. Default 10,000 ms; 0 is not at all. For workers that are busy it
+   * waits until its timeout.
    */
   readonly waitForWorkerMs?: number;
-  /** How many calls may wait for a worker at the same time. Above it, the least important one fails with `RESOURCE_EXHAUSTED`. Default: no limit. */
+  /**
+   * How many calls may wait for a worker at the same time. Above it, the least important one fails
+   * with `RESOURCE_EXHAUSTED`. Default: no limit.
+   */
   readonly maxWaitingCalls?: number;
-  /** Whether workers are avoided for a while when most of their calls fail or hang, and those of others do not. Default true. */
+  /**
+   * Whether workers are avoided for a while when most of their calls fail or hang, and those of
+   * others do not. Default true.
+   */
   readonly ejectWorkers?: boolean;
   /**
-   * Whether another worker tries too when an idempotent call takes longer than 19 of 20 do. The first response wins, and the other call is
-   * cancelled. Causes up to 5 % more calls. Default false.
+   * Whether another worker tries too when an idempotent call takes longer than 19 of 20 do. The
+   * first response wins, and the other call is cancelled. Causes up to 5 % more calls. Default
+   * false.
    */
   readonly hedging?: boolean;
   /** A connection to a worker is closed after this long without calls. Default 60,000 ms. */
@@ -72,20 +84,29 @@ export interface ClusterClientOptions {
 type ConnectionOptions = Omit<ClientOptions, 'transport' | 'whenDisconnected' | 'defaultTimeoutMs' | 'metrics'> & {
   /** @deprecated Has no effect: set `defaultTimeoutMs` beside `connection`. */
   readonly defaultTimeoutMs?: number;
-  /** @deprecated Has no effect: use an admin port, or `rpcNetMetrics()` of `rpcnet/opentelemetry`. */
+  /**
+   * @deprecated Has no effect: use an admin port, or `rpcNetMetrics()` of `rpcnet/opentelemetry`.
+   */
   readonly metrics?: boolean;
 };
 
 /** What a {@link ClusterClient} has done, and how it sees its workers now. */
 export interface ClusterClientStats {
   /**
-   * Attempts at workers so far, by reason: the `first` of each call, `failover` after a worker that did not take the call, `retry` after
-   * one that failed it, and `hedge` while another one takes long.
+   * Attempts at workers so far, by reason: the `first` of each call, `failover` after a worker that
+   * did not take the call, `retry` after one that failed it, and `hedge` while another one takes
+   * long.
    */
   readonly attempts: Readonly<Record<'first' | 'failover' | 'retry' | 'hedge', number>>;
-  /** How many calls may be retried right now, for the service with the fewest left. A budget grows with the number of calls. */
+  /**
+   * How many calls may be retried right now, for the service with the fewest left. A budget grows
+   * with the number of calls.
+   */
   readonly retriesLeft: number;
-  /** Node ids of workers that get no calls of some method for a while, because they failed or asked for a pause. */
+  /**
+   * Node ids of workers that get no calls of some method for a while, because they failed or asked
+   * for a pause.
+   */
   readonly ejectedWorkers: readonly string[];
   /** Node ids of workers that get no calls until they can be reached again. */
   readonly unreachableWorkers: readonly string[];
@@ -94,8 +115,9 @@ export interface ClusterClientStats {
 }
 
 /**
- * Calls workers of a cluster: chooses one for each call, reuses connections, and moves a call to another worker if it reached no handler or
- * is idempotent. Workers that cannot be reached, fail or hang get no calls until they work again.
+ * Calls workers of a cluster: chooses one for each call, reuses connections, and moves a call to
+ * another worker if it reached no handler or is idempotent. Workers that cannot be reached, fail or
+ * hang get no calls until they work again.
  *
  * @example
  * const workers = new ClusterClient(new WorkerRegistry(cluster));
@@ -179,7 +201,10 @@ export class ClusterClient {
     else clusterClients.add(this);
   }
 
-  /** What generated clients take: each call goes to a worker that matches the filter, or to any worker without one. */
+  /**
+   * What generated clients take: each call goes to a worker that matches the filter, or to any
+   * worker without one.
+   */
   channel(filter?: TagFilterInput): ClientChannel {
     return this.#channel({ filter, isBroadcast: false });
   }
@@ -196,11 +221,14 @@ export class ClusterClient {
   }
 
   /**
-   * Returns a typed client whose methods call every worker that has the service and matches the filter, this node included. A call returns
-   * an outcome for each worker. A stream yields an outcome for each item, and one for each worker that fails.
+   * Returns a typed client whose methods call every worker that has the service and matches the
+   * filter, this node included. A call returns an outcome for each worker. A stream yields an
+   * outcome for each item, and one for each worker that fails.
    *
-   * A broadcast waits for a slot at each worker, but not for a worker that is unreachable or not ready: that one gets an error as its
-   * outcome. A worker that falls silent holds it up like any call, so give it a `timeoutMs`. An upload must be an array, a `Set`, a `Blob` or a function, because it is read once for each worker.
+   * A broadcast waits for a slot at each worker, but not for a worker that is unreachable or not
+   * ready: that one gets an error as its outcome. A worker that falls silent holds it up like any
+   * call, so give it a `timeoutMs`. An upload must be an array, a `Set`, a `Blob` or a function,
+   * because it is read once for each worker.
    *
    * @example
    * for (const outcome of await workers.broadcast(CacheClient).invalidate('user-7')) {
@@ -221,7 +249,8 @@ export class ClusterClient {
       return await this.#withTimeLeft(name, options, async (left) => {
         const workers = pool.updated().members.filter(({ services }) => services?.length !== 0);
         if (workers.length === 0) this.registry.warnOfEmpty('broadcast', pool);
-        // A pool that began to close while it fetched its workers has admitted the broadcast, and so its calls.
+        // A pool that began to close while it fetched its workers has admitted the broadcast, and
+        // so its calls.
         const [result] = await this.#ownCalls.whileOpening(async () => [task(workers.map(toSnapshot), left)] as const);
         return await result;
       });
@@ -230,9 +259,11 @@ export class ClusterClient {
   }
 
   /**
-   * Returns the worker that calls with `{ affinity: { ownerOf: key } }` reach now, or undefined while no worker is ready. `service` is the
-   * name in the definition, such as `CacheService`, and `filter` must be that of the calls.
-   * @throws RpcError `INVALID_ARGUMENT` for a wrong argument; of a `createPool`, also why it cannot learn the workers.
+   * Returns the worker that calls with `{ affinity: { ownerOf: key } }` reach now, or undefined
+   * while no worker is ready. `service` is the name in the definition, such as `CacheService`, and
+   * `filter` must be that of the calls.
+   * @throws RpcError `INVALID_ARGUMENT` for a wrong argument; of a `createPool`, also why it cannot
+   * learn the workers.
    */
   async ownerOf(service: string, key: string, filter?: TagFilterInput): Promise<Worker | undefined> {
     const owners = new KeyOwners(this.registry, service, filter);
@@ -242,11 +273,13 @@ export class ClusterClient {
   }
 
   /**
-   * Calls `listener` whenever keys of the service may have other owners: a worker has come, gone, restarted or changed its readiness.
-   * Returns a function that unsubscribes it. A `createPool` learns of changes only while it is in use.
+   * Calls `listener` whenever keys of the service may have other owners: a worker has come, gone,
+   * restarted or changed its readiness. Returns a function that unsubscribes it. A `createPool`
+   * learns of changes only while it is in use.
    *
-   * If this node serves the service with `@ownerOf`, the listener also runs at the start, and lost keys move only when its promise has
-   * settled, or after 10 s. `filter` then says which workers share the keys.
+   * If this node serves the service with `@ownerOf`, the listener also runs at the start, and lost
+   * keys move only when its promise has settled, or after 10 s. `filter` then says which workers
+   * share the keys.
    *
    * @example
    * workers.onOwnersChange('CacheService', (ownerOf) => {
@@ -257,7 +290,10 @@ export class ClusterClient {
     return new KeyOwners(this.registry, service, filter).subscribe(listener);
   }
 
-  /** Makes a streaming call whose attempts the caller opens itself, with a policy that may have served earlier calls. @internal */
+  /**
+   * Makes a streaming call whose attempts the caller opens itself, with a policy that may have
+   * served earlier calls. @internal
+   */
   relay<T>(
     call: ClusterCall & { readonly open: (target: WorkerTarget) => AsyncIterableIterator<T> },
   ): AsyncIterableIterator<T> {
@@ -275,14 +311,17 @@ export class ClusterClient {
       .unary(method, call.request as RequestOrStream<TRequest>, { timeoutMs: call.timeoutMs });
   }
 
-  /** Adds or updates a worker that is no node of the cluster. Its calls go to `client`. @internal */
+  /**
+   * Adds or updates a worker that is no node of the cluster. Its calls go to `client`. @internal
+   */
   putDirectWorker(node: NodeInfo, client: WorkerClient): void {
     this.#connections.direct.set(node.nodeId, client);
     this.registry.putDirect(node);
   }
 
   /**
-   * Runs `task` once the workers are known, for callers that read the registry before they call. It all counts as one call in flight.
+   * Runs `task` once the workers are known, for callers that read the registry before they call. It
+   * all counts as one call in flight.
    * @throws RpcError why they are not known, after `waitForWorkerMs` or the call's timeout
    * @internal
    */
@@ -326,8 +365,8 @@ export class ClusterClient {
 
   /**
    * Calls a unary method of one worker with bytes.
-   * @throws RpcError `UNAVAILABLE` if no worker matches or none could be reached, `INVALID_ARGUMENT` for an internal method of the cluster,
-   * otherwise what the worker answered.
+   * @throws RpcError `UNAVAILABLE` if no worker matches or none could be reached,
+   * `INVALID_ARGUMENT` for an internal method of the cluster, otherwise what the worker answered.
    */
   // biome-ignore lint/complexity/useMaxParams: method, bytes and filter are the documented call; options are rare
   callWorker(
@@ -343,8 +382,8 @@ export class ClusterClient {
   }
 
   /**
-   * Calls a unary method of every worker that matches, whatever its services, all at once and without retries. Returns the response or
-   * error of each. {@link broadcast} is the typed form.
+   * Calls a unary method of every worker that matches, whatever its services, all at once and
+   * without retries. Returns the response or error of each. {@link broadcast} is the typed form.
    */
   // biome-ignore lint/complexity/useMaxParams: as callWorker
   async callAllWorkers(
@@ -413,7 +452,10 @@ export class ClusterClient {
     };
   }
 
-  /** Closes every connection; calls in flight, waiting and later ones fail with `CANCELLED`. The registry stays open. Idempotent. */
+  /**
+   * Closes every connection; calls in flight, waiting and later ones fail with `CANCELLED`. The
+   * registry stays open. Idempotent.
+   */
   close(): Promise<void> {
     this.#unsubscribe();
     this.#unsubscribeCapacity();
@@ -447,7 +489,8 @@ export class ClusterClient {
     }
     capacities.forget(worker.nodeId);
     methodStats.forget(worker.nodeId);
-    // Calls in flight stay: a worker that is only busy answers them later. If it has failed, idempotent ones are tried elsewhere too.
+    // Calls in flight stay: a worker that is only busy answers them later. If it has failed,
+    // idempotent ones are tried elsewhere too.
     this.#connections.retire(worker);
     // Workers that were second choice may be all that is left.
     waiting.workersChanged();
@@ -492,7 +535,10 @@ const LISTING_CHECK_MS = 100;
 /** What all calls of a channel share. */
 type Scope = Pick<ClusterCall, 'filter' | 'isBroadcast'>;
 
-/** A class for the reason given at `ItemResult`: made by a literal, it would keep its request until a full garbage collection. */
+/**
+ * A class for the reason given at `ItemResult`: made by a literal, it would keep its request until
+ * a full garbage collection.
+ */
 class ChannelCall implements ClusterCall {
   readonly method: AnyMethod;
   readonly request: unknown;

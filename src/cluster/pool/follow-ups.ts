@@ -1,4 +1,7 @@
-/** Recognizes the next call of a handler: `context.callOptions()` gives all its calls one signal and one deadline. */
+/**
+ * Recognizes the next call of a handler: `context.callOptions()` gives all its calls one signal and
+ * one deadline.
+ */
 import type { AnySignal } from '../../base/util/abort.ts';
 import type { Wait } from './routing/learned-limit.ts';
 

@@ -26,10 +26,16 @@ export interface RacedCall<T> {
   discard(response: T): void;
 }
 
-/** Hedging: runs an attempt, and a second one beside it when the first takes long. The first response wins. Only for idempotent calls. */
+/**
+ * Hedging: runs an attempt, and a second one beside it when the first takes long. The first
+ * response wins. Only for idempotent calls.
+ */
 export class HedgeRace<T> {
   readonly #call: RacedCall<T>;
-  /** The caller's async context. A shared timer starts the hedge, and interceptors and strategies must not run in that timer's context. */
+  /**
+   * The caller's async context. A shared timer starts the hedge, and interceptors and strategies
+   * must not run in that timer's context.
+   */
   readonly #scope = new AsyncResource('RpcAttempts');
   readonly #running: Attempt[] = [];
   /** Set while a second attempt waits for a slot. */
@@ -37,8 +43,9 @@ export class HedgeRace<T> {
   /** The attempt whose worker was declared failed. */
   #stranded: Attempt | undefined;
   /**
-   * Set when one of two attempts was cancelled, for example because the source of an upload cannot be opened twice. A replacement would end
-   * the same way, so none is started, and the remaining attempt runs alone.
+   * Set when one of two attempts was cancelled, for example because the source of an upload cannot
+   * be opened twice. A replacement would end the same way, so none is started, and the remaining
+   * attempt runs alone.
    */
   #staysAlone = false;
   #settle!: (outcome: Success<T> | Failure) => void;
@@ -69,8 +76,8 @@ export class HedgeRace<T> {
   }
 
   /**
-   * Starts a second attempt at the next free worker, because the worker of `attempt` was declared failed. The first attempt goes on: its
-   * worker may only have a blocked event loop.
+   * Starts a second attempt at the next free worker, because the worker of `attempt` was declared
+   * failed. The first attempt goes on: its worker may only have a blocked event loop.
    */
   replace(attempt: Attempt): void {
     if (!this.#isAlone(attempt) || this.#staysAlone) return;
@@ -136,7 +143,8 @@ export class HedgeRace<T> {
 }
 
 /**
- * Logs an error from starting a second attempt, such as one of a custom strategy. The call goes on: its first attempt may still succeed.
+ * Logs an error from starting a second attempt, such as one of a custom strategy. The call goes on:
+ * its first attempt may still succeed.
  */
 function warnOf({ owner }: Attempt, thrown: unknown): void {
   const { context, method } = owner.route;

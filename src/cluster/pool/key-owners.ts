@@ -9,8 +9,9 @@ import { createWorker, toSnapshot, type Worker } from './routing/worker.ts';
 import type { WorkerRegistry } from './worker-registry.ts';
 
 /**
- * Gets a function that returns the owner of a key, and always one `change`. It may return a promise. With `isStale`, other workers may
- * have served this one's keys: drop all state, and save none of it.
+ * Gets a function that returns the owner of a key, and always one `change`. It may return a
+ * promise. With `isStale`, other workers may have served this one's keys: drop all state, and save
+ * none of it.
  */
 // A rest parameter, so that programs can still call their own listeners with one argument.
 export type OwnersListener = (
@@ -35,7 +36,10 @@ export class KeyOwners {
     this.#pool = registry.poolOf(filter).withService(service);
   }
 
-  /** @throws RpcError `INVALID_ARGUMENT` unless the key is a string, or an integer for a service that this node has with `@ownerOf`. */
+  /**
+   * @throws RpcError `INVALID_ARGUMENT` unless the key is a string, or an integer for a service
+   * that this node has with `@ownerOf`.
+   */
   ownerOf(key: string): Worker | undefined {
     if (typeof key !== 'string' && !hostOf(this.#registry.source)?.keys?.has(this.#service))
       throw invalidSecret('key', 'a string');

@@ -9,15 +9,18 @@ import type { CallOptions } from '../../rpc/channel.ts';
 import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../../rpc/streams/iteration.ts';
 
 /**
- * The calls that a node has made to workers and that have not ended, so that the node can let them finish when it closes. A call counts
- * once, through all its waits, attempts and resumptions. A stream counts from its first read until its call is over or its reader has left.
+ * The calls that a node has made to workers and that have not ended, so that the node can let them
+ * finish when it closes. A call counts once, through all its waits, attempts and resumptions. A
+ * stream counts from its first read until its call is over or its reader has left.
  *
- * The reader of a call that is over may still have items to read, or may have dropped the stream. Such a stream does not keep the process
- * alive. A drain waits until it has been read to its end, left, aborted or collected as garbage.
+ * The reader of a call that is over may still have items to read, or may have dropped the stream.
+ * Such a stream does not keep the process alive. A drain waits until it has been read to its end,
+ * left, aborted or collected as garbage.
  *
- * States: open, draining (after {@link drain}), closed (after {@link close}). A draining node sends no new calls, or a loop of calls would
- * last until the grace period cuts one off. The exception is a call with a single response while a stream is open: the stream's reader may
- * need one for each item.
+ * States: open, draining (after {@link drain}), closed (after {@link close}). A draining node sends
+ * no new calls, or a loop of calls would last until the grace period cuts one off. The exception is
+ * a call with a single response while a stream is open: the stream's reader may need one for each
+ * item.
  */
 export class OwnCalls {
   readonly owner: CallOwner;
@@ -57,7 +60,10 @@ export class OwnCalls {
     return this.#isOpen;
   }
 
-  /** Counts a call with a single response until {@link endUnary}. Returns false if the call must go to {@link refuse} instead. */
+  /**
+   * Counts a call with a single response until {@link endUnary}. Returns false if the call must go
+   * to {@link refuse} instead.
+   */
   beginUnary(): boolean {
     if (!this.#isOpen && this.#streamCount === 0 && this.#buffered.first === undefined && this.#openingCount === 0)
       return false;
@@ -71,18 +77,27 @@ export class OwnCalls {
     this.#noteEnd();
   }
 
-  /** Runs a request that has been admitted and has yet to make its calls. A drain refuses no call meanwhile. */
+  /**
+   * Runs a request that has been admitted and has yet to make its calls. A drain refuses no call
+   * meanwhile.
+   */
   async whileOpening<T>(open: () => Promise<T>): Promise<T> {
     this.#openingCount++;
     return open().finally(() => this.#openingCount--);
   }
 
-  /** Returns the items of `open`, and counts the stream while it is read. They must not start its call before the first read. */
+  /**
+   * Returns the items of `open`, and counts the stream while it is read. They must not start its
+   * call before the first read.
+   */
   stream<T>(open: (watcher: CallWatcher) => AsyncIterator<T>, call: StreamCall): AsyncIterableIterator<T> {
     return new OwnStream(open, this, call);
   }
 
-  /** Counts a stream until {@link endStream}. Returns undefined if the stream must go to {@link refuse} instead. */
+  /**
+   * Counts a stream until {@link endStream}. Returns undefined if the stream must go to
+   * {@link refuse} instead.
+   */
   beginStream(stream: Cancellable): StreamRef | undefined {
     if (!this.#isOpen && this.#openingCount === 0) return undefined;
     const ref = new StreamRef(stream);
@@ -127,8 +142,9 @@ export class OwnCalls {
   }
 
   /**
-   * Fails a call that came too late, once the node has closed or the call's own signal or timeout ends it. An earlier error, if uncaught,
-   * would end the process together with the calls in flight.
+   * Fails a call that came too late, once the node has closed or the call's own signal or timeout
+   * ends it. An earlier error, if uncaught, would end the process together with the calls in
+   * flight.
    * @throws RpcError `CANCELLED`
    */
   async refuse(method: string, { signal, timeoutMs }: CallOptions): Promise<never> {
@@ -153,7 +169,10 @@ export class OwnCalls {
     await waitFor(this.#idle.promise, { clock: this.#clock, ms });
   }
 
-  /** To be called when the connections are closed. Resolves when the callers' `then` and `catch` have run. Idempotent. */
+  /**
+   * To be called when the connections are closed. Resolves when the callers' `then` and `catch`
+   * have run. Idempotent.
+   */
   async close(): Promise<void> {
     this.#isOpen = false;
     this.#isClosed = true;
@@ -205,7 +224,9 @@ interface CallOwner {
   readonly onBusy?: (isBusy: boolean) => void;
 }
 
-/** Told about each call of a stream. A stream with `resume` may have several, one after the other. */
+/**
+ * Told about each call of a stream. A stream with `resume` may have several, one after the other.
+ */
 export interface CallWatcher {
   onCallBegun(): void;
   /** The call is over, and its reader has not seen that yet. */
@@ -219,8 +240,9 @@ interface Cancellable {
 }
 
 /**
- * A reader may drop a stream without ending it, so the reference turns weak within {@link SWEEP_MS}. Short streams are spared that,
- * because only a full garbage collection frees the target of a `WeakRef`.
+ * A reader may drop a stream without ending it, so the reference turns weak within
+ * {@link SWEEP_MS}. Short streams are spared that, because only a full garbage collection frees the
+ * target of a `WeakRef`.
  */
 class StreamRef implements Linked<StreamRef> {
   strong: Cancellable | undefined;

@@ -6,7 +6,10 @@ import type { Wait } from './routing/learned-limit.ts';
 import type { WaitingCalls } from './waiting-calls.ts';
 import type { SearchingCall } from './worker-search.ts';
 
-/** The wait of a call that has left its queue. Tells the queue if it turns out to have been too long. It does not keep the request. */
+/**
+ * The wait of a call that has left its queue. Tells the queue if it turns out to have been too
+ * long. It does not keep the request.
+ */
 export class PastWait {
   readonly #waiting: WaitingCalls;
   readonly #key: QueueKey;
@@ -42,8 +45,9 @@ export class PastWait {
   }
 
   /**
-   * The call may succeed, and leave its handler too little time for the rest. Its signal then aborts at about its deadline. This looks
-   * just before and after that, because no listener may stay at the signal of a finished call.
+   * The call may succeed, and leave its handler too little time for the rest. Its signal then
+   * aborts at about its deadline. This looks just before and after that, because no listener may
+   * stay at the signal of a finished call.
    */
   watchHandler(deadlines: DeadlineTimer): void {
     const signal = this.#signal;

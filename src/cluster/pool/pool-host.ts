@@ -1,6 +1,7 @@
 /**
- * This folder calls a set of workers: it picks one, waits for a free slot, retries and hedges. It learns of workers from a `NodeSource` and
- * reaches them through a {@link PoolHost}. It must not import `cluster/`.
+ * This folder calls a set of workers: it picks one, waits for a free slot, retries and hedges. It
+ * learns of workers from a `NodeSource` and reaches them through a {@link PoolHost}. It must not
+ * import `cluster/`.
  */
 
 import type { Peer } from '../../base/interfaces/transport.ts';
@@ -25,7 +26,10 @@ export interface PoolHost {
   readonly keys?: LocalKeys;
   /** Returns how to connect to workers and verify them. `connection` has the user's own options. */
   dialOptions(connection: ClientOptions | undefined): Omit<ConnectionPoolOptions, 'runtime' | 'idleMs' | 'onConnected'>;
-  /** Returns the metadata that entitles this caller to reserve a slot at a worker as a node. Absent outside the cluster. */
+  /**
+   * Returns the metadata that entitles this caller to reserve a slot at a worker as a node. Absent
+   * outside the cluster.
+   */
   credentials?(peer: Peer | undefined): Metadata;
   /** Called after each response of a worker. */
   noteContact?(nodeId: string, epoch: number, now?: number): void;
@@ -33,9 +37,14 @@ export interface PoolHost {
   refreshView?(worker: Pick<NodeInfo, 'nodeId' | 'address'>): void;
   /** Set while nothing may connect in the background. Resolves at the next call. */
   readonly quiet?: Promise<void> | undefined;
-  /** Present if the host sleeps until a call comes. Calls `listener` when it wakes, and when it falls asleep again. */
+  /**
+   * Present if the host sleeps until a call comes. Calls `listener` when it wakes, and when it
+   * falls asleep again.
+   */
   onWake?(listener: (isAwake: boolean) => void): void;
-  /** Calls `listener` when a worker is no longer trusted. Returns a function that unsubscribes it. */
+  /**
+   * Calls `listener` when a worker is no longer trusted. Returns a function that unsubscribes it.
+   */
   onExpulsion(listener: (nodeId: string) => void): () => void;
 }
 
@@ -43,7 +52,10 @@ export interface PoolHost {
 export interface LocalKeys {
   /** Whether the node has the service, with `@ownerOf`. */
   has(service: string): boolean;
-  /** The subscription takes effect once {@link has} is true. Returns a function that ends it. @throws RpcError `INVALID_ARGUMENT` for a second filter */
+  /**
+   * The subscription takes effect once {@link has} is true. Returns a function that ends it.
+   * @throws RpcError `INVALID_ARGUMENT` for a second filter
+   */
   subscribe(service: string, subscription: KeySubscription): () => void;
 }
 

@@ -13,12 +13,21 @@ export interface QueueKey {
 
 /** A call that no worker can take right now. */
 export interface WaitingCall<T> extends Waiting {
-  /** An earlier call of its handler has had a turn. Under overload it goes first, or that turn would be wasted. */
+  /**
+   * An earlier call of its handler has had a turn. Under overload it goes first, or that turn would
+   * be wasted.
+   */
   readonly isFollowUp?: boolean;
-  /** With an affinity: whether the worker with its cache is full. It then lets up to `maxPassed` calls go first whose workers are free. */
+  /**
+   * With an affinity: whether the worker with its cache is full. It then lets up to `maxPassed`
+   * calls go first whose workers are free.
+   */
   readonly isHomeFull?: (() => boolean) | undefined;
   readonly maxPassed?: number;
-  /** Tells whether the call has a worker. Only then does its priority keep it from being shed for another service. */
+  /**
+   * Tells whether the call has a worker. Only then does its priority keep it from being shed for
+   * another service.
+   */
   readonly wait?: { readonly hasBusyWorker: boolean };
   /** Returns the key of the queue for the call, which can change while it waits. */
   pool(): QueueKey;
@@ -41,7 +50,10 @@ export interface EntryHost {
   remove(entry: QueueEntry): void;
 }
 
-/** A call in a queue, with its timer and its outcome. A batch has one for each call, so it keeps few closures and no async function. */
+/**
+ * A call in a queue, with its timer and its outcome. A batch has one for each call, so it keeps few
+ * closures and no async function.
+ */
 export class QueueEntry<T = unknown> implements Waiting, Linked<QueueEntry> {
   readonly call: WaitingCall<T>;
   isBack: boolean;
@@ -99,7 +111,10 @@ export class QueueEntry<T = unknown> implements Waiting, Linked<QueueEntry> {
     return true;
   }
 
-  /** Ends the wait in a microtask. An attempt that begins before then is the outcome, because only the caller can give its slot back. */
+  /**
+   * Ends the wait in a microtask. An attempt that begins before then is the outcome, because only
+   * the caller can give its slot back.
+   */
   end(failure?: { readonly error: unknown }): void {
     void Promise.resolve().then(() => {
       this.#stop();

@@ -3,9 +3,11 @@ import { DONE, settleQuietly } from '../../rpc/streams/iteration.ts';
 import { openRequests } from '../../rpc/streams/request-source.ts';
 
 /**
- * A stream of requests whose first item can be sent to one worker after another. Senders read the second one only when a worker has accepted the call.
+ * A stream of requests whose first item can be sent to one worker after another. Senders read the
+ * second one only when a worker has accepted the call.
  *
- * Keeping more items would not be safe: a source may reuse its buffer once it is asked for the next.
+ * Keeping more items would not be safe: a source may reuse its buffer once it is asked for the
+ * next.
  */
 export class ReplayableRequests {
   readonly #source: Iterable<unknown> | AsyncIterable<unknown>;
@@ -19,13 +21,19 @@ export class ReplayableRequests {
     this.#source = source;
   }
 
-  /** What the present attempt sends. Its interceptors may read it too; for them it ends when the attempt has failed. */
+  /**
+   * What the present attempt sends. Its interceptors may read it too; for them it ends when the
+   * attempt has failed.
+   */
   forAttempt(): AsyncIterable<unknown> {
     const reader = this.#reader;
     return { [Symbol.asyncIterator]: () => this.#open(reader) };
   }
 
-  /** Takes the stream away from an attempt that has failed. False if that has read more than the first item. */
+  /**
+   * Takes the stream away from an attempt that has failed. False if that has read more than the
+   * first item.
+   */
   rewind(): boolean {
     if (this.#isCommitted) return false;
     this.#reader.state = 'done';

@@ -15,7 +15,10 @@ import { listSets, type NodeIds } from './routing/worker-health.ts';
 import type { Budgets } from './service-budgets.ts';
 import type { ServiceCapacity } from './service-capacity.ts';
 
-/** What the client knows about one method at the workers that a call may reach. Calls share it, and keep no state in it. */
+/**
+ * What the client knows about one method at the workers that a call may reach. Calls share it, and
+ * keep no state in it.
+ */
 export class Route {
   readonly context: ClientContext;
   readonly method: AnyMethod;
@@ -36,7 +39,8 @@ export class Route {
 
   /**
    * Returns the route of the method's last call if it fits, or else a new one.
-   * @throws RpcError `INVALID_ARGUMENT` for an internal method, a wrong filter, or a wrong option that steers the call.
+   * @throws RpcError `INVALID_ARGUMENT` for an internal method, a wrong filter, or a wrong option
+   * that steers the call.
    */
   static of(context: ClientContext, call: ClusterCall): Route {
     const address =
@@ -101,7 +105,10 @@ export class Route {
     return this.#owner;
   }
 
-  /** The owner of the call's key, while it is suspect or unreachable. The call waits for it until it is declared failed. */
+  /**
+   * The owner of the call's key, while it is suspect or unreachable. The call waits for it until it
+   * is declared failed.
+   */
   get silentOwner(): Worker | undefined {
     const owner = this.address?.kind === 'owner' ? this.target : undefined;
     return owner && (owner.health === 'suspect' || this.context.connections.unreachable.has(owner.nodeId))
@@ -131,7 +138,10 @@ export class Route {
     return hasUnmarked(this.workers, exclude);
   }
 
-  /** Workers that cannot take a call now: they have no connection or no such method, are not ready, or are unfit for it. */
+  /**
+   * Workers that cannot take a call now: they have no connection or no such method, are not ready,
+   * or are unfit for it.
+   */
   unavailable(missing: NodeIds, unfit?: NodeIds): readonly NodeIds[] {
     const { connections } = this.context;
     // A broadcast has no other worker, and does not wait for a reconnect in the queue.
@@ -140,7 +150,10 @@ export class Route {
     return unfit === undefined ? sets : [...sets, unfit];
   }
 
-  /** The workers that get no attempt because they lack the method. If all lack it, an attempt now and then finds out whether that has changed. */
+  /**
+   * The workers that get no attempt because they lack the method. If all lack it, an attempt now
+   * and then finds out whether that has changed.
+   */
   missingForAttempt(now: number): NodeIds {
     // A broadcast cannot wait for its turn to ask.
     const missing = this.#isBroadcast ? NONE : this.stats.missing(now);
@@ -148,7 +161,10 @@ export class Route {
     return this.hasWorker([this.context.connections.unreachable]) && this.stats.tryAskingAgain(now) ? NONE : missing;
   }
 
-  /** Whether a worker could take a call if it were not busy. A worker whose event loop is blocked may have been declared failed. */
+  /**
+   * Whether a worker could take a call if it were not busy. A worker whose event loop is blocked
+   * may have been declared failed.
+   */
   hasBusyWorker(unfit: NodeIds | undefined): boolean {
     const { registry } = this.context;
     if (this.hasWorker(this.unavailable(this.stats.lacking, unfit))) return true;
@@ -159,7 +175,10 @@ export class Route {
     return silent.length > 0 && this.target === undefined;
   }
 
-  /** Whether a worker is left to ask after the `unfit` ones could not read a request. An unreachable one counts only if it is known to be newer. */
+  /**
+   * Whether a worker is left to ask after the `unfit` ones could not read a request. An unreachable
+   * one counts only if it is known to be newer.
+   */
   hasPossibleReader(unfit: NodeIds = NONE): boolean {
     const { lacking, newerWorkers } = this.stats;
     const leftOut = new Set(this.context.connections.unreachableIds.filter((nodeId) => !newerWorkers.has(nodeId)));

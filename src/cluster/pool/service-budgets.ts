@@ -8,7 +8,10 @@ export interface Budgets {
   readonly hedges: RetryBudget | undefined;
 }
 
-/** The budgets of each service that a client calls, so that a failing service does not spend those of the others. */
+/**
+ * The budgets of each service that a client calls, so that a failing service does not spend those
+ * of the others.
+ */
 export class ServiceBudgets {
   readonly #byService = new Map<string, Budgets>();
   readonly #isHedging: boolean;

@@ -11,8 +11,9 @@ import type { WorkerConnections } from './worker-connections.ts';
 /**
  * How many calls of one service each worker takes from this client at once.
  *
- * The window of a worker starts at its tag `capacity.<service>` or its `maxCalls`, whichever is less. When the worker refuses a call, the
- * window shrinks to the calls that it took. While the window is full, the client asks the worker to report free capacity.
+ * The window of a worker starts at its tag `capacity.<service>` or its `maxCalls`, whichever is
+ * less. When the worker refuses a call, the window shrinks to the calls that it took. While the
+ * window is full, the client asks the worker to report free capacity.
  */
 export class ServiceCapacity {
   /** Set while a worker's report of free capacity is dispatched: all other workers. */
@@ -23,7 +24,10 @@ export class ServiceCapacity {
   /** By node id. */
   readonly #windows = new Map<string, WorkerWindow>();
   readonly #full = new Set<string>();
-  /** How many calls wait, by the node id of the one worker that they can go to, and then by priority. Undefined stands for any worker. */
+  /**
+   * How many calls wait, by the node id of the one worker that they can go to, and then by
+   * priority. Undefined stands for any worker.
+   */
   readonly #waiting = new Map<string | undefined, Map<number, number>>();
   #pools = new WeakMap<object, Map<string, QueueKey>>();
   #poolCount = 0;
@@ -61,7 +65,10 @@ export class ServiceCapacity {
     this.#update(window);
   }
 
-  /** The call was refused: by a full worker, which said when to try again, or without `retryAfterMs` by a full connection. */
+  /**
+   * The call was refused: by a full worker, which said when to try again, or without `retryAfterMs`
+   * by a full connection.
+   */
   refused(window: WorkerWindow, retryAfterMs: number | undefined, priority = 0): void {
     window.inUse--;
     window.refusedPriority = priority;
@@ -72,8 +79,8 @@ export class ServiceCapacity {
   }
 
   /**
-   * A call begins to wait, for any worker or only for `nodeId`. Returns what to call once when it no longer does. Workers give their slots
-   * to the most urgent caller.
+   * A call begins to wait, for any worker or only for `nodeId`. Returns what to call once when it
+   * no longer does. Workers give their slots to the most urgent caller.
    */
   noteWaiting(priority: number, nodeId?: string): () => void {
     const counts = this.#waiting.get(nodeId) ?? new Map<number, number>();
@@ -128,8 +135,9 @@ export class ServiceCapacity {
   }
 
   /**
-   * Calls of this service wait apart from others, which may find a free slot. `pool` stands for the workers that they may go to; `method`
-   * is empty for all methods. `nodeId` is their only worker, if they have an address.
+   * Calls of this service wait apart from others, which may find a free slot. `pool` stands for the
+   * workers that they may go to; `method` is empty for all methods. `nodeId` is their only worker,
+   * if they have an address.
    */
   poolIn(pool: object, method: string, nodeId?: string): QueueKey {
     const byMethod = this.#pools.get(pool) ?? new Map<string, QueueKey>();
@@ -179,8 +187,9 @@ export class ServiceCapacity {
   }
 
   /**
-   * A worker that is full of this client's own calls need not be asked, because their end shows a free slot. But it would give that slot to
-   * another client, unless it knows that a more urgent call waits here.
+   * A worker that is full of this client's own calls need not be asked, because their end shows a
+   * free slot. But it would give that slot to another client, unless it knows that a more urgent
+   * call waits here.
    */
   #needsAsking({ inUse, max, capacity, worker, lowestPriority }: WorkerWindow): boolean {
     if (inUse < Math.min(max, worker.capacity)) return false;
@@ -197,11 +206,13 @@ export class ServiceCapacity {
   async #ask(window: WorkerWindow): Promise<void> {
     const { clock, connections } = this.#context;
     window.isAsking = true;
-    // When a call ends, the next one takes its slot at once. Asking at the same time would cause many refusals.
+    // When a call ends, the next one takes its slot at once. Asking at the same time would cause
+    // many refusals.
     if (window.inUse > 0 || window.hasJustGrown || window.isConnectionFull)
       await waitFor(undefined, { clock, ms: PAUSE_MS });
     if (this.#windows.get(window.worker.nodeId) !== window) return;
-    // Asking is a call too, and would take the slot that it asks for. So one more call is simply tried.
+    // Asking is a call too, and would take the slot that it asks for. So one more call is simply
+    // tried.
     if (window.isConnectionFull) return this.#grow(window, window.max + 1);
     // A call that was just refused is not in the queue yet.
     let priority = window.refusedPriority;
@@ -304,7 +315,10 @@ export interface WorkerWindow {
   refusedPriority: number | undefined;
   /** Of the calls since the window was empty. */
   lowestPriority: number;
-  /** No call has ended since `max` was raised. A worker that offers a slot and then refuses is not asked again at once. */
+  /**
+   * No call has ended since `max` was raised. A worker that offers a slot and then refuses is not
+   * asked again at once.
+   */
   hasJustGrown: boolean;
   /** A call has begun since `max` was raised. */
   isNewSlotUsed: boolean;

@@ -7,18 +7,21 @@ import { FairQueue, type Waiting } from './routing/fair-queue.ts';
 import type { Wait } from './routing/learned-limit.ts';
 
 /**
- * Calls that wait for a worker. Whenever one has capacity, the next call goes there. Work waits here and not at the workers, so that a call
- * goes to whichever worker is free first.
+ * Calls that wait for a worker. Whenever one has capacity, the next call goes there. Work waits
+ * here and not at the workers, so that a call goes to whichever worker is free first.
  *
- * Not every change is an event: ejections, for example, just run out. So the first call of each queue is also tried regularly, and a missed
- * event only delays it.
+ * Not every change is an event: ejections, for example, just run out. So the first call of each
+ * queue is also tried regularly, and a missed event only delays it.
  */
 export class WaitingCalls implements EntryHost {
   readonly clock: Clock;
   readonly #limit: number;
   /** None is empty. */
   readonly #queues = new Map<QueueKey, CallQueue>();
-  /** The same queues by the `nodeId` of their keys, so that a free slot does not try those of other workers. */
+  /**
+   * The same queues by the `nodeId` of their keys, so that a free slot does not try those of other
+   * workers.
+   */
   readonly #byWorker = new Map<string | undefined, Set<CallQueue>>();
   /** Also the empty ones, which remember an overload. */
   readonly #known = new WeakMap<QueueKey, FairQueue<QueueEntry>>();
@@ -43,14 +46,17 @@ export class WaitingCalls implements EntryHost {
     return this.#size;
   }
 
-  /** Whether a new call has to line up: others wait for the same workers, or the client is closed. */
+  /**
+   * Whether a new call has to line up: others wait for the same workers, or the client is closed.
+   */
   isAheadOf(call: Pick<WaitingCall<unknown>, 'pool'>): boolean {
     return this.#isClosed || (this.#size > 0 && this.#queues.has(call.pool()));
   }
 
   /**
    * Waits until the call has begun. Returns undefined when the time is up or the signal aborted.
-   * @throws RpcError `RESOURCE_EXHAUSTED` when it is shed, `CANCELLED` when the client is closed; or what `begin` or `moreMs` throws.
+   * @throws RpcError `RESOURCE_EXHAUSTED` when it is shed, `CANCELLED` when the client is closed;
+   * or what `begin` or `moreMs` throws.
    */
   wait<T>(call: WaitingCall<T>, limit: WaitLimit): Promise<T | undefined> {
     if (this.#isClosed) return Promise.reject(closedError());
@@ -59,7 +65,8 @@ export class WaitingCalls implements EntryHost {
     if (call.isFollowUp && this.#size < this.#limit)
       entry.isBack ||= this.#queues.get(key)?.calls.isOverloadedFor(call) === true;
     const queue = this.#add(entry, key);
-    // A call that was accepted once is not shed, and one that is about to end must not cost another its place.
+    // A call that was accepted once is not shed, and one that is about to end must not cost another
+    // its place.
     if (this.#size > this.#limit && !call.isBack)
       this.#shed(limit.signal?.aborted || limit.ms <= 0 ? entry : this.#leastImportant(queue, call));
     this.#scheduleRecheck();
@@ -71,7 +78,10 @@ export class WaitingCalls implements EntryHost {
     this.#known.get(key)?.recordLoss(call, this.clock.now());
   }
 
-  /** Waits between two attempts, until the time is up or the signal aborts. @throws RpcError `CANCELLED` when the client is closed. */
+  /**
+   * Waits between two attempts, until the time is up or the signal aborts. @throws RpcError
+   * `CANCELLED` when the client is closed.
+   */
   async pause(ms: number, signal: AnySignal | undefined): Promise<void> {
     if (this.#isClosed) throw closedError();
     const closed = new Deferred<void>();
@@ -87,7 +97,10 @@ export class WaitingCalls implements EntryHost {
     this.dispatch();
   }
 
-  /** Workers have capacity, or only `nodeId` has: begins as many calls as they take, the highest priority of all queues first. */
+  /**
+   * Workers have capacity, or only `nodeId` has: begins as many calls as they take, the highest
+   * priority of all queues first.
+   */
   dispatch(nodeId?: string): void {
     if (this.#size === 0) return;
     const queues =
@@ -99,7 +112,10 @@ export class WaitingCalls implements EntryHost {
       priority = this.#dispatchAt(priority, due);
   }
 
-  /** Serves the queues whose first call has at least this priority, round-robin. Returns the next lower priority that waits. */
+  /**
+   * Serves the queues whose first call has at least this priority, round-robin. Returns the next
+   * lower priority that waits.
+   */
   #dispatchAt(priority: number, due: Set<CallQueue>): number | undefined {
     let lower: number | undefined;
     for (const queue of due) {
@@ -204,8 +220,9 @@ export class WaitingCalls implements EntryHost {
   }
 
   /**
-   * The call to shed: of the service with the most waiting calls, of its lowest priority, its longest queue and its largest tenant, the
-   * newest. In a tie, it is the call that has just been `added` to `own`. A higher priority than that is shed only if it has no worker.
+   * The call to shed: of the service with the most waiting calls, of its lowest priority, its
+   * longest queue and its largest tenant, the newest. In a tie, it is the call that has just been
+   * `added` to `own`. A higher priority than that is shed only if it has no worker.
    */
   #leastImportant(own: CallQueue, added: Waiting): QueueEntry {
     const sizes = new Map<string, number>();

@@ -10,7 +10,10 @@ import { expectPublic } from './call-options.ts';
 import type { ClientContext, ClusterCall } from './client-context.ts';
 import type { Success } from './hedge-race.ts';
 
-/** Makes a call to a pool that has a single response. `WorkerStream` makes those with a stream of responses. Never throws. */
+/**
+ * Makes a call to a pool that has a single response. `WorkerStream` makes those with a stream of
+ * responses. Never throws.
+ */
 export function callForResponse(context: ClientContext, given: ClusterCall): Promise<unknown> {
   const call =
     given.method.kind === 'unary' ? given : { ...given, request: toRequests(given.request as StreamSource<unknown>) };
@@ -28,7 +31,10 @@ export function callForResponse(context: ClientContext, given: ClusterCall): Pro
   }
 }
 
-/** Begins to follow a call, if it is to be counted or logged. @throws RpcError `INVALID_ARGUMENT` for an internal method or a wrong filter */
+/**
+ * Begins to follow a call, if it is to be counted or logged. @throws RpcError `INVALID_ARGUMENT`
+ * for an internal method or a wrong filter
+ */
 export function observe(
   { runtime, registry, isLogged }: ClientContext,
   { method, filter, options }: ClusterCall,

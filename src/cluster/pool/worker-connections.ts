@@ -37,10 +37,11 @@ interface CapacityRequest {
 }
 
 /**
- * The connections of a cluster client to its workers. Its {@link PoolHost} says how they are opened and verified.
+ * The connections of a cluster client to its workers. Its {@link PoolHost} says how they are opened
+ * and verified.
  *
- * When a connection breaks or cannot be opened, the worker gets no calls until it can be reached again. That is tried in the background, so
- * that no call waits for it.
+ * When a connection breaks or cannot be opened, the worker gets no calls until it can be reached
+ * again. That is tried in the background, so that no call waits for it.
  */
 export class WorkerConnections {
   /** What stands in for the clients of workers that are no nodes, by their ids. */
@@ -51,7 +52,10 @@ export class WorkerConnections {
   readonly #stillUnreachable = new Set<string>();
   readonly #onReachable: () => void;
   readonly #unsubscribe: () => void;
-  /** Aborts the requests for capacity, by node id. They would keep the connection to an unresponsive worker open. */
+  /**
+   * Aborts the requests for capacity, by node id. They would keep the connection to an unresponsive
+   * worker open.
+   */
   readonly #asking = new Map<string, AbortController>();
   readonly #refusals: LogThrottle;
   readonly #refreshes: LogThrottle;
@@ -81,12 +85,18 @@ export class WorkerConnections {
     return this.#pool.isOpen(worker) || this.direct.has(worker.nodeId);
   }
 
-  /** How many calls the connection to a worker takes. The default of servers until the worker has said so. */
+  /**
+   * How many calls the connection to a worker takes. The default of servers until the worker has
+   * said so.
+   */
   maxCalls(worker: Worker): number {
     return this.#pool.maxCalls(worker) ?? DEFAULT_CALL_SETTINGS.maxCalls;
   }
 
-  /** Asks a worker for any response. @throws RpcError `UNAVAILABLE` as `notTaken` if none comes, `CANCELLED` at the signal */
+  /**
+   * Asks a worker for any response. @throws RpcError `UNAVAILABLE` as `notTaken` if none comes,
+   * `CANCELLED` at the signal
+   */
   async expectAlive(worker: Worker, signal: AnySignal | undefined): Promise<void> {
     try {
       await this.client(worker).unary(
@@ -105,7 +115,10 @@ export class WorkerConnections {
     }
   }
 
-  /** A worker keeps refusing a key that it owns in this caller's view. Asks it for its own view, at most once a second. */
+  /**
+   * A worker keeps refusing a key that it owns in this caller's view. Asks it for its own view, at
+   * most once a second.
+   */
   refreshView(worker: Worker): void {
     if (this.#refreshes.allows('')) this.#host.refreshView?.(worker);
   }
@@ -115,7 +128,10 @@ export class WorkerConnections {
     return this.#unreachable;
   }
 
-  /** The unreachable workers to which a reconnect has failed too. The others may only have taken longer to connect than a call's timeout. */
+  /**
+   * The unreachable workers to which a reconnect has failed too. The others may only have taken
+   * longer to connect than a call's timeout.
+   */
   get stillUnreachable(): NodeIds {
     return this.#stillUnreachable;
   }
@@ -140,8 +156,9 @@ export class WorkerConnections {
   }
 
   /**
-   * Calls `onCapacity` when a worker that refused a call of the service has a free slot again. The worker reserves it for the call that
-   * begins then. If the request fails, waits for the `retryAfterMs` of the refusal instead.
+   * Calls `onCapacity` when a worker that refused a call of the service has a free slot again. The
+   * worker reserves it for the call that begins then. If the request fails, waits for the
+   * `retryAfterMs` of the refusal instead.
    */
   async awaitCapacity(worker: Worker, request: CapacityRequest): Promise<void> {
     const { service, priority, withdrawal, retryAfterMs, onCapacity, isUsed } = request;
@@ -163,7 +180,8 @@ export class WorkerConnections {
     });
     onCapacity();
     await new Promise<void>((resolve) => clock.afterInput(resolve));
-    // If a call has started, hold the slot until it arrives and the worker ends the stream. Otherwise release it for another caller.
+    // If a call has started, hold the slot until it arrives and the worker ends the stream.
+    // Otherwise release it for another caller.
     if (isUsed())
       await waitFor(
         offer.next().catch(() => undefined),
@@ -223,7 +241,8 @@ export class WorkerConnections {
       if (this.#host.quiet !== undefined) await this.#host.quiet;
       if (!isDue()) return;
       try {
-        // A handshake takes several of the worker's event-loop iterations, and those of a busy one are long.
+        // A handshake takes several of the worker's event-loop iterations, and those of a busy one
+        // are long.
         await this.#pool.client(worker).connectPatiently(TIMEOUT_FACTOR);
         if (!isDue()) return;
         this.#unreachable.delete(nodeId);

@@ -41,15 +41,20 @@ export interface WorkerRegistryOptions {
   /** The tags that make a node a worker. Default `role=worker`. */
   readonly workerFilter?: string | Tags;
   /**
-   * Whether a call to any worker may go to the node of this process. Default false, with a warning if the node calls a service that it has
-   * itself. `ownerOf`, `nodeId` and `broadcast` always count this node.
+   * Whether a call to any worker may go to the node of this process. Default false, with a warning
+   * if the node calls a service that it has itself. `ownerOf`, `nodeId` and `broadcast` always
+   * count this node.
    */
   readonly includeLocal?: boolean;
-  /** Prefers workers whose tag `zone` is this one, while they have no more than twice as many calls each as the others. Default: no preference. */
+  /**
+   * Prefers workers whose tag `zone` is this one, while they have no more than twice as many calls
+   * each as the others. Default: no preference.
+   */
   readonly zone?: string;
   /**
-   * Workers that match this filter get every call while one of them is healthy and has a free slot. Otherwise the others do. Give the
-   * preferred workers a `capacity`, or they are never full. Default: no preference.
+   * Workers that match this filter get every call while one of them is healthy and has a free slot.
+   * Otherwise the others do. Give the preferred workers a `capacity`, or they are never full.
+   * Default: no preference.
    *
    * @example
    * prefer: 'region=eu'
@@ -62,7 +67,10 @@ export interface SelectOptions {
   readonly exclude?: readonly string[];
   /** Node ids that are chosen only when no other healthy worker matches. */
   readonly avoid?: ReadonlySet<string>;
-  /** Calls that belong together go to the same worker, for as long as it is healthy and has no more than its share. */
+  /**
+   * Calls that belong together go to the same worker, for as long as it is healthy and has no more
+   * than its share.
+   */
   readonly affinity?: Affinity;
 }
 
@@ -76,8 +84,8 @@ interface ChoiceOptions {
 /**
  * Keeps track of the workers of a cluster, and chooses one for each call.
  *
- * A worker is an alive or suspect node with the tags of a worker. Healthy workers come first, then those to avoid, then suspect ones.
- * Within the first group that has any, the strategy chooses.
+ * A worker is an alive or suspect node with the tags of a worker. Healthy workers come first, then
+ * those to avoid, then suspect ones. Within the first group that has any, the strategy chooses.
  *
  * @example
  * const registry = new WorkerRegistry(cluster, 'leastConnections');
@@ -90,7 +98,10 @@ export class WorkerRegistry {
   readonly health: WorkerHealth = new WorkerHealth(() => this.workerCount());
   readonly #clock: Pick<Clock, 'now'>;
   readonly #strategy: Strategy;
-  /** Whether {@link ErrorRates} narrows the candidates: only for built-in strategies that go by load, to which a failing worker looks idle. */
+  /**
+   * Whether {@link ErrorRates} narrows the candidates: only for built-in strategies that go by
+   * load, to which a failing worker looks idle.
+   */
   readonly #heedsErrors: boolean;
   readonly #workerFilter: TagFilter;
   readonly #includeLocal: boolean | undefined;
@@ -108,9 +119,15 @@ export class WorkerRegistry {
   readonly #loads = new WorkerLoads();
   readonly #listeners = new Set<(event: WorkerEvent) => void>();
   readonly #stops: readonly ((() => void) | undefined)[];
-  /** Processes that are no workers any more but finish their calls: they have left, or changed their tags. By node id. */
+  /**
+   * Processes that are no workers any more but finish their calls: they have left, or changed their
+   * tags. By node id.
+   */
   readonly #departed = new Map<string, { readonly epoch: number; hasLeft: boolean }>();
-  /** Workers that were declared failed while they had calls from here, by node id. They may only be computing. */
+  /**
+   * Workers that were declared failed while they had calls from here, by node id. They may only be
+   * computing.
+   */
   readonly #silent = new Map<string, Worker>();
   /** The ids of the workers from {@link putDirect}. */
   readonly #direct = new Set<string>();
@@ -168,13 +185,19 @@ export class WorkerRegistry {
     this.#reset(this.source.nodes());
   }
 
-  /** Adds or updates a worker that is no node of the cluster, and that only this process can call. @internal */
+  /**
+   * Adds or updates a worker that is no node of the cluster, and that only this process can call.
+   * @internal
+   */
   putDirect(node: NodeInfo): void {
     this.#direct.add(node.nodeId);
     this.#emit([this.#update(node)]);
   }
 
-  /** Matches a worker against all filters again. Needed for internal filters that read more than its tags. @internal */
+  /**
+   * Matches a worker against all filters again. Needed for internal filters that read more than its
+   * tags. @internal
+   */
   matchAgain(nodeId: string): void {
     const worker = this.#workers.get(nodeId);
     if (worker === undefined) return;
@@ -182,7 +205,10 @@ export class WorkerRegistry {
     this.#emit([{ kind: 'workerUpdated', worker, previous: worker }]);
   }
 
-  /** The workers that match as they are now, in ascending order of node id. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
+  /**
+   * The workers that match as they are now, in ascending order of node id. @throws RpcError
+   * `INVALID_ARGUMENT` for a wrong filter.
+   */
   workers(filter: TagFilterInput = ANY_TAGS): readonly Worker[] {
     const parsed = parseTagFilter(filter);
     return this.#workers.listed.filter((worker) => isMatch(parsed, worker, this.#onFilterFailure)).map(toSnapshot);
@@ -195,7 +221,8 @@ export class WorkerRegistry {
 
   /**
    * Chooses a worker. Its `callsInFlight` stays up to date.
-   * @throws RpcError `UNAVAILABLE` when none matches, `INVALID_ARGUMENT` for a wrong filter or option.
+   * @throws RpcError `UNAVAILABLE` when none matches, `INVALID_ARGUMENT` for a wrong filter or
+   * option.
    */
   selectWorker(filter: TagFilterInput = ANY_TAGS, options: AllowUndefined<SelectOptions> = {}): Worker {
     // expectNames allocates, and this is the hot path: it is only called to report an error.
@@ -229,7 +256,10 @@ export class WorkerRegistry {
     return worker;
   }
 
-  /** Has the strategy choose among the workers that the pick has left `free`. Returns undefined if there is none. @internal */
+  /**
+   * Has the strategy choose among the workers that the pick has left `free`. Returns undefined if
+   * there is none. @internal
+   */
   choose(
     pool: CandidatePool,
     free: readonly LiveWorker[],
@@ -264,12 +294,16 @@ export class WorkerRegistry {
     const context = affinity === undefined ? pool.context : { ...pool.context, affinity, poolSize: sizeOf(pool) };
     if (zone === undefined) return this.#strategy.pick(candidates, context);
     const home = affinity === undefined ? undefined : this.homeOf(pool, affinity);
-    // Otherwise a key would change zones whenever the load is near the threshold, and lose its cache each time.
+    // Otherwise a key would change zones whenever the load is near the threshold, and lose its
+    // cache each time.
     const isAway = home !== undefined && home.tags.zone !== zone;
     return this.#strategy.pick(chooseZone(candidates, zone, isAway), context);
   }
 
-  /** The worker that is most likely to have the cache for a call. Undefined with a strategy of the application. @internal */
+  /**
+   * The worker that is most likely to have the cache for a call. Undefined with a strategy of the
+   * application. @internal
+   */
   homeOf(pool: CandidatePool, affinity: Affinity): LiveWorker | undefined {
     const [preferredIds] = this.preferred;
     const preferred = preferredIds === undefined ? [] : pool.healthy.filter(({ nodeId }) => preferredIds.has(nodeId));
@@ -294,7 +328,10 @@ export class WorkerRegistry {
     return this.#pools.groupOf(pool);
   }
 
-  /** Calls `listener` whenever a worker that was full has a free slot. Returns a function that unsubscribes it. @internal */
+  /**
+   * Calls `listener` whenever a worker that was full has a free slot. Returns a function that
+   * unsubscribes it. @internal
+   */
   onRoom(listener: (nodeId: string) => void): () => void {
     this.#loads.roomListeners.add(listener);
     return () => void this.#loads.roomListeners.delete(listener);
@@ -311,12 +348,17 @@ export class WorkerRegistry {
     return this.#departed.get(nodeId)?.epoch === epoch;
   }
 
-  /** Whether the worker has departed because it shuts down, and not by changing its tags. @internal */
+  /**
+   * Whether the worker has departed because it shuts down, and not by changing its tags. @internal
+   */
   hasLeft(worker: Worker): boolean {
     return this.hasDeparted(worker) && this.#departed.get(worker.nodeId)?.hasLeft === true;
   }
 
-  /** The workers that would be in the pool but were declared failed, while their connections still hold calls from here. @internal */
+  /**
+   * The workers that would be in the pool but were declared failed, while their connections still
+   * hold calls from here. @internal
+   */
   silentWorkers({ filter, service = '' }: CandidatePool): readonly Worker[] {
     for (const nodeId of this.#silent.keys()) if (!this.#loads.hasOwnCalls(nodeId)) this.#silent.delete(nodeId);
     return [...this.#silent.values()].filter(
@@ -324,7 +366,10 @@ export class WorkerRegistry {
     );
   }
 
-  /** The error for a call that has found no worker in the pool, or not the one with `nodeId`. @internal */
+  /**
+   * The error for a call that has found no worker in the pool, or not the one with `nodeId`.
+   * @internal
+   */
   noWorkerError(pool: CandidatePool = this.poolOf(), nodeId?: string): RpcError {
     const obstacle = this.source.listing?.obstacle();
     if (obstacle) return new RpcError(obstacle.code, obstacle.message, { notTaken: true });
@@ -335,23 +380,33 @@ export class WorkerRegistry {
     return namedWorkerError(pool, { node, worker: this.#workers.get(nodeId), workerFilter });
   }
 
-  /** If no worker of the pool announces its service, says which node does, and why that one gets no calls. @internal */
+  /**
+   * If no worker of the pool announces its service, says which node does, and why that one gets no
+   * calls. @internal
+   */
   findElsewhere(pool: CandidatePool): string | undefined {
     return findElsewhere(pool, this.source.nodes(), this.#workerFilter);
   }
 
-  /** For functions that have no error to tell it: warns if a near miss of the service, or a forgotten tag, leaves the pool without it. @internal */
+  /**
+   * For functions that have no error to tell it: warns if a near miss of the service, or a
+   * forgotten tag, leaves the pool without it. @internal
+   */
   warnOfEmpty(usedIn: string, pool: CandidatePool): void {
     const { service = '', matching } = pool.updated();
     const logger = this.source.runtime?.logger;
     if (!logger || matching.some(({ services }) => services?.includes(service))) return;
     warnOfMisnamed(logger, { usedIn, service }, announcedServices(this.source.nodes()));
-    // A filter that matches no worker may be meant, and so may a listener whose workers get their tags later.
+    // A filter that matches no worker may be meant, and so may a listener whose workers get their
+    // tags later.
     const elsewhere = usedIn === 'onOwnersChange' ? undefined : this.findElsewhere(this.poolOf().withService(service));
     if (elsewhere) warnOnce(logger, `${usedIn} found no worker. ${elsewhere}`, `${usedIn} ${service}`);
   }
 
-  /** This node calls a service that it could serve itself. Logs that once, unless the program has set `includeLocal` either way. @internal */
+  /**
+   * This node calls a service that it could serve itself. Logs that once, unless the program has
+   * set `includeLocal` either way. @internal
+   */
   warnOfOwnService(service: string): void {
     if (this.#includeLocal !== undefined || this.#warnedServices.has(service)) return;
     if (!this.#workers.get(this.#workers.leftOutId ?? '')?.services?.includes(service)) return;
@@ -362,7 +417,10 @@ export class WorkerRegistry {
     );
   }
 
-  /** Logs what a filter or strategy threw, at most once a minute for each message. @throws RpcError the error, if the source has no log. @internal */
+  /**
+   * Logs what a filter or strategy threw, at most once a minute for each message. @throws RpcError
+   * the error, if the source has no log. @internal
+   */
   warn(message: string, error: RpcError, fields: LogFields): void {
     const { clock, logger } = this.source.runtime ?? {};
     if (!clock || !logger) throw error;
@@ -372,7 +430,10 @@ export class WorkerRegistry {
     logger.warn(message, { ...fields, reason: error.message });
   }
 
-  /** Counts a call on a node until the returned token is released, even if the node is no longer a worker. */
+  /**
+   * Counts a call on a node until the returned token is released, even if the node is no longer a
+   * worker.
+   */
   acquire(nodeId: string): CallToken {
     return this.#loads.acquire(nodeId, this.#acquiringService);
   }
@@ -389,8 +450,8 @@ export class WorkerRegistry {
   }
 
   /**
-   * Calls `listener` after every change. Returns a function that unsubscribes it. If a listener throws, the others are still called, and the error goes to the
-   * membership, which logs it.
+   * Calls `listener` after every change. Returns a function that unsubscribes it. If a listener
+   * throws, the others are still called, and the error goes to the membership, which logs it.
    */
   subscribe(listener: (event: WorkerEvent) => void): () => void {
     return this.subscribeWithLocal((event) => {
@@ -398,7 +459,10 @@ export class WorkerRegistry {
     });
   }
 
-  /** As {@link subscribe}, with the events of the local node also if `includeLocal` is not set. @internal */
+  /**
+   * As {@link subscribe}, with the events of the local node also if `includeLocal` is not set.
+   * @internal
+   */
   subscribeWithLocal(listener: (event: WorkerEvent) => void): () => void {
     const subscription = (event: WorkerEvent): void => listener(event);
     this.#listeners.add(subscription);
@@ -418,7 +482,10 @@ export class WorkerRegistry {
     else if ('node' in event) this.#emit([this.#update(event.node)]);
   }
 
-  /** A node that has left still serves its own calls while its `onClose` tasks run. So it stays a worker here, and only loses its keys. */
+  /**
+   * A node that has left still serves its own calls while its `onClose` tasks run. So it stays a
+   * worker here, and only loses its keys.
+   */
   #onLocalChange(node: NodeInfo): void {
     if (isActive(node.state)) return this.#emit([this.#update(node)]);
     this.#workers.leavingId = node.nodeId;
@@ -434,7 +501,10 @@ export class WorkerRegistry {
     ]);
   }
 
-  /** Applies the current state of a node. Returns the event for subscribers if that changes a worker. */
+  /**
+   * Applies the current state of a node. Returns the event for subscribers if that changes a
+   * worker.
+   */
   #update(node: NodeInfo): WorkerEvent | undefined {
     const previous = this.#workers.get(node.nodeId);
     if (node.isLocal && !this.#includeLocal) this.#workers.leftOutId = node.nodeId;
@@ -510,8 +580,8 @@ function sizeOf({ healthy, suspect }: CandidatePool): number {
 }
 
 /**
- * The workers of a zone, unless there are none or they have twice as many calls as the others. A key that `isAway` stays with the others
- * until those have twice as many.
+ * The workers of a zone, unless there are none or they have twice as many calls as the others. A
+ * key that `isAway` stays with the others until those have twice as many.
  */
 function chooseZone(candidates: readonly LiveWorker[], zone: string, isAway: boolean): readonly LiveWorker[] {
   const near = candidates.filter(({ tags }) => tags.zone === zone);

@@ -26,8 +26,8 @@ export interface SearchingCall {
 }
 
 /**
- * Finds a free worker for one call. It gathers the {@link Marks} for the pick: what the client knows of the workers, and what they have
- * done to this call.
+ * Finds a free worker for one call. It gathers the {@link Marks} for the pick: what the client
+ * knows of the workers, and what they have done to this call.
  *
  * | the worker | gets the call again |
  * |---|---|
@@ -54,7 +54,10 @@ export class WorkerSearch {
     this.#failedAt = call.startedAt;
   }
 
-  /** Returns a free worker, unless other calls wait for the same workers. A hedge names the worker that is `running` the call. */
+  /**
+   * Returns a free worker, unless other calls wait for the same workers. A hedge names the worker
+   * that is `running` the call.
+   */
   findNow(now: number, running?: Worker): Worker | undefined {
     // A hedge never queues, and its timer keeps it from spinning.
     if (running) this.#wereFull = NO_WORKERS;
@@ -92,7 +95,8 @@ export class WorkerSearch {
     const preferred = prefer ? [...prefer(), ...context.registry.preferred] : context.registry.preferred;
     const marks: Marks = {
       barred: this.#refusers.size > 0 ? [...barred, this.#refusers] : barred,
-      // A relayed request may be what makes its servers fail, so it prefers even an avoided server to one that has failed it.
+      // A relayed request may be what makes its servers fail, so it prefers even an avoided server
+      // to one that has failed it.
       avoided: policy.rules.isRelayed ? [...stats.avoided(now), failed] : stats.avoided(now),
       failed: listSets(failed),
       full: listSets(context.registry.full, capacity.full, this.#wereFull),
@@ -103,7 +107,8 @@ export class WorkerSearch {
       failing: preferred.length === 0 ? NO_SETS : stats.failing(now, policy.rules.isRelayed),
     };
     if (failed.size === 0 || policy.rules.isRelayed) return marks;
-    // For a retry, a worker that has asked for a short pause counts as full, so that the call does not spend its attempts on a sick one.
+    // For a retry, a worker that has asked for a short pause counts as full, so that the call does
+    // not spend its attempts on a sick one.
     const paused = new Set(stats.paused(now, this.#awaitsPausesUntil(now)).filter((nodeId) => !failed.has(nodeId)));
     return {
       ...marks,
@@ -156,7 +161,10 @@ export class WorkerSearch {
     return bestWorkers(this.#route.workers, marks).some(({ nodeId }) => !leftOut.has(nodeId));
   }
 
-  /** The queue of the call. Calls share one only if the same workers can take them, so that the first call holds up no other. */
+  /**
+   * The queue of the call. Calls share one only if the same workers can take them, so that the
+   * first call holds up no other.
+   */
   pool(): QueueKey {
     const { capacity, address, context } = this.#route;
     const first = this.firstPool();
@@ -179,8 +187,9 @@ export class WorkerSearch {
   }
 
   /**
-   * The workers that have failed the call, for as long as it would rather wait than go back to them. A call with an attempt to spare waits
-   * for `waitForWorkerMs`, or half of its remaining time. Its last attempt waits for nine tenths of that time.
+   * The workers that have failed the call, for as long as it would rather wait than go back to
+   * them. A call with an attempt to spare waits for `waitForWorkerMs`, or half of its remaining
+   * time. Its last attempt waits for nine tenths of that time.
    */
   #failed(now: number): ReadonlySet<string> | ReadonlyMap<string, true> {
     const { policy, deadlineAt, maxAttempts } = this.#call;
@@ -197,14 +206,24 @@ function except(nodeIds: NodeIds, leftOut: NodeIds): NodeIds {
   return { size: nodeIds.size, has: (nodeId) => nodeIds.has(nodeId) && !leftOut.has(nodeId) };
 }
 
-/** A refusal may take no time, and the call would spin. Less than the shortest backoff, so that a call does not wait twice. */
+/**
+ * A refusal may take no time, and the call would spin. Less than the shortest backoff, so that a
+ * call does not wait twice.
+ */
 export const REFUSAL_PAUSE_MS = 50;
-/** A call that has waited this many times as long as a usual call takes also accepts a slow worker. */
+/**
+ * A call that has waited this many times as long as a usual call takes also accepts a slow worker.
+ */
 const SPARE_AFTER = 2;
 /** How long the retries of a call wait for paused workers in all. */
 const PAUSED_WAIT_MS = 5_000;
-/** The same while the call has an attempt to spare. By default, a read-only server asks for up to 1.5 s at a time. */
+/**
+ * The same while the call has an attempt to spare. By default, a read-only server asks for up to
+ * 1.5 s at a time.
+ */
 const ONE_PAUSE_MS = 1_600;
-/** The longest time for which a last attempt stays away from the workers that have failed its call. */
+/**
+ * The longest time for which a last attempt stays away from the workers that have failed its call.
+ */
 const LAST_ATTEMPT_WAIT_MS = 600_000;
 const NO_WORKERS: ReadonlySet<string> = new Set();

@@ -20,10 +20,11 @@ import type { CallWatcher } from './own-calls.ts';
 import { attemptFields, observe } from './worker-call.ts';
 
 /**
- * The responses of a streaming call to a pool. The first `next()` starts the call, and tries workers until one sends an item or ends the
- * stream. All further items come from that worker.
+ * The responses of a streaming call to a pool. The first `next()` starts the call, and tries
+ * workers until one sends an item or ends the stream. All further items come from that worker.
  *
- * Written by hand, so that only an item that is waited for costs a promise. No item stays in memory while the next one is awaited.
+ * Written by hand, so that only an item that is waited for costs a promise. No item stays in memory
+ * while the next one is awaited.
  */
 export class WorkerStream<T> extends PullIterator<T> {
   readonly #context: ClientContext;
@@ -46,7 +47,10 @@ export class WorkerStream<T> extends PullIterator<T> {
   #hasCallEnded = false;
   #pendingReads = 0;
   #isOver = false;
-  /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
+  /**
+   * Whether the caller has left the stream or got its error. With several readers, the end can
+   * overtake the error.
+   */
   #callerKnows = false;
 
   constructor(context: ClientContext, call: ClusterCall, watcher: CallWatcher) {
@@ -80,7 +84,8 @@ export class WorkerStream<T> extends PullIterator<T> {
 
   #waitFor(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
     this.#pendingReads++;
-    // What a call that is over has left comes at once. A reader that still waits after that waits for an interceptor.
+    // What a call that is over has left comes at once. A reader that still waits after that waits
+    // for an interceptor.
     if (this.#hasCallEnded)
       this.#context.runtime.clock.afterInput(() => {
         if (this.#pendingReads > 0 && !this.#isOver) this.#watcher.onCallBegun();
@@ -136,7 +141,8 @@ export class WorkerStream<T> extends PullIterator<T> {
       this.#observation = observe(this.#context, this.#call);
       return new CallAttempts(this.#context, this.#call, new StreamSender(this.#abandon, this.#call.open));
     } catch (thrown) {
-      // The error of a wrong option gets a new stack, because its ten frames do not reach the caller.
+      // The error of a wrong option gets a new stack, because its ten frames do not reach the
+      // caller.
       throw callOutcome(RpcError.from(thrown));
     }
   }
@@ -196,12 +202,16 @@ export class WorkerStream<T> extends PullIterator<T> {
     this.#releaseRequests?.();
   }
 
-  /** Frees the slot at the worker, the caller's signal and the process when the call has ended. Its caller may read the rest much later, or never. */
+  /**
+   * Frees the slot at the worker, the caller's signal and the process when the call has ended. Its
+   * caller may read the rest much later, or never.
+   */
   #releaseWhenOver(source: WinningStream<T>): void {
     const { attempt } = source;
     const signal = this.#abandon;
     const endSoon = (error: RpcError | undefined): void => {
-      // A reader that waits goes first: it finds out that a worker is lost before the next call gets its slot.
+      // A reader that waits goes first: it finds out that a worker is lost before the next call
+      // gets its slot.
       this.#context.runtime.clock.afterInput(() => {
         // An interceptor may have made the call again.
         if (!signal.aborted && !attempt.call?.isEnded) return;
@@ -233,8 +243,8 @@ const AS_IT_IS = {
   },
 };
 
-// `StreamSender`, `Begun` and `WinningStream` are classes to avoid pretenuring (see `ItemResult`). As object literals, they would keep
-// each finished stream until a full garbage collection.
+// `StreamSender`, `Begun` and `WinningStream` are classes to avoid pretenuring (see `ItemResult`).
+// As object literals, they would keep each finished stream until a full garbage collection.
 
 class StreamSender<T> implements Sender<Begun<T>> {
   readonly signal: LazySignal;
@@ -248,7 +258,8 @@ class StreamSender<T> implements Sender<Begun<T>> {
   async send(attempt: Attempt, request: unknown): Promise<Begun<T>> {
     const { worker, owner } = attempt;
     const { method, context } = owner.route;
-    // Workers often die together, and a call with few runs must not spend them on connections that are dead already.
+    // Workers often die together, and a call with few runs must not spend them on connections that
+    // are dead already.
     if (owner.policy.rules.isRelayed && owner.policy.runs > 1)
       await context.connections.expectAlive(worker, this.signal);
     const stream: WorkerTarget['stream'] = (sent, value) =>

@@ -12,7 +12,10 @@ import { LOCAL_ADVICE } from './routing/no-worker.ts';
 import type { Worker } from './routing/worker.ts';
 import { REFUSAL_PAUSE_MS, type SearchingCall, type WorkerSearch } from './worker-search.ts';
 
-/** The wait of one call for a worker: until its deadline while workers are busy or its owner is silent, and for `waitForWorkerMs` while there is none. */
+/**
+ * The wait of one call for a worker: until its deadline while workers are busy or its owner is
+ * silent, and for `waitForWorkerMs` while there is none.
+ */
 export class WorkerWait {
   readonly #call: SearchingCall;
   readonly #route: Route;
@@ -33,7 +36,10 @@ export class WorkerWait {
     this.#search = search;
   }
 
-  /** Remembers the failure of an attempt. If the next wait is in vain, the call fails with that error. */
+  /**
+   * Remembers the failure of an attempt. If the next wait is in vain, the call fails with that
+   * error.
+   */
   noteFailure(failure: Failure): void {
     this.#lastFailure = failure;
     if (!failure.error.notTaken || failure.kind === 'full') this.#stuckSince = undefined;
@@ -43,7 +49,10 @@ export class WorkerWait {
       connections.refreshView(owner);
   }
 
-  /** The owner of the call's key in this caller's view, if the last attempt was told that its worker is not the owner. */
+  /**
+   * The owner of the call's key in this caller's view, if the last attempt was told that its worker
+   * is not the owner.
+   */
   get #refusingOwner(): Worker | undefined {
     return this.#lastFailure?.error.metadata[KEY_HASH_KEY] !== undefined && this.#route.address?.kind === 'owner'
       ? this.#route.target
@@ -51,8 +60,8 @@ export class WorkerWait {
   }
 
   /**
-   * Waits for a worker that has capacity, joins, recovers or can be reached again. `wasTaken` says whether a handler may have received the
-   * call.
+   * Waits for a worker that has capacity, joins, recovers or can be reached again. `wasTaken` says
+   * whether a handler may have received the call.
    * @throws RpcError when there was none in time.
    */
   forWorker<T>(beginAt: BeginAt<T>, wasTaken: boolean): Promise<T> {
@@ -81,7 +90,8 @@ export class WorkerWait {
     const { clock } = context.runtime;
     const { options, signal, policy, startedAt, deadlineAt } = this.#call;
     const { priority = 0, tenant = '' } = options;
-    // A model server that refuses is always free, so a request must not get past the queue and its limit by way of one.
+    // A model server that refuses is always free, so a request must not get past the queue and its
+    // limit by way of one.
     const isNew =
       this.#lastFailure === undefined ||
       (policy.rules.isRelayed && this.#lastFailure.kind === 'unfit' && !this.#pastWait);
@@ -117,7 +127,8 @@ export class WorkerWait {
       (begun) => {
         leave(begun !== undefined);
         if (begun !== undefined) return begun;
-        // A worker can appear right after the timer that has ended the wait, for example when a frozen process resumes.
+        // A worker can appear right after the timer that has ended the wait, for example when a
+        // frozen process resumes.
         if (!signal?.aborted && clock.now() < deadlineAt && this.hasBusyWorker)
           return this.#beginOrQueue(beginAt, wasTaken);
         throw this.#gaveUp();
@@ -163,8 +174,8 @@ export class WorkerWait {
   }
 
   /**
-   * Finds a second worker for a call whose first one is gone, ahead of the calls that have not run yet. Returns undefined if the signal
-   * aborts or the first worker comes back.
+   * Finds a second worker for a call whose first one is gone, ahead of the calls that have not run
+   * yet. Returns undefined if the signal aborts or the first worker comes back.
    */
   async forReplacement<T>(gone: Worker, beginAt: BeginAt<T>, signal: AbortSignal): Promise<T | undefined> {
     const { registry, runtime, waiting } = this.#route.context;
@@ -184,7 +195,10 @@ export class WorkerWait {
       ?.attempt;
   }
 
-  /** Returns how much of `waitForWorkerMs` is left for a call that no worker takes. Stays above 0 while a pool still fetches its workers. */
+  /**
+   * Returns how much of `waitForWorkerMs` is left for a call that no worker takes. Stays above 0
+   * while a pool still fetches its workers.
+   */
   remainingMs(now: number): number {
     const { registry } = this.#route.context;
     if (this.#route.silentOwner) {
@@ -209,14 +223,20 @@ export class WorkerWait {
     return capacity.noteWaiting(priority, address?.kind === 'node' ? address.nodeId : target?.nodeId);
   }
 
-  /** How long to wait before looking again; 0 or less when the time is up. Busy workers will have capacity; others may never come. */
+  /**
+   * How long to wait before looking again; 0 or less when the time is up. Busy workers will have
+   * capacity; others may never come.
+   */
   #nextWaitMs(isBusy: boolean): number {
     const now = this.#route.context.runtime.clock.now();
     const ms = Math.min(this.#call.deadlineAt - now, WAIT_STEP_MS);
     return isBusy ? ms : Math.min(ms, this.remainingMs(now));
   }
 
-  /** For a call with an affinity, returns a function that tells whether the worker with its cache is full. */
+  /**
+   * For a call with an affinity, returns a function that tells whether the worker with its cache is
+   * full.
+   */
   #homeCheck(): (() => boolean) | undefined {
     const { context, capacity } = this.#route;
     const affinity = preferenceOf(this.#call.options);
@@ -248,7 +268,8 @@ export class WorkerWait {
     // A worker that was full and has gone since does not explain the failure.
     if (!this.hasBusyWorker)
       return (kind === 'full' ? undefined : error) ?? registry.noWorkerError(route.pool, this.#call.options.nodeId);
-    // A worker that could not read the request does not explain the failure while another one is busy.
+    // A worker that could not read the request does not explain the failure while another one is
+    // busy.
     if (error && kind !== 'missing' && kind !== 'full' && !this.#call.policy.isTooNew) return error;
     const timeoutMs = Math.round(this.#call.deadlineAt - this.#call.startedAt);
     const busy = route.target === undefined ? 'all workers were' : `${route.target.label} was`;
@@ -261,15 +282,24 @@ export class WorkerWait {
   }
 }
 
-/** Begins an attempt. The attempt must take its slot at once, before the next waiting call looks for one. */
+/**
+ * Begins an attempt. The attempt must take its slot at once, before the next waiting call looks for
+ * one.
+ */
 type BeginAt<T> = (worker: Worker, now: number) => T;
 
 const QUEUE_ADVICE = 'make fewer calls at once, raise timeoutMs or defaultTimeoutMs, or add workers';
-/** How long a call looks for the owner of its key while workers refuse it, whatever `waitForWorkerMs` is. */
+/**
+ * How long a call looks for the owner of its key while workers refuse it, whatever
+ * `waitForWorkerMs` is.
+ */
 const OLD_VIEW_MS = 10_000;
 /** After this long, gossip has most likely missed this caller. */
 const GOSSIP_MS = 1_000;
 /** How often a waiting call looks whether its workers are busy or gone. */
 const WAIT_STEP_MS = 1_000;
-/** For each worker, how many calls may overtake a call that waits for the worker with its cache. That worker is almost always free by then. */
+/**
+ * For each worker, how many calls may overtake a call that waits for the worker with its cache.
+ * That worker is almost always free by then.
+ */
 const PASSED_PER_WORKER = 4;

@@ -16,7 +16,10 @@ import type { TrustStore } from './trust-store.ts';
 export interface SecurityChange {
   /** How many other nodes have it. */
   readonly confirmed: number;
-  /** Names of active nodes that did not answer, in order. They get it when they next exchange views with any node. Also those that do not follow an expulsion yet: see `expel()`. */
+  /**
+   * Names of active nodes that did not answer, in order. They get it when they next exchange views
+   * with any node. Also those that do not follow an expulsion yet: see `expel()`.
+   */
   readonly unreached: readonly string[];
 }
 
@@ -47,7 +50,10 @@ interface ClusterSecurityOptions {
   readonly members: () => readonly NodeInfo[];
   /** Sends this node's keys and expulsions to another, adopts the answer and returns it. */
   readonly push: (node: NodeInfo) => Promise<KeysAndExpulsions>;
-  /** How long datagrams and newcomers may be under way, in milliseconds: the shortest phase of a rotation. */
+  /**
+   * How long datagrams and newcomers may be under way, in milliseconds: the shortest phase of a
+   * rotation.
+   */
   readonly overlapMs: number;
   /** Age at which a key is replaced, in milliseconds; 0 is never. */
   readonly keyRotationIntervalMs: number;
@@ -56,9 +62,10 @@ interface ClusterSecurityOptions {
 /**
  * Replaces the gossip key and keeps nodes out. Call it on any node: it tells the others.
  *
- * A rotation gives every node the new key, then lets all use it, then lets all forget the old one, and waits in between, so that no datagram is lost. Two rotations
- * that begin at once end with one key, because all nodes keep the greater keyring. If the node that began a rotation stops, the node with the lowest name finishes
- * it, and if that does nothing either, any other.
+ * A rotation gives every node the new key, then lets all use it, then lets all forget the old one,
+ * and waits in between, so that no datagram is lost. Two rotations that begin at once end with one
+ * key, because all nodes keep the greater keyring. If the node that began a rotation stops, the
+ * node with the lowest name finishes it, and if that does nothing either, any other.
  *
  * @example
  * await cluster.security.expel('worker-7', 'its disk was stolen');
@@ -79,8 +86,10 @@ export class ClusterSecurity {
   }
 
   /**
-   * Replaces the gossip key. Resolves when every node that answers uses the new one; the old one is forgotten a little later.
-   * @throws RpcError `FAILED_PRECONDITION` when the keys come from the options of the nodes or another node keeps replacing them, `CANCELLED` when this node leaves in the meantime.
+   * Replaces the gossip key. Resolves when every node that answers uses the new one; the old one is
+   * forgotten a little later.
+   * @throws RpcError `FAILED_PRECONDITION` when the keys come from the options of the nodes or
+   * another node keeps replacing them, `CANCELLED` when this node leaves in the meantime.
    */
   async rotateKey(): Promise<SecurityChange> {
     this.#expectPresent();
@@ -93,12 +102,16 @@ export class ClusterSecurity {
   }
 
   /**
-   * Expels a node: all others refuse its name and its certificate, drop its datagrams, and use a new gossip key that it does not get. Resolves when they do. The
-   * node need not be known yet. It keeps a configured key, so replace that too.
+   * Expels a node: all others refuse its name and its certificate, drop its datagrams, and use a
+   * new gossip key that it does not get. Resolves when they do. The node need not be known yet. It
+   * keeps a configured key, so replace that too.
    *
-   * Each node follows two expulsions an hour on the word of a single node. To expel more, make the call on two nodes.
-   * @throws RpcError `INVALID_ARGUMENT` for this node's own name and `*`, `RESOURCE_EXHAUSTED` when this node has confirmed 128 expulsions, `FAILED_PRECONDITION` when the node is
-   * readmitted in the meantime or another node keeps replacing the key (the expulsion stays), `CANCELLED` when this node leaves in the meantime.
+   * Each node follows two expulsions an hour on the word of a single node. To expel more, make the
+   * call on two nodes.
+   * @throws RpcError `INVALID_ARGUMENT` for this node's own name and `*`, `RESOURCE_EXHAUSTED` when
+   * this node has confirmed 128 expulsions, `FAILED_PRECONDITION` when the node is readmitted in
+   * the meantime or another node keeps replacing the key (the expulsion stays), `CANCELLED` when
+   * this node leaves in the meantime.
    */
   async expel(nodeId: string, reason = ''): Promise<SecurityChange> {
     this.#expectPresent();
@@ -112,17 +125,21 @@ export class ClusterSecurity {
     const asked = this.#broadcast.askAll();
     let change = await this.#expelOnce(nodeId, reason);
     const held = trust.expulsions.find((expulsion) => expulsion.nodeId === nodeId);
-    // Another node held a readmission with a higher version, which may have been planted there. Now this node can go above it.
+    // Another node held a readmission with a higher version, which may have been planted there. Now
+    // this node can go above it.
     if (!held?.isExpelled && !held?.isVouchedFor) change = await this.#expelOnce(nodeId, reason);
     if (!trust.isExpelled(nodeId)) throw readmittedMeanwhile(nodeId);
-    // Include nodes that have left in the meantime, because the expelled node can forge leave messages.
+    // Include nodes that have left in the meantime, because the expelled node can forge leave
+    // messages.
     const unconfirmed = asked.filter((other) => this.#broadcast.mayDoubt(other));
     return { ...change, unreached: [...new Set([...change.unreached, ...unconfirmed])].sort() };
   }
 
   /**
-   * Lets an expelled node join again, after it was restarted. Resolves when the other nodes know, and use a new gossip key.
-   * @throws RpcError `NOT_FOUND` when it is not expelled, `FAILED_PRECONDITION` when it is expelled again in the meantime or another node keeps replacing the key (the readmission stays),
+   * Lets an expelled node join again, after it was restarted. Resolves when the other nodes know,
+   * and use a new gossip key.
+   * @throws RpcError `NOT_FOUND` when it is not expelled, `FAILED_PRECONDITION` when it is expelled
+   * again in the meantime or another node keeps replacing the key (the readmission stays),
    * `CANCELLED` when this node leaves in the meantime.
    */
   async readmit(nodeId: string): Promise<SecurityChange> {
@@ -151,7 +168,10 @@ export class ClusterSecurity {
     };
   }
 
-  /** Looks every few seconds for a rotation that was not finished, and for a key that must be replaced. @internal */
+  /**
+   * Looks every few seconds for a rotation that was not finished, and for a key that must be
+   * replaced. @internal
+   */
   start(): void {
     const { clock, random } = this.#options.runtime;
     const check = (): void => {
@@ -180,7 +200,10 @@ export class ClusterSecurity {
     return this.#spreadExpulsions(isNew);
   }
 
-  /** A new list of expelled nodes needs a new key, unless the keys are configured. Until every node refuses it, an expelled node can pass off its own key as the new one. */
+  /**
+   * A new list of expelled nodes needs a new key, unless the keys are configured. Until every node
+   * refuses it, an expelled node can pass off its own key as the new one.
+   */
   async #spreadExpulsions(isNewlyExpelled: boolean): Promise<SecurityChange> {
     const { trust } = this.#options;
     if (trust.keys?.isConfigured || (trust.exposedMs === 0 && !isNewlyExpelled))
@@ -220,7 +243,10 @@ export class ClusterSecurity {
     return result;
   }
 
-  /** Takes the rotation under way to this phase. Every node that answers must have taken a step before the next one begins. */
+  /**
+   * Takes the rotation under way to this phase. Every node that answers must have taken a step
+   * before the next one begins.
+   */
   async #driveTo(phase: KeyPhase): Promise<void> {
     const { trust, overlapMs, runtime } = this.#options;
     let isChanged = false;
@@ -248,7 +274,8 @@ export class ClusterSecurity {
     // The node with the lowest name acts first; if it does not, the others follow one by one.
     const patience = this.#isFirst() ? 1 : 3 + runtime.random.next();
     const isStuck = trust.unsettledMs > STUCK_MS * patience;
-    // Where nodes disagree on who is expelled, no key is right for all. Each would replace that of another one for ever.
+    // Where nodes disagree on who is expelled, no key is right for all. Each would replace that of
+    // another one for ever.
     const isExposed = trust.exposedMs > EXPOSED_MS * patience * 2 ** trust.vainRotations;
     const isOld = keyRotationIntervalMs > 0 && trust.keyAgeMs >= keyRotationIntervalMs * (1 + (patience - 1) / 10);
     const change = isStuck
@@ -311,7 +338,8 @@ class Broadcast {
   }
 
   /**
-   * Tries each node that does not have it yet up to three times. The total time is limited, because a holder of the old key can invent nodes that never answer.
+   * Tries each node that does not have it yet up to three times. The total time is limited, because
+   * a holder of the old key can invent nodes that never answer.
    * @throws RpcError `CANCELLED` when this node leaves.
    */
   async send(): Promise<SecurityChange> {

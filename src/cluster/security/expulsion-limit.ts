@@ -25,17 +25,23 @@ interface Situation {
 }
 
 /**
- * Decides which expulsions a node follows when others tell it of them, so that one bad member cannot expel the rest.
+ * Decides which expulsions a node follows when others tell it of them, so that one bad member
+ * cannot expel the rest.
  *
- * A node follows two expulsions an hour without asking from where they come. It follows any further one when two nodes vouch for it. A node vouches for what was
- * decided on it, and for what two others vouch for; so at least one of the two is honest, or both are bad.
+ * A node follows two expulsions an hour without asking from where they come. It follows any further
+ * one when two nodes vouch for it. A node vouches for what was decided on it, and for what two
+ * others vouch for; so at least one of the two is honest, or both are bad.
  *
  * The first minutes of a node are different:
- * - It does not know whether a caller was expelled. While it waits for its seeds, one node's word is not enough.
- * - It has to catch up, and the nodes that vouched may be gone. So what two nodes held when it first heard them does not count against the limit,
- *   unless it is about a member. An expelled caller could use up the limit to stay, so there is room for one more if three nodes held its expulsion.
- * - The first caller of a node without seeds may be an expelled one. So the node keeps that caller's word to itself until it has heard another node, and takes it
- *   back if that one has expelled the caller.
+ * - It does not know whether a caller was expelled. While it waits for its seeds, one node's word
+ *   is not enough.
+ * - It has to catch up, and the nodes that vouched may be gone. So what two nodes held when it
+ *   first heard them does not count against the limit, unless it is about a member. An expelled
+ *   caller could use up the limit to stay, so there is room for one more if three nodes held its
+ *   expulsion.
+ * - The first caller of a node without seeds may be an expelled one. So the node keeps that
+ *   caller's word to itself until it has heard another node, and takes it back if that one has
+ *   expelled the caller.
  */
 export class ExpulsionLimit {
   readonly #options: ExpulsionLimitOptions;
@@ -46,7 +52,10 @@ export class ExpulsionLimit {
   readonly #firstHeld = new Map<string, ReadonlySet<string>>();
   /** What counts against the limit. */
   #taken: readonly Taken[] = [];
-  /** The versions of expulsions that were above the limit. If hearsay were enough in the next hour, a bad member's lies would go on spreading without it. */
+  /**
+   * The versions of expulsions that were above the limit. If hearsay were enough in the next hour,
+   * a bad member's lies would go on spreading without it.
+   */
   readonly #doubted = new Map<string, number>();
 
   constructor(options: ExpulsionLimitOptions) {
@@ -87,7 +96,10 @@ export class ExpulsionLimit {
     return this.#isNew && this.#firstHeld.size === 1 ? this.#taken.map(({ expulsion }) => expulsion.nodeId) : [];
   }
 
-  /** To be called before {@link weigh}. Returns the nodes that were expelled here on the word of a node which `from`, heard for the first time, has expelled. */
+  /**
+   * To be called before {@link weigh}. Returns the nodes that were expelled here on the word of a
+   * node which `from`, heard for the first time, has expelled.
+   */
   takeBack(told: readonly Expulsion[], from: string): readonly string[] {
     if (!this.#isNew || this.#firstHeld.has(from)) return [];
     const isTold = (name: string): boolean => told.some(({ nodeId, isExpelled }) => isExpelled && nodeId === name);
@@ -111,7 +123,10 @@ export class ExpulsionLimit {
     if (this.#vouched.size > MAX_TELLERS && oldest !== undefined) this.#vouched.delete(oldest);
   }
 
-  /** Whether this node, or two others, vouch for this decision about a node. Older ones than the opposite that is held do not count. */
+  /**
+   * Whether this node, or two others, vouch for this decision about a node. Older ones than the
+   * opposite that is held do not count.
+   */
   #isVouchedFor({ nodeId, isExpelled }: Expulsion, held: Expulsion | undefined): boolean {
     const isHeld = held?.isExpelled === isExpelled;
     if (isHeld && held.isVouchedFor) return true;
@@ -139,7 +154,10 @@ export class ExpulsionLimit {
     return true;
   }
 
-  /** Members always count, because one of the two nodes may be bad, and the other one may have believed it. */
+  /**
+   * Members always count, because one of the two nodes may be bad, and the other one may have
+   * believed it.
+   */
   #isFree({ expulsion, wasMember }: Taken): boolean {
     return !wasMember && this.#holdersOf(expulsion) >= VOUCHERS;
   }
@@ -166,7 +184,10 @@ const VOUCHERS = 2;
 /** Expulsions that a node follows in a period although fewer than two nodes vouch for them. */
 const MAX_FOLLOWED = 2;
 const PERIOD_MS = 3_600_000;
-/** Time enough for a node to meet its cluster. Its seeds may be gone for good, so it cannot wait for ever. */
+/**
+ * Time enough for a node to meet its cluster. Its seeds may be gone for good, so it cannot wait for
+ * ever.
+ */
 const NEW_FOR_MS = 600_000;
 /** More than take part in expelling one node. */
 const MAX_TELLERS = 256;

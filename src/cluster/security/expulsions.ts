@@ -5,7 +5,10 @@ import { metadataText } from '../../rpc/wire/metadata.ts';
 /** A node that was expelled, or readmitted after that. */
 export interface Expulsion {
   readonly nodeId: string;
-  /** Higher than that of every decision known when this one was made. Of two decisions about a node, the higher version counts. */
+  /**
+   * Higher than that of every decision known when this one was made. Of two decisions about a node,
+   * the higher version counts.
+   */
   readonly version: number;
   /** False after a readmission. */
   readonly isExpelled: boolean;
@@ -13,9 +16,14 @@ export interface Expulsion {
   readonly reason: string;
   /** SHA-256 fingerprints of up to 4 certificates that the node used, sorted. */
   readonly fingerprints: readonly string[];
-  /** Those that other nodes use too. They are not refused, because they do not identify the node. */
+  /**
+   * Those that other nodes use too. They are not refused, because they do not identify the node.
+   */
   readonly shared: readonly string[];
-  /** Whether the node that has this entry vouches for it: it was decided there, or two other nodes vouch for it. */
+  /**
+   * Whether the node that has this entry vouches for it: it was decided there, or two other nodes
+   * vouch for it.
+   */
   readonly isVouchedFor: boolean;
 }
 
@@ -28,7 +36,8 @@ export function mergeExpulsions(a: readonly Expulsion[], b: readonly Expulsion[]
     byNode.set(expulsion.nodeId, held ? mergeExpulsion(held, expulsion) : expulsion);
   }
   if (byNode.size <= MAX_KEPT_EXPULSIONS) return [...byNode.values()].sort(newestFirst);
-  // Readmissions are forgotten first: dropping an expulsion would let that node back in. Then what may be made up, with any version.
+  // Readmissions are forgotten first: dropping an expulsion would let that node back in. Then what
+  // may be made up, with any version.
   const worthOf = ({ isExpelled, isVouchedFor }: Expulsion): number => (isExpelled ? 1 + Number(isVouchedFor) : 0);
   const byWorth = [...byNode.values()].sort((x, y) => worthOf(y) - worthOf(x) || newestFirst(x, y));
   return byWorth.slice(0, MAX_KEPT_EXPULSIONS).sort(newestFirst);
@@ -46,7 +55,10 @@ export function mergeExpulsion(a: Expulsion, b: Expulsion): Expulsion {
   };
 }
 
-/** The expulsions of nodes with this name, or with a certificate that only the expelled node is said to have used. */
+/**
+ * The expulsions of nodes with this name, or with a certificate that only the expelled node is said
+ * to have used.
+ */
 export function findExpulsions(
   expulsions: readonly Expulsion[],
   peer: { readonly nodeId: string | undefined; readonly fingerprint: string | undefined },
@@ -59,13 +71,19 @@ export function findExpulsions(
   });
 }
 
-/** Whether another node, with the list `theirs`, expels all nodes for whose expulsion this one vouches. */
+/**
+ * Whether another node, with the list `theirs`, expels all nodes for whose expulsion this one
+ * vouches.
+ */
 export function isFollowed(ours: readonly Expulsion[], theirs: readonly Expulsion[]): boolean {
   const expelled = new Set(theirs.filter(({ isExpelled }) => isExpelled).map(({ nodeId }) => nodeId));
   return ours.every(({ nodeId, isExpelled, isVouchedFor }) => !isExpelled || !isVouchedFor || expelled.has(nodeId));
 }
 
-/** A version higher than all in the list. It follows the minutes since 1970, so that the later decision wins when a partition heals. */
+/**
+ * A version higher than all in the list. It follows the minutes since 1970, so that the later
+ * decision wins when a partition heals.
+ */
 export function nextVersion(expulsions: readonly Expulsion[], wallNow: number): number {
   return expulsions.reduce(
     (next, { version }) => Math.max(next, version + 1),
@@ -73,7 +91,10 @@ export function nextVersion(expulsions: readonly Expulsion[], wallNow: number): 
   );
 }
 
-/** A hash of the expelled nodes; empty when there are none. A gossip key remembers the one it was made for. */
+/**
+ * A hash of the expelled nodes; empty when there are none. A gossip key remembers the one it was
+ * made for.
+ */
 export function coverOf(expulsions: readonly Expulsion[]): string {
   const expelled = expulsions
     .filter(({ isExpelled }) => isExpelled)
@@ -99,7 +120,10 @@ function union(a: readonly string[], b: readonly string[]): readonly string[] {
   return [...new Set([...a, ...b])].sort().slice(0, MAX_FINGERPRINTS);
 }
 
-/** Most expulsions that a node vouches for, and most that it follows without that: the list travels with every exchange of views. */
+/**
+ * Most expulsions that a node vouches for, and most that it follows without that: the list travels
+ * with every exchange of views.
+ */
 export const MAX_EXPELLED = 128;
 /** Most entries, including readmissions and what both sides of a partition decided. */
 export const MAX_KEPT_EXPULSIONS = 256;
@@ -109,7 +133,10 @@ export const MAX_REASON_CHARACTERS = 200;
 /** Hexadecimal digits. */
 export const COVER_CHARACTERS = 32;
 
-/** The certificates that nodes used when they called this one, so that an expelled node can be refused by its certificate too. */
+/**
+ * The certificates that nodes used when they called this one, so that an expelled node can be
+ * refused by its certificate too.
+ */
 export class CertificateBook {
   /** The last few of each node, newest last. */
   readonly #byNode = new Map<string, readonly string[]>();
@@ -164,7 +191,10 @@ export function asExpelled(error: RpcError): RpcError {
   });
 }
 
-/** The expulsion in an {@link expelledError} that another node returned; undefined for any other error. */
+/**
+ * The expulsion in an {@link expelledError} that another node returned; undefined for any other
+ * error.
+ */
 export function expulsionIn(error: RpcError): Pick<Expulsion, 'version' | 'reason'> | undefined {
   const { code, metadata } = error;
   if (code !== 'PERMISSION_DENIED') return undefined;

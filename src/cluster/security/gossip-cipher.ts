@@ -19,16 +19,23 @@ export type CipherRefusal =
  *     0        1       2          10         18            n - 16
  *     version  key id  session    counter    ciphertext …  tag
  *
- * `session` is 8 random bytes from the start of the sender. The key of a session is derived from the gossip key, the cluster name and those bytes, and the counter is
- * the nonce, so a nonce never repeats, not even after a restart. Header and cluster name are authenticated. Replayed datagrams are refused.
+ * `session` is 8 random bytes from the start of the sender. The key of a session is derived from
+ * the gossip key, the cluster name and those bytes, and the counter is the nonce, so a nonce never
+ * repeats, not even after a restart. Header and cluster name are authenticated. Replayed datagrams
+ * are refused.
  *
- * Any holder of the gossip key can impersonate any member: see docs/internals/security-model.md. With a high counter, it can make a member's real
- * datagrams look replayed. Only that member can tell the difference, so the receiver sends it a notice, and it begins a new session if the counter was forged.
+ * Any holder of the gossip key can impersonate any member: see docs/internals/security-model.md.
+ * With a high counter, it can make a member's real datagrams look replayed. Only that member can
+ * tell the difference, so the receiver sends it a notice, and it begins a new session if the
+ * counter was forged.
  */
 export class GossipCipher {
   readonly #clusterName: string;
   readonly #aadSuffix: Buffer;
-  /** The keys in use first, then former ones. Those decrypt nothing, but if one is used again, its datagrams must not be replayed. */
+  /**
+   * The keys in use first, then former ones. Those decrypt nothing, but if one is used again, its
+   * datagrams must not be replayed.
+   */
   #keys: InstalledKey[] = [];
   /** The keys in use: the first encrypts, all decrypt. */
   #opening: readonly InstalledKey[] = [];
@@ -50,7 +57,9 @@ export class GossipCipher {
     return this.#opening[0]?.key;
   }
 
-  /** Encrypts with the first of these keys from now on, and decrypts with all of them, at most two. */
+  /**
+   * Encrypts with the first of these keys from now on, and decrypts with all of them, at most two.
+   */
   use(keys: readonly GossipKey[]): void {
     const [sealing] = keys;
     if (sealing === undefined) return;
@@ -76,7 +85,10 @@ export class GossipCipher {
     return this.#seal(VERSION, plaintext);
   }
 
-  /** The notice for the sender of a datagram that was refused as `replayed`: its session and the highest counter seen. Undefined for a mere duplicate. */
+  /**
+   * The notice for the sender of a datagram that was refused as `replayed`: its session and the
+   * highest counter seen. Undefined for a mere duplicate.
+   */
   sealNotice(packet: Uint8Array): Buffer | undefined {
     const body = Buffer.from(packet.subarray(2, HEADER_BYTES));
     const name = body.toString('latin1', 0, SESSION_BYTES);
@@ -237,9 +249,11 @@ const MAX_SESSIONS = 20_000;
 const MAX_UNKNOWN_PER_SECOND = 2_000;
 
 /**
- * The last 1024 counters of a sender that were seen, as in RFC 6479: a ring of bits, cleared a word at a time. Older counters count as seen.
+ * The last 1024 counters of a sender that were seen, as in RFC 6479: a ring of bits, cleared a word
+ * at a time. Older counters count as seen.
  *
- * The ring is allocated when a second counter of one window arrives. In a large cluster most senders never need it.
+ * The ring is allocated when a second counter of one window arrives. In a large cluster most
+ * senders never need it.
  */
 export class ReplayWindow {
   #words: Uint32Array | undefined;

@@ -1,6 +1,6 @@
 /**
- * A join token is never sent. Each side sends a proof of it that is bound to the certificate of the server, so a server that gets a proof cannot use it at a server
- * with another certificate.
+ * A join token is never sent. Each side sends a proof of it that is bound to the certificate of the
+ * server, so a server that gets a proof cannot use it at a server with another certificate.
  */
 
 import { createHmac, timingSafeEqual } from 'node:crypto';
@@ -19,7 +19,10 @@ export class JoinTokens {
     this.#fingerprints = fingerprints;
   }
 
-  /** Returns this server's proof of the token that the caller has proved; undefined if it has proved none. */
+  /**
+   * Returns this server's proof of the token that the caller has proved; undefined if it has proved
+   * none.
+   */
   answer({ peer, metadata }: CallContext): string | undefined {
     const proof = metadataText(metadata, JOIN_PROOF_KEY);
     if (proof === undefined || this.#tokens.length === 0) return undefined;
@@ -32,7 +35,10 @@ export class JoinTokens {
   }
 }
 
-/** The metadata that proves the token to this server. Never send it over a connection with another certificate. */
+/**
+ * The metadata that proves the token to this server. Never send it over a connection with another
+ * certificate.
+ */
 export function proofFor({ certificate }: Peer, token: string): Metadata {
   return certificate === undefined ? {} : { [JOIN_PROOF_KEY]: proofOf(token, 'caller', certificate.fingerprint256) };
 }

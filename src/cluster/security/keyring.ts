@@ -8,7 +8,8 @@ export interface GossipKey {
 }
 
 /**
- * How far a key rotation is. Each step starts when every node that answers has taken the one before, so that all datagrams stay readable.
+ * How far a key rotation is. Each step starts when every node that answers has taken the one
+ * before, so that all datagrams stay readable.
  *
  * | phase | encrypts with | decrypts with | ends when |
  * |---|---|---|---|
@@ -18,9 +19,15 @@ export interface GossipKey {
  */
 export type KeyPhase = 'installing' | 'using' | 'settled';
 
-/** The valid gossip keys: one, or two while one replaces the other. Of two keyrings, all nodes keep the greater one. */
+/**
+ * The valid gossip keys: one, or two while one replaces the other. Of two keyrings, all nodes keep
+ * the greater one.
+ */
 export interface Keyring {
-  /** Made with the first key and kept by its successors, also on both sides of a partition. Tells clusters with the same name apart. */
+  /**
+   * Made with the first key and kept by its successors, also on both sides of a partition. Tells
+   * clusters with the same name apart.
+   */
   readonly clusterId: string;
   /** Rotations so far. */
   readonly generation: number;
@@ -29,7 +36,10 @@ export interface Keyring {
   readonly key: GossipKey;
   /** The key before it, until the rotation is settled. */
   readonly previous: GossipKey | undefined;
-  /** The `coverOf` the nodes that were expelled when the key was made. When it changes, the key must be replaced. */
+  /**
+   * The `coverOf` the nodes that were expelled when the key was made. When it changes, the key must
+   * be replaced.
+   */
   readonly madeFor: string;
   /** The keys come from the options of the nodes: the cluster neither replaces nor rotates them. */
   readonly isConfigured: boolean;
@@ -56,8 +66,8 @@ export function configuredKeyring(key: GossipKey, other: GossipKey | undefined):
 }
 
 /**
- * The keyring with a one-way hash in place of each secret: enough for {@link canTalk}, and of no use for gossip. Each `salt` has other hashes, so guesses cannot be
- * prepared.
+ * The keyring with a one-way hash in place of each secret: enough for {@link canTalk}, and of no
+ * use for gossip. Each `salt` has other hashes, so guesses cannot be prepared.
  */
 export function hashedKeyring(keyring: Keyring, salt: string): Keyring {
   const hashed = ({ secret }: GossipKey): GossipKey =>
@@ -110,7 +120,10 @@ function canRead(reader: Keyring, writer: Keyring): boolean {
   return validKeys(reader).some((key) => isSameKey(key, encrypting));
 }
 
-/** Above 0 when `a` replaces `b`: more rotations, then the later phase, then the smaller secret. The order is total, so all nodes end with the same keyring. */
+/**
+ * Above 0 when `a` replaces `b`: more rotations, then the later phase, then the smaller secret. The
+ * order is total, so all nodes end with the same keyring.
+ */
 export function compareKeyrings(a: Keyring, b: Keyring): number {
   if (a.generation !== b.generation) return a.generation - b.generation;
   if (a.phase !== b.phase) return PHASES.indexOf(a.phase) - PHASES.indexOf(b.phase);
@@ -129,7 +142,10 @@ export function createGossipKey(): GossipKey {
   return gossipKey(randomBytes(GOSSIP_KEY_BYTES));
 }
 
-/** The key with this secret. Its id is a byte of the secret's hash, so that two keys rarely share one. */
+/**
+ * The key with this secret. Its id is a byte of the secret's hash, so that two keys rarely share
+ * one.
+ */
 export function gossipKey(secret: Uint8Array): GossipKey {
   return { id: createHash('sha256').update(secret).digest()[0] as number, secret };
 }

@@ -10,7 +10,10 @@ import {
 } from './expulsions.ts';
 import { CLUSTER_ID_BYTES, GOSSIP_KEY_BYTES, type GossipKey, gossipKey, type Keyring, PHASES } from './keyring.ts';
 
-/** The gossip keys and expelled nodes that one node tells another. They travel in calls to verified nodes only, never in datagrams. */
+/**
+ * The gossip keys and expelled nodes that one node tells another. They travel in calls to verified
+ * nodes only, never in datagrams.
+ */
 export interface KeysAndExpulsions {
   /** Undefined from a newcomer without a key, and for a peer that must not get one. */
   readonly keys: Keyring | undefined;

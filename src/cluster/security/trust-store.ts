@@ -28,7 +28,10 @@ import type { KeysAndExpulsions } from './keys-and-expulsions.ts';
 
 /** What changed in a {@link TrustStore}. */
 export type TrustChange =
-  /** The keys of another side of the cluster replaced those of this side, whose other nodes need them too. */
+  /**
+   * The keys of another side of the cluster replaced those of this side, whose other nodes need
+   * them too.
+   */
   | { readonly kind: 'keysReplaced' }
   | { readonly kind: 'expelled'; readonly expulsion: Expulsion }
   /** An expelled node may join again. */
@@ -50,11 +53,17 @@ interface TrustStoreOptions {
   readonly isMember: (nodeId: string) => boolean;
   /** The keys in this node's options, if there are any. They never change. */
   readonly configured: Keyring | undefined;
-  /** How long the old key of this side still decrypts after the key of another side replaced it, in milliseconds. */
+  /**
+   * How long the old key of this side still decrypts after the key of another side replaced it, in
+   * milliseconds.
+   */
   readonly overlapMs: number;
 }
 
-/** The gossip keys and the expelled nodes that this node knows. Nothing else changes them; `ClusterSecurity` decides when to rotate. */
+/**
+ * The gossip keys and the expelled nodes that this node knows. Nothing else changes them;
+ * `ClusterSecurity` decides when to rotate.
+ */
 export class TrustStore {
   readonly #options: TrustStoreOptions;
   readonly #certificates: CertificateBook;
@@ -68,7 +77,10 @@ export class TrustStore {
   /** Since when nodes are expelled for which the key was not replaced. */
   #exposedSinceMs = 0;
   #vainRotations = 0;
-  /** The key in use when this node last learned of an expulsion. The expelled node may have a copy, regardless of `madeFor`. */
+  /**
+   * The key in use when this node last learned of an expulsion. The expelled node may have a copy,
+   * regardless of `madeFor`.
+   */
   #exposedKey: GossipKey | undefined;
   /** The key of the last rotation that began here. */
   #ownKey: GossipKey | undefined;
@@ -109,7 +121,10 @@ export class TrustStore {
     return Math.max(1, this.#options.clock.now() - this.#exposedSinceMs);
   }
 
-  /** How often the key was replaced since then, and not for the nodes that are expelled here: other nodes expel others. */
+  /**
+   * How often the key was replaced since then, and not for the nodes that are expelled here: other
+   * nodes expel others.
+   */
   get vainRotations(): number {
     return this.#vainRotations;
   }
@@ -134,7 +149,10 @@ export class TrustStore {
     return { ...this.snapshot(), expulsions: this.#without(this.#limit.unconfirmed) };
   }
 
-  /** What a seed gets before it has shown who it is: no key, and only hashes of configured ones, which must be compared. */
+  /**
+   * What a seed gets before it has shown who it is: no key, and only hashes of configured ones,
+   * which must be compared.
+   */
   snapshotForSeed(self: Newcomer): KeysAndExpulsions {
     return { ...this.snapshotForCall(), keys: this.#hashedFor(self) };
   }
@@ -159,7 +177,10 @@ export class TrustStore {
     if (!keys.isConfigured && keys.phase !== 'settled') this.#setKeys(advance(keys), this.keyAgeMs);
   }
 
-  /** @throws RpcError `FAILED_PRECONDITION` when one of the two nodes has a configured key that the other one cannot read. */
+  /**
+   * @throws RpcError `FAILED_PRECONDITION` when one of the two nodes has a configured key that the
+   * other one cannot read.
+   */
   expectAgreement(theirs: Keyring | undefined): void {
     expectCanTalk(this.#options.configured, theirs);
   }
@@ -169,7 +190,10 @@ export class TrustStore {
     expectCanTalk(this.#hashedFor(newcomer), hashed);
   }
 
-  /** Adopts what another node knows and this one does not. It need not follow all expulsions. @throws RpcError as {@link expectAgreement}. */
+  /**
+   * Adopts what another node knows and this one does not. It need not follow all expulsions.
+   * @throws RpcError as {@link expectAgreement}.
+   */
   adopt(
     theirs: KeysAndExpulsions,
     from: string,
@@ -183,23 +207,31 @@ export class TrustStore {
     const { followed, doubted } = this.#limit.weigh(told, { from, known: this.#expulsions, isWaitingForSeed });
     const admitted = followed.filter(({ nodeId }) => !this.isExpelled(nodeId));
     this.#follow(followed);
-    // Only now: new keys are passed on at once, and must not reach a node that they were made to exclude.
+    // Only now: new keys are passed on at once, and must not reach a node that they were made to
+    // exclude.
     this.adoptKeys(theirs);
     if (admitted.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;
     if (doubted.length > 0) this.#notify({ kind: 'doubted', nodeIds: doubted.map(({ nodeId }) => nodeId), by: from });
   }
 
-  /** Adopts all that the seed of a newcomer knows about other nodes. @throws RpcError as {@link expectAgreement}; `UNAVAILABLE` for a key that could never be replaced. */
+  /**
+   * Adopts all that the seed of a newcomer knows about other nodes. @throws RpcError as
+   * {@link expectAgreement}; `UNAVAILABLE` for a key that could never be replaced.
+   */
   adoptFromSeed(theirs: KeysAndExpulsions, from: string): void {
     const told = this.#believable(theirs, from).map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
     const isExposed = told.some(({ nodeId, isExpelled }) => isExpelled && this.#certificates.of(nodeId).length > 0);
     if (isExposed) this.#exposedKey = this.#keys?.key;
-    // An expelled node came first, and may even have chosen the present key. That must not become the key of the cluster.
+    // An expelled node came first, and may even have chosen the present key. That must not become
+    // the key of the cluster.
     if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs, { isForced: isExposed });
     this.#follow(told);
   }
 
-  /** Adopts the keys of another node, if they are newer. @throws RpcError as {@link expectAgreement}. */
+  /**
+   * Adopts the keys of another node, if they are newer. @throws RpcError as
+   * {@link expectAgreement}.
+   */
   adoptKeys({ keys, keyAgeMs }: KeysAndExpulsions): void {
     if (keys) this.#adoptKeys(keys, keyAgeMs);
   }
@@ -223,7 +255,10 @@ export class TrustStore {
     return true;
   }
 
-  /** The node named `by` refused this one because of an expulsion, which may be older than its readmission. */
+  /**
+   * The node named `by` refused this one because of an expulsion, which may be older than its
+   * readmission.
+   */
   noteRefusal(expulsion: Pick<Expulsion, 'version' | 'reason'>, by: string): void {
     const known = this.#expulsions.find(({ nodeId }) => nodeId === this.#options.nodeId);
     if (!known || known.version < expulsion.version) this.#notify({ kind: 'refused', expulsion, by });
@@ -257,14 +292,18 @@ export class TrustStore {
   }
 
   /**
-   * The highest generation or version that is believed. It grows with the time, so there is always room above it. A limit relative to this node's own counters
-   * would let a member raise them step by step, until no other node believes them.
+   * The highest generation or version that is believed. It grows with the time, so there is always
+   * room above it. A limit relative to this node's own counters would let a member raise them step
+   * by step, until no other node believes them.
    */
   get #maxCounter(): number {
     return this.#options.clock.wallNow();
   }
 
-  /** Nothing that a node says about itself: it could readmit itself in advance, or expel itself and choose the key that is made for that. Nothing about the name under which operators call. */
+  /**
+   * Nothing that a node says about itself: it could readmit itself in advance, or expel itself and
+   * choose the key that is made for that. Nothing about the name under which operators call.
+   */
   #believable({ expulsions }: KeysAndExpulsions, from: string): readonly Expulsion[] {
     return expulsions.filter(
       ({ nodeId, version }) => nodeId !== from && nodeId !== ANY_NODE && version <= this.#maxCounter,
@@ -337,7 +376,8 @@ export class TrustStore {
       if (isExpelled) this.#notify({ kind: 'expelled', expulsion });
       else if (wasExpelled) this.#notify({ kind: 'readmitted', nodeId });
     }
-    // They were taken back, or the list was full: no part of this node may go on treating them as expelled.
+    // They were taken back, or the list was full: no part of this node may go on treating them as
+    // expelled.
     for (const { nodeId, isExpelled } of before.values()) if (isExpelled) this.#notify({ kind: 'readmitted', nodeId });
   }
 

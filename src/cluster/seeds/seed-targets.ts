@@ -24,7 +24,10 @@ export interface SeedTarget {
 /** The addresses behind a seed at one moment. */
 export interface SeedTargets {
   readonly seed: Seed;
-  /** In the order of use. A later tier (SRV records with a higher priority number) is used only when no node of the earlier ones was reached. */
+  /**
+   * In the order of use. A later tier (SRV records with a higher priority number) is used only when
+   * no node of the earlier ones was reached.
+   */
   readonly tiers: readonly (readonly SeedTarget[])[];
   /** Names that could not be resolved: the seed itself, or targets of its SRV records. */
   readonly failures: readonly { readonly label: string; readonly error: RpcError }[];
@@ -118,7 +121,10 @@ export class SeedResolver {
   }
 }
 
-/** Orders SRV records of one priority at random, those with a higher weight more likely first (RFC 2782, "Weight"). */
+/**
+ * Orders SRV records of one priority at random, those with a higher weight more likely first (RFC
+ * 2782, "Weight").
+ */
 export function orderByWeight(records: readonly ServiceRecord[], random: Random): readonly ServiceRecord[] {
   const rest = shuffled(records, random).sort((a, b) => Number(a.weight > 0) - Number(b.weight > 0));
   const ordered: ServiceRecord[] = [];
@@ -139,7 +145,10 @@ const LOOKUP_TIMEOUT_MS = 5_000;
 /** In one answer: limits the memory that a name server can use. */
 const MAX_RECORDS = 256;
 
-/** Remembers the addresses behind seeds and which nodes answered there, to tell which of these nodes are already present. */
+/**
+ * Remembers the addresses behind seeds and which nodes answered there, to tell which of these nodes
+ * are already present.
+ */
 export class SeedPresence {
   readonly #addresses = new Map<Seed, readonly string[]>();
   /** The address by which the node is known that answered at an address last. */
@@ -166,8 +175,9 @@ export class SeedPresence {
   }
 
   /**
-   * Whether the node with this address is one of the few behind the seed. With many, the others remain for a returning node to find, and looking up the name whenever
-   * one of them leaves would burden the name servers.
+   * Whether the node with this address is one of the few behind the seed. With many, the others
+   * remain for a returning node to find, and looking up the name whenever one of them leaves would
+   * burden the name servers.
    */
   isBehind(seed: Seed, nodeAddress: string): boolean {
     const addresses = this.#addresses.get(seed) ?? [seed.text];
@@ -186,7 +196,10 @@ export class SeedPresence {
     return targets.filter((target) => !complete.has(target.host) && !isPresent(target));
   }
 
-  /** The targets that count as present only because a node with another address answered there last. Other nodes may be behind them too. */
+  /**
+   * The targets that count as present only because a node with another address answered there last.
+   * Other nodes may be behind them too.
+   */
   indirect(targets: readonly SeedTarget[], present: ReadonlySet<string>): readonly SeedTarget[] {
     return targets.filter(({ address }) => !present.has(address) && this.#isPresent(address, present));
   }
@@ -201,7 +214,9 @@ export class SeedPresence {
     return first !== undefined && this.absent(first, present).length === 0;
   }
 
-  /** Behind NAT or a load balancer, a node is known by another address than the one that reaches it. */
+  /**
+   * Behind NAT or a load balancer, a node is known by another address than the one that reaches it.
+   */
   #isPresent(address: string, present: ReadonlySet<string>): boolean {
     const answeredBy = this.#answeredBy.get(address);
     return present.has(address) || (answeredBy !== undefined && present.has(answeredBy));
@@ -225,7 +240,10 @@ function isIpv6({ address }: SeedTarget): boolean {
 
 const FEW = 8;
 
-/** A seed from the options: `host:port`, where a host name stands for all its addresses, or `srv:name` for the targets of SRV records. */
+/**
+ * A seed from the options: `host:port`, where a host name stands for all its addresses, or
+ * `srv:name` for the targets of SRV records.
+ */
 export type Seed =
   | { readonly kind: 'host'; readonly text: string; readonly host: string; readonly port: number }
   | { readonly kind: 'service'; readonly text: string; readonly name: string };

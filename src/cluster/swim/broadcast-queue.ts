@@ -1,6 +1,9 @@
 import { partitionPoint } from '../../base/util/lists.ts';
 
-/** News to pass on. Each item is sent a limited number of times. Those sent least go first, and of those the newest. */
+/**
+ * News to pass on. Each item is sent a limited number of times. Those sent least go first, and of
+ * those the newest.
+ */
 export class BroadcastQueue {
   /** Indexed by times sent. The newest is last in each list. */
   readonly #byTransmits: Item[][] = [];
@@ -47,7 +50,10 @@ export class BroadcastQueue {
     }
   }
 
-  /** Passes what fits the budget to `write`, in order of urgency. Items that were sent `transmitLimit` times are done. */
+  /**
+   * Passes what fits the budget to `write`, in order of urgency. Items that were sent
+   * `transmitLimit` times are done.
+   */
   take(
     budget: { readonly bytes: number; readonly parts: number },
     transmitLimit: number,
@@ -91,7 +97,10 @@ export class BroadcastQueue {
   }
 }
 
-/** How often to send each item: `mult * ceil(log10(n + 1))`, which reaches all `n` nodes with high probability (SWIM, section 5). */
+/**
+ * How often to send each item: `mult * ceil(log10(n + 1))`, which reaches all `n` nodes with high
+ * probability (SWIM, section 5).
+ */
 export function transmitLimit(mult: number, clusterSize: number): number {
   return mult * Math.ceil(Math.log10(clusterSize + 1));
 }

@@ -22,9 +22,10 @@ import { hasCurrentTags, hasSameTags, isSameReference, NO_TAGS, tagMemory } from
  * any     -> left     it said goodbye;                      left   -> alive    it announced a higher incarnation
  * any     -> alive    it began a new life (higher epoch);   left   -> failed   another node calls a new life failed
  * ```
- * A node never takes over the verdict "failed" from another. It counts it as a suspicion with all confirmations, so the accused has at
- * least the shortest suspicion time to refute it to every observer. News that leaves the state unchanged still raises the version on
- * record, so that older news cannot bring a node back.
+ * A node never takes over the verdict "failed" from another. It counts it as a suspicion with all
+ * confirmations, so the accused has at least the shortest suspicion time to refute it to every
+ * observer. News that leaves the state unchanged still raises the version on record, so that older
+ * news cannot bring a node back.
  */
 export class ClusterView {
   readonly #context: SwimContext;
@@ -80,8 +81,8 @@ export class ClusterView {
   }
 
   /**
-   * Frees a slot for a node that has shown its certificate: a suspect that was not heard for long, or never, fails at once. False if there
-   * is none.
+   * Frees a slot for a node that has shown its certificate: a suspect that was not heard for long,
+   * or never, fails at once. False if there is none.
    */
   makeRoom(now: number): boolean {
     const silent = this.#context.table.active.find(({ state, lastContactMs }) => {
@@ -97,7 +98,10 @@ export class ClusterView {
     this.#spread(member, this.#context.self.nodeId);
   }
 
-  /** This process was blocked for `byMs` and could hear no one refute: all suspicions last that much longer. */
+  /**
+   * This process was blocked for `byMs` and could hear no one refute: all suspicions last that much
+   * longer.
+   */
   shiftSuspicions(byMs: number, now: number): void {
     for (const member of this.#context.table.active) {
       member.suspicion?.shift(byMs);
@@ -115,14 +119,17 @@ export class ClusterView {
     this.#tellDetails(member, previousTags, now);
   }
 
-  /** The operator says that a failed member is gone for good. That is as good as its goodbye, until it objects. */
+  /**
+   * The operator says that a failed member is gone for good. That is as good as its goodbye, until
+   * it objects.
+   */
   giveUp(member: Member, now: number): void {
     if (member.state === 'failed') this.#hearLeft(member, member, now);
   }
 
   /**
-   * Excludes an expelled node regardless of gossip about it, or readmits it. Expulsions are not gossiped: each node learns of expulsions
-   * over the reliable transport.
+   * Excludes an expelled node regardless of gossip about it, or readmits it. Expulsions are not
+   * gossiped: each node learns of expulsions over the reliable transport.
    */
   setExpelled(nodeId: string, isExpelled: boolean, now: number): void {
     const { expelled, table, queue } = this.#context;
@@ -139,7 +146,8 @@ export class ClusterView {
   }
 
   /**
-   * Forgets members that have been gone for long, and the oldest when there are too many. Those that a partition cut off are kept longest.
+   * Forgets members that have been gone for long, and the oldest when there are too many. Those
+   * that a partition cut off are kept longest.
    */
   forgetOld(now: number): void {
     const { table, settings, partition } = this.#context;
@@ -155,7 +163,10 @@ export class ClusterView {
     });
   }
 
-  /** Keeps made-up nodes from filling the memory between two rounds of {@link forgetOld}. Cheap while there are few. */
+  /**
+   * Keeps made-up nodes from filling the memory between two rounds of {@link forgetOld}. Cheap
+   * while there are few.
+   */
   bound(now: number): void {
     if (this.#context.table.down.length > this.#maxDown * SURPLUS_SHARE + SURPLUS_ITEMS) this.forgetOld(now);
   }
@@ -193,7 +204,9 @@ export class ClusterView {
     this.#announceJoin(member);
   }
 
-  /** A higher epoch: the name has a new life, and nothing on record about the old one applies to it. */
+  /**
+   * A higher epoch: the name has a new life, and nothing on record about the old one applies to it.
+   */
   #restart(member: Member, record: MemberRecord, now: number): void {
     const { phi } = this.#context;
     const previous = toNodeInfo(member);
@@ -212,7 +225,8 @@ export class ClusterView {
     this.#setState(member, 'alive', now);
     phi.add(member.nodeId);
     if (!isContinued) return this.#announceJoin(member, previous);
-    // Told at once, because nothing may go to the old process. Tags that are still to be fetched are reported later.
+    // Told at once, because nothing may go to the old process. Tags that are still to be fetched
+    // are reported later.
     this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous });
     this.#spread(member);
   }
@@ -229,7 +243,8 @@ export class ClusterView {
       return this.#announceJoin(member, before === 'left' ? previous : undefined);
     if (before !== 'alive')
       this.#context.emit({ kind: 'nodeRecovered', node: toNodeInfo(member), previousState: before });
-    // A process never moves, so one of the addresses is forged. Subscribers must not be left with that one.
+    // A process never moves, so one of the addresses is forged. Subscribers must not be left with
+    // that one.
     if (member.address !== previous.address)
       this.#context.emit({
         kind: 'nodeRestarted',
@@ -240,7 +255,10 @@ export class ClusterView {
     this.#spread(member);
   }
 
-  /** The version is on record from a suspicion. Only now do the address and the tags that belong to it arrive. */
+  /**
+   * The version is on record from a suspicion. Only now do the address and the tags that belong to
+   * it arrive.
+   */
   #takeDetails(member: Member, record: MemberRecord, now: number): void {
     const previousTags = member.tags;
     this.#copyDetails(member, record, now);
@@ -265,7 +283,10 @@ export class ClusterView {
     this.#beginSuspicion(member, claim.from, now);
   }
 
-  /** The suspicion has a newer version than was on record, so the node must have been alive in between. */
+  /**
+   * The suspicion has a newer version than was on record, so the node must have been alive in
+   * between.
+   */
   #comeBack(member: Member, previous: NodeInfo, now: number): void {
     const { phi } = this.#context;
     const isNewLife = member.epoch > previous.epoch;
@@ -318,8 +339,9 @@ export class ClusterView {
     const previous = toNodeInfo(member);
     setVersion(member, claim);
     if (member.state === 'left' && claim.epoch > previous.epoch) {
-      // It had left, and its next life was over before this node heard of it. That life said no goodbye, and calling it left would end it
-      // wherever it is still alive. Subscribers never heard of it.
+      // It had left, and its next life was over before this node heard of it. That life said no
+      // goodbye, and calling it left would end it wherever it is still alive. Subscribers never
+      // heard of it.
       this.#setState(member, 'failed', now);
       this.#hide(member, previous);
     } else this.#context.noteChange(member);
@@ -352,7 +374,10 @@ export class ClusterView {
     if (member.isAnnounced) this.#context.emitAbout('nodeReaped', member);
   }
 
-  /** Moves a member to a state and ends what belonged to the old one. Reports a change even if the state is the same. */
+  /**
+   * Moves a member to a state and ends what belonged to the old one. Reports a change even if the
+   * state is the same.
+   */
   #setState(member: Member, state: NodeState, now: number): void {
     const { table, timers } = this.#context;
     const wasActive = isActive(member.state);
@@ -395,7 +420,10 @@ export class ClusterView {
     this.#context.partition.noteGone(nodeId, now);
   }
 
-  /** Takes over address and tags. Until announced tags are fetched, a member keeps those of the same life. */
+  /**
+   * Takes over address and tags. Until announced tags are fetched, a member keeps those of the same
+   * life.
+   */
   #copyDetails(member: Member, record: MemberRecord, now: number): void {
     member.address = record.address;
     member.gossipAddress = record.gossipAddress;
@@ -406,7 +434,10 @@ export class ClusterView {
     if (isActive(member.state)) this.#context.partition.noteReachable(member.nodeId, member.address, now);
   }
 
-  /** Tells the subscribers and the cluster that a node is there. `previous`: how subscribers knew it before it left. */
+  /**
+   * Tells the subscribers and the cluster that a node is there. `previous`: how subscribers knew it
+   * before it left.
+   */
   #announceJoin(member: Member, previous?: NodeInfo): void {
     this.#context.noteChange(member);
     this.#emitJoin(member, previous);
@@ -421,8 +452,8 @@ export class ClusterView {
   }
 
   /**
-   * Stops showing a node. Subscribers who knew it as `previous`, which had left, are told that it is forgotten, or they would keep it
-   * forever.
+   * Stops showing a node. Subscribers who knew it as `previous`, which had left, are told that it
+   * is forgotten, or they would keep it forever.
    */
   #hide(member: Member, previous: NodeInfo | undefined): void {
     const wasAnnounced = member.isAnnounced;
@@ -464,7 +495,10 @@ interface Accusation extends Version {
   readonly from: string;
 }
 
-/** One version with two contents: one is forged. The lie stays until its node announces a higher one. */
+/**
+ * One version with two contents: one is forged. The lie stays until its node announces a higher
+ * one.
+ */
 function contradicts(record: MemberRecord, member: Member): boolean {
   if (record.state !== 'alive' || member.state !== 'alive' || compareVersions(record, member) !== 0) return false;
   if (record.address !== member.address || record.gossipAddress !== member.gossipAddress) return true;

@@ -10,7 +10,10 @@ import { LossEstimate, ProbeList } from './prober.ts';
 import type { SwimSettings } from './settings.ts';
 import type { TagHash } from './tags.ts';
 
-/** The state that the parts of one engine share, and the effects they collect. The rules are in the parts, not here. */
+/**
+ * The state that the parts of one engine share, and the effects they collect. The rules are in the
+ * parts, not here.
+ */
 export class SwimContext {
   readonly clusterName: string;
   readonly self: Member;
@@ -29,11 +32,19 @@ export class SwimContext {
   readonly timers: TimerBook;
   readonly epochs: EpochClock;
   readonly counters: SwimCounters = createCounters();
-  /** `running` until `leave` or `stop`. While `leaving`, this node stops probing but still passes news on. After that it may be `watching`: see `Swim.watch`. */
+  /**
+   * `running` until `leave` or `stop`. While `leaving`, this node stops probing but still passes
+   * news on. After that it may be `watching`: see `Swim.watch`.
+   */
   phase: 'idle' | 'running' | 'leaving' | 'watching' | 'stopped' = 'idle';
-  /** Set when the number of active members may have changed, so that what depends on it is checked again. */
+  /**
+   * Set when the number of active members may have changed, so that what depends on it is checked
+   * again.
+   */
   hasSizeChanged = false;
-  /** Names of expelled nodes. Nothing from them is used, and nothing about them except their end. */
+  /**
+   * Names of expelled nodes. Nothing from them is used, and nothing about them except their end.
+   */
   readonly expelled: Set<string> = new Set();
   /** While this node is new: the members it has yet to greet. */
   toGreet: string[] | undefined;
@@ -113,7 +124,9 @@ export class SwimContext {
       this.#effects.push({ kind: 'requestSync', nodeId: member.nodeId, address: member.address, reason });
   }
 
-  /** Ends this engine: no timer runs any more, and input is ignored. A goodbye under way ends too. */
+  /**
+   * Ends this engine: no timer runs any more, and input is ignored. A goodbye under way ends too.
+   */
   stop(): void {
     if (this.phase === 'leaving') this.push({ kind: 'leaveFinished' });
     this.phase = 'stopped';
@@ -176,9 +189,11 @@ function createCounters(): SwimCounters {
 }
 
 /**
- * The timers that the engine has asked for, at most one for each kind and key. Setting one again replaces it.
+ * The timers that the engine has asked for, at most one for each kind and key. Setting one again
+ * replaces it.
  *
- * A timer is a value. The shell hands it back when it is due, and {@link claim} tells whether it still counts, so a late or cancelled one is harmless.
+ * A timer is a value. The shell hands it back when it is due, and {@link claim} tells whether it
+ * still counts, so a late or cancelled one is harmless.
  */
 class TimerBook {
   readonly #effects: SwimEffect[];

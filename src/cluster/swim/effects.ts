@@ -7,9 +7,14 @@ export type SwimEffect = SendEffect | TimerEffect | TellEffect | TraceEffect;
 
 /** Talk to another node: by datagram, or by a call over the reliable transport. */
 type SendEffect =
-  /** Encrypt and send one datagram to a gossip address. The receiver of the effect owns the bytes. */
+  /**
+   * Encrypt and send one datagram to a gossip address. The receiver of the effect owns the bytes.
+   */
   | { readonly kind: 'sendDatagram'; readonly to: string; readonly bytes: Uint8Array }
-  /** Ask the node at an RPC address who it is. Report to `handleReliablePingResult` with the same token within `timeoutMs`. */
+  /**
+   * Ask the node at an RPC address who it is. Report to `handleReliablePingResult` with the same
+   * token within `timeoutMs`.
+   */
   | {
       readonly kind: 'sendReliablePing';
       readonly token: number;
@@ -17,9 +22,15 @@ type SendEffect =
       readonly address: string;
       readonly timeoutMs: number;
     }
-  /** Exchange views with the node at an RPC address: `createSyncRequest`, send, `handleSyncReply`. Failures need no report. */
+  /**
+   * Exchange views with the node at an RPC address: `createSyncRequest`, send, `handleSyncReply`.
+   * Failures need no report.
+   */
   | { readonly kind: 'requestSync'; readonly nodeId: string; readonly address: string; readonly reason: SyncReason }
-  /** Ask the node at an RPC address for tags. Report once to `handleTagsResult` with the same token within `timeoutMs`. */
+  /**
+   * Ask the node at an RPC address for tags. Report once to `handleTagsResult` with the same token
+   * within `timeoutMs`.
+   */
   | {
       readonly kind: 'fetchTags';
       readonly token: number;
@@ -28,9 +39,15 @@ type SendEffect =
       readonly request: TagsRequest;
       readonly timeoutMs: number;
     }
-  /** Resolve the seeds again and send them `createJoinRequest`. If `periodic`, seeds at the address of a live node may be left out. */
+  /**
+   * Resolve the seeds again and send them `createJoinRequest`. If `periodic`, seeds at the address
+   * of a live node may be left out.
+   */
   | { readonly kind: 'joinSeeds'; readonly reason: 'start' | 'alone' | 'periodic' }
-  /** Answer the `handleJoinRequest` with this token. May come with a later call, because an older owner of the name is asked first. */
+  /**
+   * Answer the `handleJoinRequest` with this token. May come with a later call, because an older
+   * owner of the name is asked first.
+   */
   | { readonly kind: 'replyJoin'; readonly token: number; readonly reply: JoinReply };
 
 type TimerEffect =
@@ -41,7 +58,10 @@ type TimerEffect =
 type TellEffect =
   /** Tell the subscribers. `version` counts the events of an engine, from 1. */
   | { readonly kind: 'emit'; readonly event: MembershipEvent; readonly version: number }
-  /** A node reported its calls in flight. Only if the number has changed, or the node is followed. `atMs`: when it was heard. */
+  /**
+   * A node reported its calls in flight. Only if the number has changed, or the node is followed.
+   * `atMs`: when it was heard.
+   */
   | {
       readonly kind: 'loadChanged';
       readonly nodeId: string;
@@ -50,8 +70,9 @@ type TellEffect =
       readonly serviceLoads?: ServiceLoads;
     }
   /**
-   * Two live processes use one name. If `isLocal`, the other one has the newer life and this engine has stopped: give this process another
-   * name. Otherwise the one at `otherAddress` was refused or has stopped. Subscribers get an event with the same name.
+   * Two live processes use one name. If `isLocal`, the other one has the newer life and this engine
+   * has stopped: give this process another name. Otherwise the one at `otherAddress` was refused or
+   * has stopped. Subscribers get an event with the same name.
    */
   | {
       readonly kind: 'nameConflict';
@@ -60,7 +81,10 @@ type TellEffect =
       readonly otherAddress: string;
       readonly isLocal: boolean;
     }
-  /** The goodbye was passed on, or there was no node to hear it. The engine has stopped, and the process may exit. */
+  /**
+   * The goodbye was passed on, or there was no node to hear it. The engine has stopped, and the
+   * process may exit.
+   */
   | { readonly kind: 'leaveFinished' };
 
 /** For logs, traces and checks. May be ignored. */
@@ -134,9 +158,9 @@ export type DropReason =
   | 'stopped';
 
 /**
- * What changed in the cluster, in the order in which this node learned it. The first event about a node is `nodeJoined`. After `nodeLeft`
- * or `nodeFailed` come only `nodeJoined`, `nodeRecovered`, `nodeRestarted`, `nodeExpelled` or `nodeReaped`, and after `nodeReaped` only
- * `nodeJoined`.
+ * What changed in the cluster, in the order in which this node learned it. The first event about a
+ * node is `nodeJoined`. After `nodeLeft` or `nodeFailed` come only `nodeJoined`, `nodeRecovered`,
+ * `nodeRestarted`, `nodeExpelled` or `nodeReaped`, and after `nodeReaped` only `nodeJoined`.
  */
 export type MembershipEvent =
   | { readonly kind: 'nodeJoined'; readonly node: NodeInfo }
@@ -144,29 +168,38 @@ export type MembershipEvent =
   | { readonly kind: 'nodeLeft'; readonly node: NodeInfo }
   /** It did not refute a suspicion in time. */
   | { readonly kind: 'nodeFailed'; readonly node: NodeInfo }
-  /** A probe failed, here or elsewhere. From now on calls go to it only as a last resort. `phi` is given if this node watches it. */
+  /**
+   * A probe failed, here or elsewhere. From now on calls go to it only as a last resort. `phi` is
+   * given if this node watches it.
+   */
   | { readonly kind: 'nodeSuspect'; readonly node: NodeInfo; readonly phi: number | undefined }
   /** Alive again in the same life, after it was suspect or failed. */
   | { readonly kind: 'nodeRecovered'; readonly node: NodeInfo; readonly previousState: 'suspect' | 'failed' }
   /**
-   * The same name in a new life (higher epoch), perhaps at another address. Also the same life at another address, one of which was forged.
+   * The same name in a new life (higher epoch), perhaps at another address. Also the same life at
+   * another address, one of which was forged.
    */
   | { readonly kind: 'nodeRestarted'; readonly node: NodeInfo; readonly previous: NodeInfo }
-  /** The tags have changed. They are empty while those of a new life are being fetched (`node.hasCurrentTags` is false then). */
+  /**
+   * The tags have changed. They are empty while those of a new life are being fetched
+   * (`node.hasCurrentTags` is false then).
+   */
   | { readonly kind: 'nodeTagsUpdated'; readonly node: NodeInfo; readonly previousTags: Tags }
   /**
-   * The node was expelled, and all others refuse it from now on. Comes after `nodeLeft`. If `node` is the local one, it no longer takes
-   * part.
+   * The node was expelled, and all others refuse it from now on. Comes after `nodeLeft`. If `node`
+   * is the local one, it no longer takes part.
    */
   | { readonly kind: 'nodeExpelled'; readonly node: NodeInfo; readonly reason: string }
   /**
-   * A failed or left node was forgotten and is gone from `nodes()`. `node` is how it was last known. Also told of a node that left and is
-   * back, but cannot be shown yet, because its tags are still to be fetched or it failed again at once.
+   * A failed or left node was forgotten and is gone from `nodes()`. `node` is how it was last
+   * known. Also told of a node that left and is back, but cannot be shown yet, because its tags are
+   * still to be fetched or it failed again at once.
    */
   | { readonly kind: 'nodeReaped'; readonly node: NodeInfo }
   /**
-   * Two live processes use one name. The one at `ownerAddress` keeps it. The one at `rivalAddress` was refused or has stopped taking part,
-   * and needs another `nodeId`. `hasStopped` if that is this node. Both of them are told, and so is the seed that was asked.
+   * Two live processes use one name. The one at `ownerAddress` keeps it. The one at `rivalAddress`
+   * was refused or has stopped taking part, and needs another `nodeId`. `hasStopped` if that is
+   * this node. Both of them are told, and so is the seed that was asked.
    */
   | {
       readonly kind: 'nameConflict';
@@ -176,11 +209,14 @@ export type MembershipEvent =
       readonly hasStopped: boolean;
     }
   /**
-   * This node's own health score has changed, reported at most once a second. 0 is healthy, `max` the worst. The higher the score, the more
-   * slowly it probes.
+   * This node's own health score has changed, reported at most once a second. 0 is healthy, `max`
+   * the worst. The higher the score, the more slowly it probes.
    */
   | { readonly kind: 'localHealth'; readonly score: number; readonly max: number }
-  /** `lost` nodes failed within one suspicion window. If they are still away after the grace time, `partitionDetected` follows. */
+  /**
+   * `lost` nodes failed within one suspicion window. If they are still away after the grace time,
+   * `partitionDetected` follows.
+   */
   | {
       readonly kind: 'partitionSuspected';
       readonly lost: number;
@@ -188,8 +224,9 @@ export type MembershipEvent =
       readonly expected: number;
     }
   /**
-   * For the whole grace time, few of the expected nodes were reachable, or many that were lost together stayed away: the cluster may be
-   * split. Told once more if this side becomes the minority only later.
+   * For the whole grace time, few of the expected nodes were reachable, or many that were lost
+   * together stayed away: the cluster may be split. Told once more if this side becomes the
+   * minority only later.
    */
   | {
       readonly kind: 'partitionDetected';
@@ -200,13 +237,17 @@ export type MembershipEvent =
   | { readonly kind: 'partitionHealed'; readonly reachable: number; readonly expected: number }
   /** The first event of every iterator: the state that the next events build on. */
   | { readonly kind: 'snapshot'; readonly nodes: readonly NodeInfo[] }
-  /** The subscriber was too slow and missed `count` events. `nodes` is the state that the next events build on. */
+  /**
+   * The subscriber was too slow and missed `count` events. `nodes` is the state that the next
+   * events build on.
+   */
   | { readonly kind: 'eventsDropped'; readonly count: number; readonly nodes: readonly NodeInfo[] };
 
 /**
  * What a timer of the engine is for, with its key in brackets.
  *
- * - `probe`, `gossip`, `heartbeat`, `sync`, `reconnect`, `seeds`, `housekeeping`: the periodic rounds [0]
+ * - `probe`, `gossip`, `heartbeat`, `sync`, `reconnect`, `seeds`, `housekeeping`: the periodic
+ *   rounds [0]
  * - `probeDirect`, `probeVerdict`: the two deadlines of one probe [its sequence number]
  * - `relay`: a ping on behalf of another node [its sequence number]
  * - `phiCheck`: when a watched peer's phi would cross the threshold [node id]
@@ -240,7 +281,10 @@ export type TimerKind =
   | 'tags'
   | 'leave';
 
-/** A timer as a value: hand it back to the engine when it is due. `generation` is unique in the life of an engine. */
+/**
+ * A timer as a value: hand it back to the engine when it is due. `generation` is unique in the life
+ * of an engine.
+ */
 export interface SwimTimer {
   readonly kind: TimerKind;
   readonly key: string | number;

@@ -1,6 +1,7 @@
 /**
- * Which epochs to believe. Epochs are times, so no node can have one that is far ahead of the clock. Without this limit, one false claim could take a name to the end
- * of the range, and the node could never go above it.
+ * Which epochs to believe. Epochs are times, so no node can have one that is far ahead of the
+ * clock. Without this limit, one false claim could take a name to the end of the range, and the
+ * node could never go above it.
  */
 export class EpochClock {
   readonly #wallNow: () => number;
@@ -10,7 +11,10 @@ export class EpochClock {
   #atMs = 0;
   #now = 0;
 
-  /** `epoch`: the present time in milliseconds since 1970. `wallNow` reads it again, because the monotonic clock stops while a machine sleeps. */
+  /**
+   * `epoch`: the present time in milliseconds since 1970. `wallNow` reads it again, because the
+   * monotonic clock stops while a machine sleeps.
+   */
   constructor(epoch: number, wallNow: () => number = () => epoch) {
     this.#wallNow = wallNow;
     this.#epoch = epoch;
@@ -21,7 +25,10 @@ export class EpochClock {
     return Math.max(this.#counted + this.#behindMs, this.own);
   }
 
-  /** The present by the clock of this machine alone. Newcomers are told this, so that a false time does not outlive the node that was given it. */
+  /**
+   * The present by the clock of this machine alone. Newcomers are told this, so that a false time
+   * does not outlive the node that was given it.
+   */
   get own(): number {
     return Math.max(this.#counted, Math.floor(this.#wallNow()));
   }
@@ -41,7 +48,10 @@ export class EpochClock {
     this.#now = now;
   }
 
-  /** This is the present for the first seed that accepted this node. If it is later than here, the clock of this machine is behind. */
+  /**
+   * This is the present for the first seed that accepted this node. If it is later than here, the
+   * clock of this machine is behind.
+   */
   heed(epoch: number): void {
     if (epoch > this.present) this.#behindMs = epoch - this.#counted;
   }
@@ -52,8 +62,9 @@ export class EpochClock {
   }
 
   /**
-   * Whether a node may have this epoch. `known` is what is on record: a node goes a little above an epoch that someone claims falsely. Such steps do not add up, or
-   * many small lies would do what a large one cannot.
+   * Whether a node may have this epoch. `known` is what is on record: a node goes a little above an
+   * epoch that someone claims falsely. Such steps do not add up, or many small lies would do what a
+   * large one cannot.
    */
   isPossible(epoch: number, known = 0): boolean {
     // Nearly every datagram, so the clock is not read for it.

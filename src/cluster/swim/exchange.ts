@@ -20,10 +20,11 @@ import {
 } from './wire-fields.ts';
 
 /**
- * The messages that nodes exchange over the reliable transport, as internal calls: joins, exchanges of views, and large tags. Datagrams are in
- * `messages.ts`.
+ * The messages that nodes exchange over the reliable transport, as internal calls: joins, exchanges
+ * of views, and large tags. Datagrams are in `messages.ts`.
  *
- * Records and digest entries start with their length, and newer versions may append fields to any message. Readers skip what they do not know.
+ * Records and digest entries start with their length, and newer versions may append fields to any
+ * message. Readers skip what they do not know.
  */
 
 /** What one node has on record of one member. */
@@ -40,7 +41,10 @@ export interface DigestEntry extends MemberVersion {
   readonly checksum?: number;
 }
 
-/** Everything that one node tells another about a third, or about itself. Addresses are empty if only the end of the node was heard. */
+/**
+ * Everything that one node tells another about a third, or about itself. Addresses are empty if
+ * only the end of the node was heard.
+ */
 export interface MemberRecord extends MemberVersion, AnnouncedTags {
   readonly address: string;
   readonly gossipAddress: string;
@@ -79,7 +83,10 @@ export type JoinReply =
       readonly version: number;
       /** The seed itself. */
       readonly sender: MemberRecord;
-      /** Given if the cluster has seen this epoch under the newcomer's name. The newcomer must go above it, unless that life is its own. */
+      /**
+       * Given if the cluster has seen this epoch under the newcomer's name. The newcomer must go
+       * above it, unless that life is its own.
+       */
       readonly epochFloor: number | undefined;
       /** Members that the seed knows. */
       readonly members: readonly MemberRecord[];
@@ -97,8 +104,8 @@ export type JoinReply =
     };
 
 /**
- * Why a seed refuses: another cluster name, no common protocol version, a live node has the name, the seed is leaving, the newcomer asked itself, or the
- * cluster has `maxMembers` members.
+ * Why a seed refuses: another cluster name, no common protocol version, a live node has the name,
+ * the seed is leaving, the newcomer asked itself, or the cluster has `maxMembers` members.
  */
 export type JoinRefusal = 'clusterName' | 'protocolVersion' | 'nameConflict' | 'leaving' | 'self' | 'full';
 
@@ -150,11 +157,17 @@ function readAccepted(reader: ByteReader): JoinReply {
   };
 }
 
-/** The first message of an exchange of views (with a digest), or the last (with the records that the other side wanted). */
+/**
+ * The first message of an exchange of views (with a digest), or the last (with the records that the
+ * other side wanted).
+ */
 export interface SyncRequest {
   readonly clusterName: string;
   readonly sender: MemberRecord;
-  /** The exchange covers the members whose hash falls on `page` of `pages`. Up to 4096 members there is one page. */
+  /**
+   * The exchange covers the members whose hash falls on `page` of `pages`. Up to 4096 members there
+   * is one page.
+   */
   readonly page: number;
   readonly pages: number;
   /** Undefined in the last message. */
@@ -368,7 +381,10 @@ function readList<T>(reader: ByteReader, maxItems: number, read: (reader: ByteRe
 /** Of all records in one message, as {@link recordBytes} counts them. */
 export const MAX_RECORDS_BYTES: number = 256 * 1024;
 
-/** In one digest, and so the most ids that its answer wants. Above the size of a page, because hashes fill pages unevenly. */
+/**
+ * In one digest, and so the most ids that its answer wants. Above the size of a page, because
+ * hashes fill pages unevenly.
+ */
 export const MAX_DIGEST_ENTRIES = 5_000;
 
 /** Nodes in one request for tags, and in its answer. */

@@ -5,8 +5,9 @@ import { hasAddress, type Member, toRecord } from './member.ts';
 import { type AlivePart, MAX_PARTS, type NewsPart, type Part, writeHeader, writePart } from './messages.ts';
 
 /**
- * Everything that leaves in datagrams: pings and responses, which carry as much news as fits, and rounds of news alone. While there is
- * news, a round goes to `gossipFanout` random nodes every `gossipIntervalMs`, including some that failed a short time ago.
+ * Everything that leaves in datagrams: pings and responses, which carry as much news as fits, and
+ * rounds of news alone. While there is news, a round goes to `gossipFanout` random nodes every
+ * `gossipIntervalMs`, including some that failed a short time ago.
  */
 export class Gossip {
   readonly #context: SwimContext;
@@ -33,8 +34,8 @@ export class Gossip {
   }
 
   /**
-   * Pings a member. One that was never heard may not know this node, and nodes do not respond to unknown senders, so this node's
-   * announcement goes with the ping.
+   * Pings a member. One that was never heard may not know this node, and nodes do not respond to
+   * unknown senders, so this node's announcement goes with the ping.
    */
   ping(member: Member, sequence: number, ...parts: readonly Part[]): void {
     const ping: Part = { kind: 'ping', sequence, targetId: member.nodeId, targetEpoch: member.epoch };

@@ -4,12 +4,14 @@ import type { Gossip } from './gossip.ts';
 import { hasAddress, type Member } from './member.ts';
 
 /**
- * Brings nodes back together after a partition or a crash. Each way works alone, and all are on by default, with jitter.
+ * Brings nodes back together after a partition or a crash. Each way works alone, and all are on by
+ * default, with jitter.
  *
- * - Each node contacts a failed member now and then, with probability failed / alive. So the whole cluster makes about one attempt for each
- *   failed node.
+ * - Each node contacts a failed member now and then, with probability failed / alive. So the whole
+ *   cluster makes about one attempt for each failed node.
  * - It joins the seeds again: often while it is alone, otherwise rarely.
- * - It tells a sender that it believes to be suspect, failed or left, so that the sender can refute.
+ * - It tells a sender that it believes to be suspect, failed or left, so that the sender can
+ *   refute.
  */
 export class Heal {
   readonly #context: SwimContext;
@@ -78,7 +80,10 @@ export class Heal {
     this.#gossip.send(gossipAddress, { kind: 'youAre', nodeId, state, epoch, incarnation, address, gossipAddress });
   }
 
-  /** A datagram came from an unknown node, or from a newer life than `known`. Exchanges views to find out more, at most once a second. */
+  /**
+   * A datagram came from an unknown node, or from a newer life than `known`. Exchanges views to
+   * find out more, at most once a second.
+   */
   askAbout(known: Member | undefined, now: number): void {
     const { table, random, isFull } = this.#context;
     // A full cluster would refuse the unknown sender.

@@ -1,8 +1,9 @@
 import type { SwimContext } from './context.ts';
 
 /**
- * Lifeguard's local health: how far this node may trust its own judgement. 0 is healthy. The higher the score, the more slowly this node probes
- * and the longer it waits for answers, so that a slow node does not accuse healthy ones (Lifeguard, section IV.A).
+ * Lifeguard's local health: how far this node may trust its own judgement. 0 is healthy. The higher
+ * the score, the more slowly this node probes and the longer it waits for answers, so that a slow
+ * node does not accuse healthy ones (Lifeguard, section IV.A).
  *
  * | what happened | change |
  * |---|---|
@@ -40,7 +41,10 @@ export class HealthScore {
   }
 }
 
-/** Tells the subscribers when this node's health score has changed, at most once a second. A change that is undone within the second is not reported. */
+/**
+ * Tells the subscribers when this node's health score has changed, at most once a second. A change
+ * that is undone within the second is not reported.
+ */
 export class HealthReport {
   readonly #context: SwimContext;
   #toldScore = 0;
@@ -65,8 +69,8 @@ export class HealthReport {
 const TELL_EVERY_MS = 1000;
 
 /**
- * The parts of Lifeguard that tests and measurements can turn off to show what each is good for. Not for production: without any one of them a
- * node accuses healthy nodes.
+ * The parts of Lifeguard that tests and measurements can turn off to show what each is good for.
+ * Not for production: without any one of them a node accuses healthy nodes.
  *
  * | part | without it |
  * |---|---|

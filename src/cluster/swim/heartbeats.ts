@@ -5,8 +5,9 @@ import { isActive } from './node-info.ts';
 import type { Prober } from './prober.ts';
 
 /**
- * Sends heartbeats: pings to the few watched peers. Each round starts a fixed delay after the last one, so that no burst follows a pause of this process.
- * When a peer's phi crosses the threshold, a full probe starts at once. Phi itself decides nothing.
+ * Sends heartbeats: pings to the few watched peers. Each round starts a fixed delay after the last
+ * one, so that no burst follows a pause of this process. When a peer's phi crosses the threshold, a
+ * full probe starts at once. Phi itself decides nothing.
  */
 export class Heartbeats {
   readonly #context: SwimContext;

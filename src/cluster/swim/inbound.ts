@@ -23,8 +23,8 @@ import type { Prober, Relay } from './prober.ts';
  * | known, but suspect, failed or left | its parts are used; it is told, so that it can refute |
  * | known | its parts are used |
  *
- * Responses go only to the address on record for the sender. So replaying a datagram from a forged address makes no node send anything
- * there.
+ * Responses go only to the address on record for the sender. So replaying a datagram from a forged
+ * address makes no node send anything there.
  */
 export class Inbound {
   readonly #context: SwimContext;
@@ -57,7 +57,8 @@ export class Inbound {
     const known = table.get(header.nodeId);
     if (!epochs.isPossible(header.epoch, known?.epoch)) return this.#refuse('futureLife', from);
     if (known === undefined || header.epoch > known.epoch) {
-      // Announcements carry their own version, so they can be believed. The sender's own may be among them, with the address for responses.
+      // Announcements carry their own version, so they can be believed. The sender's own may be
+      // among them, with the address for responses.
       for (const part of datagram.parts) if (part.kind === 'alive') view.hearNews(part, header.nodeId, now);
     }
     const member = table.get(header.nodeId);
@@ -89,15 +90,16 @@ export class Inbound {
   }
 
   /**
-   * A sender with this node's own name can only ask whether this node is alive. Whether that sender is alive, it must show over the
-   * reliable transport, with a certificate: anyone with the gossip key could send an ack and so stop this node.
+   * A sender with this node's own name can only ask whether this node is alive. Whether that sender
+   * is alive, it must show over the reliable transport, with a certificate: anyone with the gossip
+   * key could send an ack and so stop this node.
    */
   #hearNamesake({ parts }: Datagram, from: string, now: number): undefined {
     const { self } = this.#context;
     const { nameGuard } = this.#parts;
     const own = parts.find((part) => part.kind === 'alive' && part.nodeId === self.nodeId);
-    // An older life that asks about this one has met it, so it is no late datagram but a process of its own. That process gives the name up
-    // now.
+    // An older life that asks about this one has met it, so it is no late datagram but a process of
+    // its own. That process gives the name up now.
     const isAsking = parts.some(
       (part) => part.kind === 'ping' && part.targetId === self.nodeId && part.targetEpoch === self.epoch,
     );

@@ -10,8 +10,9 @@ import { compareVersions, isActive } from './node-info.ts';
 import { fit, isWorthTelling } from './sync.ts';
 
 /**
- * Both sides of a join. The seed adds the newcomer to its view and tells the others. If the newcomer's name belongs to a live node at another address,
- * the join is refused. The seed asks that node first, so its answer may take as long as a probe.
+ * Both sides of a join. The seed adds the newcomer to its view and tells the others. If the
+ * newcomer's name belongs to a live node at another address, the join is refused. The seed asks
+ * that node first, so its answer may take as long as a probe.
  */
 export class Join {
   readonly #context: SwimContext;
@@ -43,7 +44,8 @@ export class Join {
       return this.#reply(token, { kind: 'refused', reason, message: this.#explain(reason, request) });
     if (held === undefined || !isActive(held.state) || held.address === request.self.address)
       return this.#accept(request, token, now);
-    // The same epoch is the same life. A bad member may have put it on record with another spelling of its address, where the newcomer itself would answer.
+    // The same epoch is the same life. A bad member may have put it on record with another spelling
+    // of its address, where the newcomer itself would answer.
     if (held.epoch === request.self.epoch) return this.#accept(request, token, now);
     const owner = { ...held };
     nameGuard.ask(held, (isAnswered) => {
@@ -53,7 +55,10 @@ export class Join {
     });
   }
 
-  /** Takes a seed's answer. A refusal changes nothing here, except that subscribers hear of a name that is taken. */
+  /**
+   * Takes a seed's answer. A refusal changes nothing here, except that subscribers hear of a name
+   * that is taken.
+   */
   handleReply(reply: JoinReply, request: JoinRequest, now: number): void {
     const { phase, table, queue, self, epochs } = this.#context;
     const { view, nameGuard, greeter } = this.#parts;
@@ -81,8 +86,10 @@ export class Join {
   }
 
   /**
-   * Goes above the epoch of another life. But a newer announcement may have overtaken this request. Then the epoch that the seed knows is that of this very
-   * life, which goes on and announces itself once more, in case it was another one after all. A floor below the epoch says that the cluster does not believe it.
+   * Goes above the epoch of another life. But a newer announcement may have overtaken this request.
+   * Then the epoch that the seed knows is that of this very life, which goes on and announces
+   * itself once more, in case it was another one after all. A floor below the epoch says that the
+   * cluster does not believe it.
    */
   #heed(epochFloor: number, request: JoinRequest): void {
     const { self } = this.#context;
@@ -93,7 +100,10 @@ export class Join {
     else if (epochFloor === self.epoch) localNode.insist();
   }
 
-  /** At first any member can tell the rest, which spares the busy seeds. Later the seed may belong to another part of a split cluster. */
+  /**
+   * At first any member can tell the rest, which spares the busy seeds. Later the seed may belong
+   * to another part of a split cluster.
+   */
   #askForRest(seed: Member, isFirst: boolean): void {
     const { table, random, toGreet } = this.#context;
     if (isFirst)
@@ -115,7 +125,8 @@ export class Join {
     const { self, table, epochs } = this.#context;
     const { nodeId } = request.self;
     const epochFloor = this.#epochFloor(request.self, table.get(nodeId));
-    // Below the floor the newcomer still has to choose its epoch, and announces that when it has this answer.
+    // Below the floor the newcomer still has to choose its epoch, and announces that when it has
+    // this answer.
     if (epochFloor === undefined) this.#parts.view.hearRecord(request.self, nodeId, now);
     // The newcomer's own entry is sent only if it has to refute it.
     const told = [...table.all()].filter((member) =>
@@ -136,13 +147,18 @@ export class Join {
   #epochFloor(newcomer: MemberRecord, held: Member | undefined): number | undefined {
     const { epochs } = this.#context;
     if (!epochs.isPossible(newcomer.epoch, held?.epoch)) return Math.max(held?.epoch ?? 0, epochs.present);
-    // Only a new life replaces the address. And should two processes have started in the same millisecond, the other one then gives way.
+    // Only a new life replaces the address. And should two processes have started in the same
+    // millisecond, the other one then gives way.
     if (held?.epoch === newcomer.epoch && held.address !== newcomer.address && isActive(held.state)) return held.epoch;
-    // An equal epoch with a lower incarnation may be another life, or a request that was overtaken. Only the newcomer can tell.
+    // An equal epoch with a lower incarnation may be another life, or a request that was overtaken.
+    // Only the newcomer can tell.
     return held !== undefined && compareVersions(newcomer, held) < 0 ? held.epoch : undefined;
   }
 
-  /** All members of a small cluster, random ones of a large cluster: a busy seed cannot list thousands of members to each newcomer. */
+  /**
+   * All members of a small cluster, random ones of a large cluster: a busy seed cannot list
+   * thousands of members to each newcomer.
+   */
   #some(told: readonly Member[], newcomerId: string): readonly Member[] {
     if (told.length <= MAX_TOLD) return told;
     const { table, random } = this.#context;
@@ -184,14 +200,19 @@ interface JoinParts {
   readonly greeter: Greeter;
 }
 
-/** Members that one answer to a join lists. The newcomer learns of the others by an exchange of views. */
+/**
+ * Members that one answer to a join lists. The newcomer learns of the others by an exchange of
+ * views.
+ */
 const MAX_TOLD = 64;
 /** A refusal is logged, and the name in it comes from the peer. */
 const MAX_QUOTED = 256;
 
 /**
- * Introduces a newcomer: it announces itself directly to some members, and gossip reaches the rest. Gossip misses a pair of nodes now and then, above all
- * when a whole cluster starts at once. So a newcomer also exchanges views with a random member after 1, 2, 4 seconds and so on, until it learns of no one new.
+ * Introduces a newcomer: it announces itself directly to some members, and gossip reaches the rest.
+ * Gossip misses a pair of nodes now and then, above all when a whole cluster starts at once. So a
+ * newcomer also exchanges views with a random member after 1, 2, 4 seconds and so on, until it
+ * learns of no one new.
  */
 export class Greeter {
   readonly #context: SwimContext;
@@ -207,7 +228,10 @@ export class Greeter {
     this.#gossip = gossip;
   }
 
-  /** This node has joined. `hasMore`: the seed did not list all members, so at least one exchange of views is needed. */
+  /**
+   * This node has joined. `hasMore`: the seed did not list all members, so at least one exchange of
+   * views is needed.
+   */
   begin(now: number, hasMore: boolean): void {
     const { table } = this.#context;
     this.#greeted = 0;
@@ -237,7 +261,9 @@ export class Greeter {
     }
   }
 
-  /** True if the cluster has grown since the last exchange, so there may be more nodes to learn of. */
+  /**
+   * True if the cluster has grown since the last exchange, so there may be more nodes to learn of.
+   */
   #settle(now: number): boolean {
     const { table, random } = this.#context;
     const hasGrown = table.active.length > this.#known;
@@ -253,6 +279,9 @@ export class Greeter {
 /** How many members a newcomer greets directly: all of a small cluster. */
 export const DIRECT_GREETINGS = 64;
 
-/** When a newcomer exchanges views for the first time. The delay doubles each time, up to the last one. */
+/**
+ * When a newcomer exchanges views for the first time. The delay doubles each time, up to the last
+ * one.
+ */
 const FIRST_SETTLE_MS = 1000;
 const LAST_SETTLE_MS = 8000;

@@ -27,7 +27,10 @@ export class Leave {
     for (const member of table.active.slice(0, DIRECT_GOODBYES)) this.#gossip.send(member.gossipAddress, goodbye);
   }
 
-  /** A round of gossip is over, and the goodbye may have been sent often enough, or all other nodes may have left too. */
+  /**
+   * A round of gossip is over, and the goodbye may have been sent often enough, or all other nodes
+   * may have left too.
+   */
   noteRound(): void {
     const { queue, self, table } = this.#context;
     if (!queue.has(self.nodeId) || table.active.length === 0) this.finish();

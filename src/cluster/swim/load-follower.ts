@@ -4,8 +4,9 @@ import type { Member } from './member.ts';
 import { isActive } from './node-info.ts';
 
 /**
- * Keeps the loads of some members fresh for load balancing. Every datagram carries its sender's load, but in a large cluster two given nodes rarely
- * exchange one. So followed members that were not heard for `loadIntervalMs` are pinged, a few at a time.
+ * Keeps the loads of some members fresh for load balancing. Every datagram carries its sender's
+ * load, but in a large cluster two given nodes rarely exchange one. So followed members that were
+ * not heard for `loadIntervalMs` are pinged, a few at a time.
  */
 export class LoadFollower {
   readonly #context: SwimContext;

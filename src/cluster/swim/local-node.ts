@@ -8,8 +8,9 @@ import { ownTags } from './tags.ts';
 import { MAX_EPOCH, MAX_INCARNATION } from './wire-fields.ts';
 
 /**
- * This node's own entry. Only this node may raise its incarnation, and it does so to refute a suspicion and to publish new tags. It goes above the
- * epoch of an earlier life, but not above that of another live process with the same name.
+ * This node's own entry. Only this node may raise its incarnation, and it does so to refute a
+ * suspicion and to publish new tags. It goes above the epoch of an earlier life, but not above that
+ * of another live process with the same name.
  */
 export class LocalNode {
   readonly #context: SwimContext;
@@ -22,13 +23,17 @@ export class LocalNode {
     this.#nameGuard = nameGuard;
   }
 
-  /** Hears what another node says of this one, and refutes it if it is wrong. The address is empty if the claim has none. */
+  /**
+   * Hears what another node says of this one, and refutes it if it is wrong. The address is empty
+   * if the claim has none.
+   */
   hear(claim: Omit<YouArePart, 'kind'>): void {
     const { self, phase, health, counters, epochs } = this.#context;
     if (phase !== 'running' || claim.epoch < self.epoch || !epochs.isPossible(claim.epoch, self.epoch)) return;
     if (claim.epoch > self.epoch) return this.#hearNewerLife(claim);
     if (claim.state === 'alive') {
-      // The cluster knows a later announcement of this very life than this process remembers making.
+      // The cluster knows a later announcement of this very life than this process remembers
+      // making.
       if (claim.incarnation > self.incarnation) this.#raiseIncarnation(claim.incarnation);
     } else if (claim.incarnation >= self.incarnation) {
       health.add(1);
@@ -38,19 +43,23 @@ export class LocalNode {
   }
 
   /**
-   * Starts a new life above `epoch`. The step is random, because an earlier life of a machine with a wrong clock may have gone above the same epoch, and
-   * the two must not be taken for one.
+   * Starts a new life above `epoch`. The step is random, because an earlier life of a machine with
+   * a wrong clock may have gone above the same epoch, and the two must not be taken for one.
    */
   goAbove(epoch: number): void {
     const { self, random, epochs } = this.#context;
-    // Cap the epoch, or repeated false claims could push it hours past what peers accept. They are refuted once the clock catches up.
+    // Cap the epoch, or repeated false claims could push it hours past what peers accept. They are
+    // refuted once the clock catches up.
     if (epoch < self.epoch || epoch > epochs.highest) return;
     self.epoch = Math.min(epoch + 1 + randomInteger(random, MAX_STEP_MS), MAX_EPOCH);
     self.incarnation = 0;
     this.announce();
   }
 
-  /** The clock of this machine is ahead of the cluster's, which would not believe this epoch: starts a new life right above `epoch`. */
+  /**
+   * The clock of this machine is ahead of the cluster's, which would not believe this epoch: starts
+   * a new life right above `epoch`.
+   */
   goBackTo(epoch: number): void {
     this.#nameGuard.dropRivals();
     this.#context.self.epoch = epoch;

@@ -6,7 +6,10 @@ import { splitServices } from './services.ts';
 import type { Suspicion } from './suspicion.ts';
 import { announcedTags, type HeldTags, hasCurrentTags } from './tags.ts';
 
-/** What the engine keeps of one node. Private to the engine; {@link toNodeInfo} makes the snapshot that leaves it. */
+/**
+ * What the engine keeps of one node. Private to the engine; {@link toNodeInfo} makes the snapshot
+ * that leaves it.
+ */
 export interface Member extends Mutable<HeldTags> {
   readonly nodeId: string;
   epoch: number;
@@ -14,7 +17,10 @@ export interface Member extends Mutable<HeldTags> {
   state: NodeState;
   address: string;
   gossipAddress: string;
-  /** The version that address and tags are from. Older than epoch and incarnation if those came from a suspicion. */
+  /**
+   * The version that address and tags are from. Older than epoch and incarnation if those came from
+   * a suspicion.
+   */
   details: Version;
   /** The memory that its tags take, if they were fetched. Otherwise 0. */
   fetchedBytes: number;
@@ -27,7 +33,10 @@ export interface Member extends Mutable<HeldTags> {
   /** Last traffic on the reliable transport. */
   lastCallMs: number | undefined;
   stateSinceMs: number;
-  /** Whether subscribers know that it joined. A failed or left node known only from others is kept, but not shown. */
+  /**
+   * Whether subscribers know that it joined. A failed or left node known only from others is kept,
+   * but not shown.
+   */
   isAnnounced: boolean;
   readonly isLocal: boolean;
   suspicion: Suspicion | undefined;
@@ -102,8 +111,9 @@ export function hasAddress(member: Member): boolean {
 }
 
 /**
- * All other nodes that are known. Looking one up, counting and picking at random take the same time at any size, because active members (alive,
- * suspect) and down members (failed, left) are in two unordered lists.
+ * All other nodes that are known. Looking one up, counting and picking at random take the same time
+ * at any size, because active members (alive, suspect) and down members (failed, left) are in two
+ * unordered lists.
  */
 export class MemberTable {
   readonly #members = new Map<string, Member>();
@@ -182,7 +192,10 @@ interface SampleOptions {
   readonly isWanted: (member: Member) => boolean;
 }
 
-/** Shuffles small lists. Draws positions from large ones, so that the cost does not grow with the list. */
+/**
+ * Shuffles small lists. Draws positions from large ones, so that the cost does not grow with the
+ * list.
+ */
 function sample(list: readonly Member[], { count, random, isWanted }: SampleOptions): Member[] {
   if (list.length <= SMALL_LIST) return shuffled(list.filter(isWanted), random).slice(0, count);
   const picked: Member[] = [];

@@ -21,7 +21,8 @@ import {
  * version 1 byte | node id (length, UTF-8) | epoch varint | load varint | parts until the end
  * part: type 1 byte | length 2 bytes | body
  * ```
- * At most one part asks for an answer (`ping` or `pingRequest`), so a datagram never causes more than one reply. Parts of unknown types are skipped.
+ * At most one part asks for an answer (`ping` or `pingRequest`), so a datagram never causes more
+ * than one reply. Parts of unknown types are skipped.
  */
 export interface Datagram {
   readonly header: DatagramHeader;
@@ -62,7 +63,10 @@ export interface PingPart extends Target {
   readonly serviceLoads?: ServiceLoads;
 }
 
-/** `ack`: yes, from the target or passed on by a relay. `nack`: the relay asked and got no answer yet, so the asker's own network works. */
+/**
+ * `ack`: yes, from the target or passed on by a relay. `nack`: the relay asked and got no answer
+ * yet, so the asker's own network works.
+ */
 interface AnswerPart<Kind extends 'ack' | 'nack'> {
   readonly kind: Kind;
   readonly sequence: number;
@@ -101,7 +105,10 @@ interface LeftPart extends Version {
 /** How the sender sees the receiver, so that the receiver can refute it. */
 export interface YouArePart extends Version {
   readonly kind: 'youAre';
-  /** The receiver. All members can decrypt a datagram, so an outsider could replay it to another one. */
+  /**
+   * The receiver. All members can decrypt a datagram, so an outsider could replay it to another
+   * one.
+   */
   readonly nodeId: string;
   readonly state: NodeState;
   readonly address: string;
@@ -132,7 +139,10 @@ export function writePart(writer: ByteWriter, part: Part): void {
   writeLength(writer, lengthAt);
 }
 
-/** Reads a datagram, or returns the reason if not even its header makes sense. Never throws, whatever the bytes. */
+/**
+ * Reads a datagram, or returns the reason if not even its header makes sense. Never throws,
+ * whatever the bytes.
+ */
 export function readDatagram(bytes: Uint8Array): Datagram | DropReason {
   const reader = new ByteReader(bytes);
   try {

@@ -4,9 +4,10 @@ import type { Member } from './member.ts';
 import type { ReliablePingResult } from './prober.ts';
 
 /**
- * Settles who owns a name that turns up at two addresses. It asks the known owner at once, by datagram and over the reliable transport. If the owner
- * answers there, with its certificate, two live processes share the name. If it does not within the probe timeout, it was an earlier life. Any member can
- * forge an ack, so that only gives the owner more time for its handshake.
+ * Settles who owns a name that turns up at two addresses. It asks the known owner at once, by
+ * datagram and over the reliable transport. If the owner answers there, with its certificate, two
+ * live processes share the name. If it does not within the probe timeout, it was an earlier life.
+ * Any member can forge an ack, so that only gives the owner more time for its handshake.
  */
 export class NameGuard {
   readonly #context: SwimContext;
@@ -20,7 +21,10 @@ export class NameGuard {
     this.#gossip = gossip;
   }
 
-  /** Asks whether `owner` still answers, and calls `decide` once, later. Several callers share one question to the same owner. */
+  /**
+   * Asks whether `owner` still answers, and calls `decide` once, later. Several callers share one
+   * question to the same owner.
+   */
   ask(owner: Member, decide: (isAnswered: boolean) => void): void {
     const { nodeId, epoch, address, gossipAddress } = owner;
     for (const question of this.#questions.values())
@@ -30,8 +34,10 @@ export class NameGuard {
   }
 
   /**
-   * A newer life elsewhere has this node's own name. If it answers, this node stops; if not, `outlive` is called. Only a few are asked at a time, because
-   * claims can be made up and each question costs the accused a datagram and a connection. A true claim that is dropped will be heard again.
+   * A newer life elsewhere has this node's own name. If it answers, this node stops; if not,
+   * `outlive` is called. Only a few are asked at a time, because claims can be made up and each
+   * question costs the accused a datagram and a connection. A true claim that is dropped will be
+   * heard again.
    */
   checkRival(claim: Pick<Question, 'epoch' | 'address' | 'gossipAddress'>, outlive: () => void): void {
     const { self } = this.#context;
@@ -40,7 +46,8 @@ export class NameGuard {
     if (rivals.some((rival) => rival.epoch === epoch)) return;
     if (rivals.length >= MAX_RIVALS_ASKED) return this.#context.drop('overloaded', gossipAddress);
     const decide = (isAnswered: boolean): void => {
-      // The address may lead to this very node, and other false claims may have taken it to that epoch in the meantime.
+      // The address may lead to this very node, and other false claims may have taken it to that
+      // epoch in the meantime.
       if (!isAnswered || self.epoch >= epoch) return outlive();
       this.#report({ ownerAddress: address, rivalAddress: self.address, hasStopped: true });
       this.#context.stop();
@@ -48,7 +55,10 @@ export class NameGuard {
     this.#ask({ nodeId: self.nodeId, epoch, address, gossipAddress, decide: [decide] });
   }
 
-  /** Takes all rivals for unanswered. Call it before this node lowers its epoch: it could no longer tell its own answer from theirs. */
+  /**
+   * Takes all rivals for unanswered. Call it before this node lowers its epoch: it could no longer
+   * tell its own answer from theirs.
+   */
   dropRivals(): void {
     for (const [sequence, { nodeId }] of this.#questions)
       if (nodeId === this.#context.self.nodeId) this.#settle(sequence, false);
@@ -60,7 +70,10 @@ export class NameGuard {
     this.#gossip.send(gossipAddress, { kind: 'rival', nodeId, address: rivalAddress });
   }
 
-  /** Another process wanted this node's own name and was refused. Reported at most once a second, because it may keep trying. */
+  /**
+   * Another process wanted this node's own name and was refused. Reported at most once a second,
+   * because it may keep trying.
+   */
   noteRival(rivalAddress: string, now: number): void {
     const { address } = this.#context.self;
     if (rivalAddress === address || now - this.#rivalToldMs < TELL_EVERY_MS) return;
@@ -68,7 +81,10 @@ export class NameGuard {
     this.#report({ ownerAddress: address, rivalAddress, hasStopped: false });
   }
 
-  /** This node was refused because a node at `ownerAddress` has its name. Reported once for each owner. */
+  /**
+   * This node was refused because a node at `ownerAddress` has its name. Reported once for each
+   * owner.
+   */
   noteOwner(ownerAddress: string): void {
     const { nodeId, address } = this.#context.self;
     if (ownerAddress === this.#toldOwner) return;
@@ -120,7 +136,8 @@ export class NameGuard {
     this.#questions.set(sequence, question);
     timers.set('nameCheck', sequence, settings.probeTimeoutMs);
     const { nodeId, epoch, address, gossipAddress } = question;
-    // The announcement goes along because nodes do not answer strangers, and the owner may not know this node.
+    // The announcement goes along because nodes do not answer strangers, and the owner may not know
+    // this node.
     this.#gossip.send(
       gossipAddress,
       { kind: 'ping', sequence, targetId: nodeId, targetEpoch: epoch },

@@ -1,11 +1,15 @@
 import type { ServiceLoads } from './service-loads.ts';
 
-/** Text pairs that every node of the cluster sees and that routing filters on, for example `role=worker`. */
+/**
+ * Text pairs that every node of the cluster sees and that routing filters on, for example
+ * `role=worker`.
+ */
 export type Tags = Readonly<Record<string, string>>;
 
 /**
- * How this node sees another: `alive`; `suspect` after a failed probe, until it refutes; `failed` if it did not refute in time; `left` after its goodbye.
- * At equal epoch and incarnation the later of these wins.
+ * How this node sees another: `alive`; `suspect` after a failed probe, until it refutes; `failed`
+ * if it did not refute in time; `left` after its goodbye. At equal epoch and incarnation the later
+ * of these wins.
  */
 export type NodeState = 'alive' | 'suspect' | 'failed' | 'left';
 
@@ -13,7 +17,10 @@ export type NodeState = 'alive' | 'suspect' | 'failed' | 'left';
 export interface NodeInfo {
   /** Unique in the cluster. */
   readonly nodeId: string;
-  /** Start of this life of the node, in milliseconds since 1970 (raised above what the cluster has seen). A higher epoch is a newer life. */
+  /**
+   * Start of this life of the node, in milliseconds since 1970 (raised above what the cluster has
+   * seen). A higher epoch is a newer life.
+   */
   readonly epoch: number;
   /** Raised only by the node itself, to refute a suspicion or to publish new tags. */
   readonly incarnation: number;
@@ -24,13 +31,14 @@ export interface NodeInfo {
   readonly gossipAddress: string;
   readonly tags: Tags;
   /**
-   * The names of the services that the node has registered, in ascending order. Absent if the node does not say: it is of version 0.2.0 or
-   * earlier, or its tags are too large to leave space for the names.
+   * The names of the services that the node has registered, in ascending order. Absent if the node
+   * does not say: it is of version 0.2.0 or earlier, or its tags are too large to leave space for
+   * the names.
    */
   readonly services?: readonly string[];
   /**
-   * False while this node still fetches tags of more than 512 bytes that the node has announced. Until then `tags` are the previous ones, or none in a
-   * new life.
+   * False while this node still fetches tags of more than 512 bytes that the node has announced.
+   * Until then `tags` are the previous ones, or none in a new life.
    */
   readonly hasCurrentTags: boolean;
   /** Calls in flight on its server, as it last gossiped. */
@@ -39,7 +47,10 @@ export interface NodeInfo {
   readonly serviceLoads?: ServiceLoads | undefined;
   /** When this node heard that, on the monotonic clock. Undefined if it never did. */
   readonly loadAtMs: number | undefined;
-  /** When this node last heard from it, on the monotonic clock. Undefined if it only knows it through others. */
+  /**
+   * When this node last heard from it, on the monotonic clock. Undefined if it only knows it
+   * through others.
+   */
   readonly lastContactMs: number | undefined;
   /** True for the node that this process runs. */
   readonly isLocal: boolean;
@@ -51,12 +62,18 @@ export interface Version {
   readonly incarnation: number;
 }
 
-/** Negative if `a` is older than `b`, positive if newer, 0 if equal. The epoch decides, then the incarnation. */
+/**
+ * Negative if `a` is older than `b`, positive if newer, 0 if equal. The epoch decides, then the
+ * incarnation.
+ */
 export function compareVersions(a: Version, b: Version): number {
   return a.epoch === b.epoch ? a.incarnation - b.incarnation : a.epoch - b.epoch;
 }
 
-/** True if a claim beats what is on record: by a higher version, or at equal versions by a stronger state ({@link STATE_RANK}). */
+/**
+ * True if a claim beats what is on record: by a higher version, or at equal versions by a stronger
+ * state ({@link STATE_RANK}).
+ */
 export function supersedes(
   claim: Version & { readonly state: NodeState },
   held: Version & { readonly state: NodeState },

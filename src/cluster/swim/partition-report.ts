@@ -3,7 +3,10 @@ import type { PartitionChange } from '../failure-detector/partition.ts';
 import type { ClusterView } from './cluster-view.ts';
 import type { SwimContext } from './context.ts';
 
-/** Asks the partition detector for its verdict whenever that may have changed, and tells the subscribers. */
+/**
+ * Asks the partition detector for its verdict whenever that may have changed, and tells the
+ * subscribers.
+ */
 export class PartitionReport {
   readonly #context: SwimContext;
   readonly #view: ClusterView;
@@ -18,7 +21,10 @@ export class PartitionReport {
     return this.#context.partition.isPartitioned;
   }
 
-  /** Whether this side reaches more than half of the expected nodes, or half with the lowest node id. False if this node is not running. */
+  /**
+   * Whether this side reaches more than half of the expected nodes, or half with the lowest node
+   * id. False if this node is not running.
+   */
   hasQuorum(now: number): boolean {
     return this.#context.phase === 'running' && this.#context.partition.hasQuorum(now);
   }
@@ -29,8 +35,8 @@ export class PartitionReport {
   }
 
   /**
-   * Counts the missed nodes as having left, here at once and on the rest of this side when gossip reaches it. One that is alive after all refutes that and
-   * comes back.
+   * Counts the missed nodes as having left, here at once and on the rest of this side when gossip
+   * reaches it. One that is alive after all refutes that and comes back.
    */
   forgetMissingNodes(now: number): void {
     const { partition, table } = this.#context;

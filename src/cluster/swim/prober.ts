@@ -41,7 +41,8 @@ export class Prober {
     timers.set('probe', 0, health.scale(settings.probeIntervalMs));
     const member = probeList.next();
     if (member !== undefined) this.begin(member, now);
-    // Otherwise only a successful probe lowers the score, and a lone node would keep its score forever.
+    // Otherwise only a successful probe lowers the score, and a lone node would keep its score
+    // forever.
     else health.add(-1);
   }
 
@@ -136,9 +137,9 @@ export class Prober {
   }
 
   /**
-   * How much a failed probe speaks against this node itself: if relays sent no nack, its own network may be bad. While it hears other
-   * nodes, only relays that it heard since count. After the loss of many nodes at once most relays are gone too, which is not this node's
-   * fault.
+   * How much a failed probe speaks against this node itself: if relays sent no nack, its own
+   * network may be bad. While it hears other nodes, only relays that it heard since count. After
+   * the loss of many nodes at once most relays are gone too, which is not this node's fault.
    */
   #ownFault(probe: Probe): number {
     const { lastHeardMs, table, without } = this.#context;
@@ -193,7 +194,10 @@ export class Prober {
     });
   }
 
-  /** How long to wait for indirect responses: longer if this node is slow, but never beyond the round. */
+  /**
+   * How long to wait for indirect responses: longer if this node is slow, but never beyond the
+   * round.
+   */
   #indirectMs(directMs: number): number {
     const { health, settings } = this.#context;
     return Math.min(health.scale(settings.probeTimeoutMs), health.scale(settings.probeIntervalMs) - directMs);
@@ -220,13 +224,16 @@ interface Probe {
   relays: readonly string[];
   /** Those of them that got no response either. */
   readonly nacks: Set<string>;
-  /** Another process answered the reliable ping, so responses to calls say nothing about the member. */
+  /**
+   * Another process answered the reliable ping, so responses to calls say nothing about the member.
+   */
   isReplaced?: boolean;
 }
 
 /**
- * Pings members on behalf of others and passes the response on. If there is none after 80 % of the asker's timeout, the relay sends a nack,
- * so that the asker knows that its own network works. A late response is still passed on for a while.
+ * Pings members on behalf of others and passes the response on. If there is none after 80 % of the
+ * asker's timeout, the relay sends a nack, so that the asker knows that its own network works. A
+ * late response is still passed on for a while.
  */
 export class Relay {
   readonly #context: SwimContext;
@@ -303,8 +310,9 @@ const MAX_TIMEOUT_MS = 60_000;
 const MAX_JOBS = 256;
 
 /**
- * Derives the timeout of direct probes from recent round trips: four times the 99th percentile. On a fast network the indirect probes then
- * start sooner. Late responses to the direct probe still count until the verdict.
+ * Derives the timeout of direct probes from recent round trips: four times the 99th percentile. On
+ * a fast network the indirect probes then start sooner. Late responses to the direct probe still
+ * count until the verdict.
  */
 export class RoundTripWindow {
   readonly #samples = new Float64Array(WINDOW);
@@ -336,8 +344,9 @@ const ENOUGH = 8;
 const FACTOR = 4;
 
 /**
- * The order of probes: a shuffled round robin, so that every node is probed once a round and a failure is found in bounded time (SWIM,
- * section 4.3). No round begins with the node that ended the last one.
+ * The order of probes: a shuffled round robin, so that every node is probed once a round and a
+ * failure is found in bounded time (SWIM, section 4.3). No round begins with the node that ended
+ * the last one.
  */
 export class ProbeList {
   readonly #table: MemberTable;
@@ -352,7 +361,10 @@ export class ProbeList {
     this.#random = random;
   }
 
-  /** Inserts a member that now takes part at a random position in the rest of the round. One that comes back keeps its position. */
+  /**
+   * Inserts a member that now takes part at a random position in the rest of the round. One that
+   * comes back keeps its position.
+   */
   add(nodeId: string): void {
     if (this.#inRound.has(nodeId)) return;
     this.#inRound.add(nodeId);
@@ -402,9 +414,10 @@ export class ProbeList {
 const SPARE_PLACES = 1_000;
 
 /**
- * Estimates the loss of datagrams from direct probes, which are answered if both the ping and its ack get through. News is then sent more
- * often, so that as many copies arrive as without loss. Otherwise, with 300 nodes and 30 % loss, each node hears a change 8.4 times on
- * average, and 300 * e^-8.4 = 7 % of all changes miss a node until the next exchange of views.
+ * Estimates the loss of datagrams from direct probes, which are answered if both the ping and its
+ * ack get through. News is then sent more often, so that as many copies arrive as without loss.
+ * Otherwise, with 300 nodes and 30 % loss, each node hears a change 8.4 times on average, and 300 *
+ * e^-8.4 = 7 % of all changes miss a node until the next exchange of views.
  */
 export class LossEstimate {
   /** Share of direct probes that were answered. Recent ones count most. */

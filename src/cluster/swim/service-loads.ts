@@ -1,4 +1,7 @@
-/** The load of a node with several services, by service. It follows the body of a ping or ack, where released nodes skip it silently. */
+/**
+ * The load of a node with several services, by service. It follows the body of a ping or ack, where
+ * released nodes skip it silently.
+ */
 import type { ByteReader } from '../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../base/util/byte-writer.ts';
 import { hashText } from '../../base/util/hash-text.ts';

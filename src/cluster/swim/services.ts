@@ -1,11 +1,14 @@
 /**
- * A node's services travel as one of its tags, so that released nodes pass them on without knowing them. Programs never see that tag: they
- * get `NodeInfo.services` instead.
+ * A node's services travel as one of its tags, so that released nodes pass them on without knowing
+ * them. Programs never see that tag: they get `NodeInfo.services` instead.
  */
 import type { NodeInfo, Tags } from './node-info.ts';
 import { MAX_TAG_BYTES, MAX_TAGS, tagBytes } from './tags.ts';
 
-/** Returns the tags as they travel. The services are left out if the program's own tags leave no space for them. */
+/**
+ * Returns the tags as they travel. The services are left out if the program's own tags leave no
+ * space for them.
+ */
 export function withServices(tags: Tags, services: readonly string[] | undefined): Tags {
   if (services === undefined) return tags;
   const { [SERVICES_TAG]: _, ...own } = tags;
@@ -13,7 +16,10 @@ export function withServices(tags: Tags, services: readonly string[] | undefined
   return Object.keys(all).length <= MAX_TAGS && tagBytes(all) <= MAX_TAG_BYTES ? all : own;
 }
 
-/** The reverse of {@link withServices}. Returns the same objects for the same `tags`. A list that cannot be read counts as none. */
+/**
+ * The reverse of {@link withServices}. Returns the same objects for the same `tags`. A list that
+ * cannot be read counts as none.
+ */
 export function splitServices(tags: Tags): Pick<NodeInfo, 'tags' | 'services'> {
   if (tags[SERVICES_TAG] === undefined) return { tags };
   let parts = PARTS.get(tags);

@@ -1,100 +1,139 @@
 import { expectInteger, expectNames, expectNumber, invalidArgument } from '../../base/errors/expect.ts';
 
 /**
- * How fast the membership engine works and what it may cost. Every setting has a default for each {@link Profile}. `n` is the number of
- * nodes that are alive or suspect, this one included. If you set the interval of probes, gossip or heartbeats, defaults that would
- * contradict it move to fit.
+ * How fast the membership engine works and what it may cost. Every setting has a default for each
+ * {@link Profile}. `n` is the number of nodes that are alive or suspect, this one included. If you
+ * set the interval of probes, gossip or heartbeats, defaults that would contradict it move to fit.
  */
 export interface SwimSettings {
   /**
-   * Milliseconds between two probes by this node. Lower finds failures sooner, at the price of traffic in proportion. Default 1000 (wan
-   * 5000).
+   * Milliseconds between two probes by this node. Lower finds failures sooner, at the price of
+   * traffic in proportion. Default 1000 (wan 5000).
    */
   readonly probeIntervalMs: number;
   /**
-   * Longest wait for a direct response before relays are asked, in milliseconds, and how long the relays have. The wait adapts to the
-   * network: 4 times the 99th percentile of the round trips, between `probeTimeoutMinMs` and this. Default 500 (wan 3000, local 200).
+   * Longest wait for a direct response before relays are asked, in milliseconds, and how long the
+   * relays have. The wait adapts to the network: 4 times the 99th percentile of the round trips,
+   * between `probeTimeoutMinMs` and this. Default 500 (wan 3000, local 200).
    */
   readonly probeTimeoutMs: number;
   /** Shortest wait for a direct response. Default 100 (wan 500, local 50). */
   readonly probeTimeoutMinMs: number;
-  /** How many others to ask to probe a node that did not answer. Each costs four small datagrams. Default 3 (local 1). */
+  /**
+   * How many others to ask to probe a node that did not answer. Each costs four small datagrams.
+   * Default 3 (local 1).
+   */
   readonly indirectProbes: number;
-  /** Whether to also ask such a node over the reliable transport, so that blocked UDP does not look like a failure. Default true. */
+  /**
+   * Whether to also ask such a node over the reliable transport, so that blocked UDP does not look
+   * like a failure. Default true.
+   */
   readonly reliablePing: boolean;
-  /** Milliseconds between two rounds of gossip while there is news. Default 200 (wan 500, local 100). */
+  /**
+   * Milliseconds between two rounds of gossip while there is news. Default 200 (wan 500, local
+   * 100).
+   */
   readonly gossipIntervalMs: number;
   /** How many nodes hear the news in each round. Default 3 (wan 4). */
   readonly gossipFanout: number;
-  /** How long a failed node still hears the news, so that it can refute. Default 30,000 (wan 60,000, local 15,000). */
+  /**
+   * How long a failed node still hears the news, so that it can refute. Default 30,000 (wan 60,000,
+   * local 15,000).
+   */
   readonly gossipToFailedMs: number;
   /**
-   * Each piece of news is sent `retransmitMult * ceil(log10(n + 1))` times, and up to twice as often if probes show that datagrams are
-   * lost. Default 4 (local 2).
+   * Each piece of news is sent `retransmitMult * ceil(log10(n + 1))` times, and up to twice as
+   * often if probes show that datagrams are lost. Default 4 (local 2).
    */
   readonly retransmitMult: number;
   /**
-   * The shortest suspicion lasts `suspicionMult * max(1, log10(n)) * probeIntervalMs`. Higher gives slow nodes more time to refute, and
-   * delays `nodeFailed` by as much. Default 4 (wan 6, local 3).
+   * The shortest suspicion lasts `suspicionMult * max(1, log10(n)) * probeIntervalMs`. Higher gives
+   * slow nodes more time to refute, and delays `nodeFailed` by as much. Default 4 (wan 6, local 3).
    */
   readonly suspicionMult: number;
   /**
-   * Replaces `suspicionMult * probeIntervalMs`: the shortest suspicion then lasts `suspicionTimeoutMs * max(1, log10(n))`. Default 0: not
-   * used.
+   * Replaces `suspicionMult * probeIntervalMs`: the shortest suspicion then lasts
+   * `suspicionTimeoutMs * max(1, log10(n))`. Default 0: not used.
    */
   readonly suspicionTimeoutMs: number;
   /** The longest suspicion, that of a single accuser, in multiples of the shortest. Default 6. */
   readonly suspicionMaxMult: number;
-  /** Lifeguard's health score stays below this. At worst, a node probes this many times more slowly. Default 8. */
+  /**
+   * Lifeguard's health score stays below this. At worst, a node probes this many times more slowly.
+   * Default 8.
+   */
   readonly localHealthMax: number;
   /**
-   * Milliseconds between two exchanges of whole views with a random node, times `ceil(log2(n) - 5) + 1` above 32 nodes. 0 turns them off.
-   * An exchange costs about 30 bytes for each member. Default 30,000 (wan 60,000, local 15,000).
+   * Milliseconds between two exchanges of whole views with a random node, times
+   * `ceil(log2(n) - 5) + 1` above 32 nodes. 0 turns them off. An exchange costs about 30 bytes for
+   * each member. Default 30,000 (wan 60,000, local 15,000).
    */
   readonly syncIntervalMs: number;
   /**
-   * Milliseconds between two attempts to reach a failed node again, each made with probability failed / alive. The first three come after
-   * 1/8, 1/4 and 1/2 of it. 0 turns them off. Default 30,000 (wan 60,000, local 5000).
+   * Milliseconds between two attempts to reach a failed node again, each made with probability
+   * failed / alive. The first three come after 1/8, 1/4 and 1/2 of it. 0 turns them off. Default
+   * 30,000 (wan 60,000, local 5000).
    */
   readonly reconnectIntervalMs: number;
-  /** How long a failed node is retried and remembered. Longer while it is missed in a partition. Default 24 hours (local 10 minutes). */
+  /**
+   * How long a failed node is retried and remembered. Longer while it is missed in a partition.
+   * Default 24 hours (local 10 minutes).
+   */
   readonly failedRetentionMs: number;
-  /** How long a node that left is remembered, so that late news does not bring it back. Default 24 hours (local 5 minutes). */
+  /**
+   * How long a node that left is remembered, so that late news does not bring it back. Default 24
+   * hours (local 5 minutes).
+   */
   readonly leftRetentionMs: number;
   /**
-   * The most nodes that may be alive or suspect, this one included. Above it, seeds refuse joins with `RESOURCE_EXHAUSTED`, and gossip
-   * about further nodes is dropped and counted (`membersFull`). Use the same value on all nodes. Each member costs about 2 KB of memory.
+   * The most nodes that may be alive or suspect, this one included. Above it, seeds refuse joins
+   * with `RESOURCE_EXHAUSTED`, and gossip about further nodes is dropped and counted
+   * (`membersFull`). Use the same value on all nodes. Each member costs about 2 KB of memory.
    * Default 10,000.
    */
   readonly maxMembers: number;
-  /** The most failed and left nodes to remember: this, or `2 n` if that is more. The oldest are forgotten first. Default 1000. */
+  /**
+   * The most failed and left nodes to remember: this, or `2 n` if that is more. The oldest are
+   * forgotten first. Default 1000.
+   */
   readonly maxTombstones: number;
   /**
-   * Milliseconds between two joins with the seeds while there are other nodes. The first comes after a random part of it. 0 turns them off.
-   * Default 60,000 (wan 120,000, local 5000).
+   * Milliseconds between two joins with the seeds while there are other nodes. The first comes
+   * after a random part of it. 0 turns them off. Default 60,000 (wan 120,000, local 5000).
    */
   readonly seedRejoinIntervalMs: number;
   /**
-   * Longest pause between two joins with the seeds while this node is alone: 1 s at first, doubling, with up to 25 % jitter. Default 5000.
+   * Longest pause between two joins with the seeds while this node is alone: 1 s at first,
+   * doubling, with up to 25 % jitter. Default 5000.
    */
   readonly aloneRejoinMs: number;
-  /** How long a leaving node stays at most to pass its goodbye on. Default 1000 (wan 3000, local 200). */
+  /**
+   * How long a leaving node stays at most to pass its goodbye on. Default 1000 (wan 3000, local
+   * 200).
+   */
   readonly leaveLingerMs: number;
   /** Milliseconds from the end of one round of heartbeats to the next. Default 1000 (wan 5000). */
   readonly heartbeatIntervalMs: number;
   /**
-   * How old a worker's load may get while calls are balanced over it, in milliseconds. With more than 50 workers at 1000, it gets as old as
-   * 20 ms for each worker. Lower balances better and costs up to 200 bytes for each worker and interval. Default 1000 (wan 2000).
+   * How old a worker's load may get while calls are balanced over it, in milliseconds. With more
+   * than 50 workers at 1000, it gets as old as 20 ms for each worker. Lower balances better and
+   * costs up to 200 bytes for each worker and interval. Default 1000 (wan 2000).
    */
   readonly loadIntervalMs: number;
-  /** Largest datagram before encryption, which adds 34 bytes. Every path carries 1200 in all. Default 1166. */
+  /**
+   * Largest datagram before encryption, which adds 34 bytes. Every path carries 1200 in all.
+   * Default 1166.
+   */
   readonly maxDatagramBytes: number;
 }
 
 /** The highest `maxDatagramBytes`, which fits into a jumbo frame. */
 export const MAX_DATAGRAM_BYTES = 8_900;
 
-/** `lan`: one data center. `wan`: round trips up to a second. `local`: one machine, for development and tests. */
+/**
+ * `lan`: one data center. `wan`: round trips up to a second. `local`: one machine, for development
+ * and tests.
+ */
 export type Profile = 'lan' | 'wan' | 'local';
 
 /** A profile, and the settings that differ from it. */
@@ -105,7 +144,8 @@ export interface SwimSettingsOptions extends Partial<SwimSettings> {
 
 /**
  * Fills in the defaults of the profile, fitted to the intervals that are given.
- * @throws RpcError `INVALID_ARGUMENT` naming the first value that makes no sense, alone or with the others.
+ * @throws RpcError `INVALID_ARGUMENT` naming the first value that makes no sense, alone or with the
+ * others.
  */
 export function resolveSwimSettings(options: SwimSettingsOptions = {}): SwimSettings {
   expectNames('tuning', options, { profile: true, ...SETTINGS });
@@ -139,7 +179,10 @@ export function baseSuspicionMs(settings: SwimSettings): number {
 
 const PROFILES: readonly string[] = ['lan', 'wan', 'local'] satisfies Profile[];
 
-/** The range of a setting, and its defaults. Other profiles have that of `lan` unless they are given. A switch has no range. */
+/**
+ * The range of a setting, and its defaults. Other profiles have that of `lan` unless they are
+ * given. A switch has no range.
+ */
 interface Setting {
   readonly min?: number;
   readonly max?: number;
@@ -155,7 +198,10 @@ const DAY = 24 * HOUR;
 /** The longest timer of Node.js. A longer one would fire at once. */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
-/** The upper limits keep products with the health score or the size of the cluster below the longest timer. */
+/**
+ * The upper limits keep products with the health score or the size of the cluster below the longest
+ * timer.
+ */
 const SETTINGS: Readonly<Record<keyof SwimSettings, Setting>> = {
   probeIntervalMs: { min: 10, max: HOUR, lan: SECOND, wan: 5 * SECOND },
   probeTimeoutMs: { min: 5, max: HOUR, lan: 500, wan: 3 * SECOND, local: 200 },
@@ -195,8 +241,9 @@ function expectInRange(name: string, value: unknown, { min, max = Number.MAX_SAF
 }
 
 /**
- * Moves the defaults that would break one of the {@link RULES}, so that the interval of probes, gossip or heartbeats can be set alone.
- * Given values never move, nor do settings that already fit. Each step depends on those before it.
+ * Moves the defaults that would break one of the {@link RULES}, so that the interval of probes,
+ * gossip or heartbeats can be set alone. Given values never move, nor do settings that already fit.
+ * Each step depends on those before it.
  */
 function fitDefaults(settings: SwimSettings, given: Partial<SwimSettings>): SwimSettings {
   if ((given.probeIntervalMs ?? given.gossipIntervalMs ?? given.heartbeatIntervalMs) === undefined) return settings;
@@ -321,8 +368,8 @@ function retentionRule(name: 'failedRetentionMs' | 'leftRetentionMs'): Rule {
 const MIN_SUSPICION = 'one probe, then gossip there and back';
 
 /**
- * What {@link MIN_SUSPICION} takes among ten nodes. In larger clusters, suspicions and the rounds of gossip both grow with the logarithm of
- * the size.
+ * What {@link MIN_SUSPICION} takes among ten nodes. In larger clusters, suspicions and the rounds
+ * of gossip both grow with the logarithm of the size.
  */
 function minSuspicionMs(settings: SwimSettings): number {
   const rounds = Math.ceil(Math.log(10) / Math.log(1 + settings.gossipFanout));

@@ -1,6 +1,9 @@
 import { baseSuspicionMs, type SwimSettings } from './settings.ts';
 
-/** One suspicion of one node by this one: which nodes share it, and when it runs out. Times are monotonic milliseconds. */
+/**
+ * One suspicion of one node by this one: which nodes share it, and when it runs out. Times are
+ * monotonic milliseconds.
+ */
 export class Suspicion {
   readonly #window: SuspicionWindow;
   readonly #accusers: Set<string>;
@@ -19,7 +22,9 @@ export class Suspicion {
     return this.#startedMs + suspicionTimeoutMs(this.#window, confirmations);
   }
 
-  /** Adds an accuser. True if it is new and was still needed, so that it is worth telling others. */
+  /**
+   * Adds an accuser. True if it is new and was still needed, so that it is worth telling others.
+   */
   confirm(accuser: string): boolean {
     if (this.#accusers.has(accuser) || this.#accusers.size > this.#window.needed) return false;
     this.#accusers.add(accuser);
@@ -46,8 +51,9 @@ interface SuspicionWindow {
 }
 
 /**
- * How long a suspicion lasts that `confirmations` others share: from `maxMs` with none down to `minMs` with all that are needed. The scale is logarithmic,
- * so that the first confirmation counts most (Lifeguard, section IV.B).
+ * How long a suspicion lasts that `confirmations` others share: from `maxMs` with none down to
+ * `minMs` with all that are needed. The scale is logarithmic, so that the first confirmation counts
+ * most (Lifeguard, section IV.B).
  */
 export function suspicionTimeoutMs(window: SuspicionWindow, confirmations: number): number {
   const { minMs, maxMs, needed } = window;
@@ -55,7 +61,10 @@ export function suspicionTimeoutMs(window: SuspicionWindow, confirmations: numbe
   return maxMs - (maxMs - minMs) * (Math.log(confirmations + 1) / Math.log(needed + 1));
 }
 
-/** How many others must confirm a suspicion before its shortest time applies: 2, or 0 if the cluster has fewer other nodes. */
+/**
+ * How many others must confirm a suspicion before its shortest time applies: 2, or 0 if the cluster
+ * has fewer other nodes.
+ */
 export function confirmationsNeeded(clusterSize: number): number {
   return clusterSize - 2 < CONFIRMATIONS ? 0 : CONFIRMATIONS;
 }
@@ -69,8 +78,8 @@ export function suspicionMinMs(baseMs: number, clusterSize: number): number {
 }
 
 /**
- * Nodes that one event cut off are noticed to be silent within this time of each other: twice the shortest suspicion. In simulations of up to 200 nodes,
- * 1.7 times was enough.
+ * Nodes that one event cut off are noticed to be silent within this time of each other: twice the
+ * shortest suspicion. In simulations of up to 200 nodes, 1.7 times was enough.
  */
 export function lossWindowMs(settings: SwimSettings, clusterSize: number): number {
   return 2 * suspicionMinMs(baseSuspicionMs(settings), clusterSize);

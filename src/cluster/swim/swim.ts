@@ -29,15 +29,16 @@ import { expectTags, ownTags, type TagHash } from './tags.ts';
 import { expectAddress, expectNodeId, MAX_EPOCH } from './wire-fields.ts';
 
 /**
- * The membership engine of one node: SWIM with Lifeguard, without clock, sockets or promises. Each method takes what happened and the
- * monotonic time in milliseconds, and returns what to do (`effects.ts`). This folder holds the rules and the formats. `cluster/` carries
- * the effects out, or a simulation.
+ * The membership engine of one node: SWIM with Lifeguard, without clock, sockets or promises. Each
+ * method takes what happened and the monotonic time in milliseconds, and returns what to do
+ * (`effects.ts`). This folder holds the rules and the formats. `cluster/` carries the effects out,
+ * or a simulation.
  *
- * Carry out all effects of one call before the next call. `start` comes first, once. Pass in a join or an exchange of views only if its
- * sender has proved the name in it.
+ * Carry out all effects of one call before the next call. `start` comes first, once. Pass in a join
+ * or an exchange of views only if its sender has proved the name in it.
  *
- * A datagram goes to {@link Inbound}, which checks its sender, and news in it to {@link ClusterView}, which decides what this node
- * believes.
+ * A datagram goes to {@link Inbound}, which checks its sender, and news in it to
+ * {@link ClusterView}, which decides what this node believes.
  */
 export class Swim {
   readonly #parts: ReturnType<typeof createParts>;
@@ -67,13 +68,19 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** Takes one decrypted and authenticated datagram. Any bytes are fine: what makes no sense is dropped with a reason. */
+  /**
+   * Takes one decrypted and authenticated datagram. Any bytes are fine: what makes no sense is
+   * dropped with a reason.
+   */
   handleDatagram(bytes: Uint8Array, from: string, now: number): readonly SwimEffect[] {
     this.#parts.inbound.handleDatagram(bytes, from, now);
     return this.#finish(now);
   }
 
-  /** A timer is due. Late, repeated and cancelled ones are harmless. Hand in datagrams that have already arrived first. */
+  /**
+   * A timer is due. Late, repeated and cancelled ones are harmless. Hand in datagrams that have
+   * already arrived first.
+   */
   handleTimer(timer: SwimTimer, now: number): readonly SwimEffect[] {
     if (this.#parts.context.timers.claim(timer)) this.#runTimer(timer, now);
     return this.#finish(now);
@@ -91,7 +98,10 @@ export class Swim {
     return this.#parts.join.createRequest();
   }
 
-  /** A newcomer asks to join. The response is a `replyJoin` effect with the same token, from this call or a later one. */
+  /**
+   * A newcomer asks to join. The response is a `replyJoin` effect with the same token, from this
+   * call or a later one.
+   */
   handleJoinRequest(request: JoinRequest, token: number, now: number): readonly SwimEffect[] {
     this.#parts.join.handleRequest(request, token, now);
     return this.#finish(now);
@@ -109,8 +119,8 @@ export class Swim {
   }
 
   /**
-   * Another node wants to exchange views. If `reply` is undefined, refuse the call: that node is of another cluster, or this one is
-   * leaving.
+   * Another node wants to exchange views. If `reply` is undefined, refuse the call: that node is of
+   * another cluster, or this one is leaving.
    */
   handleSyncRequest(
     request: SyncRequest,
@@ -120,7 +130,10 @@ export class Swim {
     return { reply, effects: this.#finish(now) };
   }
 
-  /** The other node's view. Send it the `followUp`, if any, and pass the response to `handleSyncReply` too. */
+  /**
+   * The other node's view. Send it the `followUp`, if any, and pass the response to
+   * `handleSyncReply` too.
+   */
   handleSyncReply(
     reply: SyncReply,
     now: number,
@@ -142,7 +155,10 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** Replaces this node's tags. @throws RpcError `INVALID_ARGUMENT` unless they are at most 256 text pairs of 16 KiB in all. */
+  /**
+   * Replaces this node's tags. @throws RpcError `INVALID_ARGUMENT` unless they are at most 256 text
+   * pairs of 16 KiB in all.
+   */
   setTags(tags: Tags, now: number): readonly SwimEffect[] {
     expectTags(tags);
     this.#parts.localNode.setTags(tags);
@@ -161,15 +177,18 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** The operator says that the missed nodes are gone for good: see {@link PartitionReport.forgetMissingNodes}. */
+  /**
+   * The operator says that the missed nodes are gone for good: see
+   * {@link PartitionReport.forgetMissingNodes}.
+   */
   forgetMissingNodes(now: number): readonly SwimEffect[] {
     this.#parts.partition.forgetMissingNodes(now);
     return this.#finish(now);
   }
 
   /**
-   * Says goodbye. `leaveFinished` comes when gossip has passed that on, at the latest after the linger time, and at once if this node has
-   * stopped.
+   * Says goodbye. `leaveFinished` comes when gossip has passed that on, at the latest after the
+   * linger time, and at once if this node has stopped.
    */
   leave(now: number): readonly SwimEffect[] {
     const { context, leave } = this.#parts;
@@ -179,8 +198,8 @@ export class Swim {
   }
 
   /**
-   * After the goodbye, keeps the view current until `stop`, by asking other nodes for theirs. It takes no datagrams and claims nothing, so
-   * the next process can have this node's name and ports.
+   * After the goodbye, keeps the view current until `stop`, by asking other nodes for theirs. It
+   * takes no datagrams and claims nothing, so the next process can have this node's name and ports.
    */
   watch(now: number): readonly SwimEffect[] {
     const { context, sync } = this.#parts;
@@ -196,13 +215,19 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** Another node was expelled, and nothing from it is used any more. Or it was readmitted and may come back. */
+  /**
+   * Another node was expelled, and nothing from it is used any more. Or it was readmitted and may
+   * come back.
+   */
   setExpelled(nodeId: string, isExpelled: boolean, now: number): readonly SwimEffect[] {
     this.#parts.view.setExpelled(nodeId, isExpelled, now);
     return this.#finish(now);
   }
 
-  /** A call or a response came from a peer over the reliable transport. Cheap enough for every message. */
+  /**
+   * A call or a response came from a peer over the reliable transport. Cheap enough for every
+   * message.
+   */
   noteContact(nodeId: string, now: number): void {
     const member = this.#parts.context.table.get(nodeId);
     if (member === undefined) return;
@@ -217,11 +242,11 @@ export class Swim {
   }
 
   /**
-   * This process was blocked for `stallMs` until now and could hear no other node. Call this before passing in the timers and datagrams
-   * that waited.
+   * This process was blocked for `stallMs` until now and could hear no other node. Call this before
+   * passing in the timers and datagrams that waited.
    *
-   * More than half a probe timeout counts against this node's health. More than a whole one voids the probes and heartbeats in flight, and
-   * moves the deadlines of suspicions and partitions.
+   * More than half a probe timeout counts against this node's health. More than a whole one voids
+   * the probes and heartbeats in flight, and moves the deadlines of suspicions and partitions.
    */
   noteStall(stallMs: number, now: number): readonly SwimEffect[] {
     const { health, settings, without, phase } = this.#parts.context;
@@ -271,7 +296,10 @@ export class Swim {
     return this.#parts.context.phi.phi(nodeId, now);
   }
 
-  /** The intervals between a watched peer's heartbeats in milliseconds, oldest first. Empty if it is not watched. */
+  /**
+   * The intervals between a watched peer's heartbeats in milliseconds, oldest first. Empty if it is
+   * not watched.
+   */
   heartbeatHistory(nodeId: string): readonly number[] {
     return this.#parts.context.phi.history(nodeId);
   }
@@ -423,7 +451,9 @@ export interface SwimOptions {
   /** Nodes with another one are refused. Default `default`. */
   readonly clusterName?: string;
   readonly tags?: Tags;
-  /** Whether `joinSeeds` can be carried out. Default false: this node waits for others to join it. */
+  /**
+   * Whether `joinSeeds` can be carried out. Default false: this node waits for others to join it.
+   */
   readonly hasSeeds?: boolean;
   readonly settings: SwimSettings;
   readonly random: Random;

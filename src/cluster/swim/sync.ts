@@ -15,14 +15,17 @@ import { hasAddress, type Member, toRecord } from './member.ts';
 import { compareVersions, isActive, supersedes, type Tags } from './node-info.ts';
 
 /**
- * Exchanges views over the reliable transport, to find what gossip missed. Nodes compare digests and send each other only the differences.
+ * Exchanges views over the reliable transport, to find what gossip missed. Nodes compare digests
+ * and send each other only the differences.
  *
- * 1. A sends a digest of its view: id, epoch, incarnation, state and checksum of each member, itself included.
- * 2. B refutes what A says about B, takes A's own record, and answers with the records that A lacks or has older or different, and the ids
- *    that B wants.
+ * 1. A sends a digest of its view: id, epoch, incarnation, state and checksum of each member,
+ *    itself included.
+ * 2. B refutes what A says about B, takes A's own record, and answers with the records that A lacks
+ *    or has older or different, and the ids that B wants.
  * 3. A takes them, refutes what B says about A, and sends the wanted records.
  *
- * Above {@link PAGE_SIZE} members an exchange covers one page of them, by the hash of the id. The pages are covered round-robin.
+ * Above {@link PAGE_SIZE} members an exchange covers one page of them, by the hash of the id. The
+ * pages are covered round-robin.
  */
 export class Sync {
   readonly #context: SwimContext;
@@ -40,7 +43,8 @@ export class Sync {
   tick(): void {
     this.schedule(1);
     const { table, random, phase } = this.#context;
-    // A watcher receives no gossip, so it also polls departed nodes in case they restarted or their leave message was forged.
+    // A watcher receives no gossip, so it also polls departed nodes in case they restarted or their
+    // leave message was forged.
     const gone = phase === 'watching' && random.next() < GONE_SHARE ? table.sampleDown(1, random, hasAddress) : [];
     for (const partner of [...table.sampleActive(1, random), ...gone])
       this.#context.requestSync(partner, 'antiEntropy');
@@ -57,7 +61,8 @@ export class Sync {
     const { clusterName, self, table } = this.#context;
     const pages = Math.max(1, Math.ceil((table.size + 1) / PAGE_SIZE));
     const page = this.#nextPage++ % pages;
-    // Names can be made up so that they all fall on one page. The other side would refuse such a digest.
+    // Names can be made up so that they all fall on one page. The other side would refuse such a
+    // digest.
     const listed = this.#onPage(page, pages).slice(0, MAX_DIGEST_ENTRIES);
     const digest = listed.map((member) => {
       const { nodeId, epoch, incarnation, state } = member;
@@ -96,7 +101,8 @@ export class Sync {
     const wanted = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
     if (wanted.length === 0 && compareVersions(self, before) === 0) return undefined;
     const { records, hasMore } = fit(wanted);
-    // The last message has no response that could ask for the rest, so the next exchange has to find it.
+    // The last message has no response that could ask for the rest, so the next exchange has to
+    // find it.
     if (hasMore) this.#askAgain(sender);
     return { clusterName, sender: toRecord(self), page: 0, pages: 1, digest: undefined, records };
   }
@@ -159,7 +165,10 @@ interface SyncParts {
   readonly localNode: LocalNode;
 }
 
-/** By how much a cluster of this size stretches the interval: 1 up to 32 nodes, one more for each doubling. */
+/**
+ * By how much a cluster of this size stretches the interval: 1 up to 32 nodes, one more for each
+ * doubling.
+ */
 function syncScale(clusterSize: number): number {
   return clusterSize <= 32 ? 1 : Math.ceil(Math.log2(clusterSize) - 5) + 1;
 }
@@ -171,7 +180,8 @@ export function fit(members: readonly Member[]): { readonly records: MemberRecor
   const alive = members.filter((member) => member.state === 'alive');
   const rest = members.filter((member) => member.state !== 'alive');
   for (const member of [...alive, ...rest]) {
-    // A suspicion can come before the addresses. Readers refuse the whole message for such a record.
+    // A suspicion can come before the addresses. Readers refuse the whole message for such a
+    // record.
     if (isActive(member.state) && !hasAddress(member)) continue;
     const record = toRecord(member);
     bytes += recordBytes(record);
@@ -182,27 +192,35 @@ export function fit(members: readonly Member[]): { readonly records: MemberRecor
 }
 
 /**
- * Whether to tell a node about a member that it does not know. The end of a member is passed on only by nodes that knew it, and only for a
- * short time. Otherwise nodes that forget it would learn it from each other again and again.
+ * Whether to tell a node about a member that it does not know. The end of a member is passed on
+ * only by nodes that knew it, and only for a short time. Otherwise nodes that forget it would learn
+ * it from each other again and again.
  */
 export function isWorthTelling(member: Member, now: number): boolean {
   return isActive(member.state) || (member.isAnnounced && now - member.stateSinceMs < FRESH_END_MS);
 }
 
-/** True if the other side knows more of a member, or its address and tags for a version known here only from a suspicion. */
+/**
+ * True if the other side knows more of a member, or its address and tags for a version known here
+ * only from a suspicion.
+ */
 function isBehind(held: Member, entry: DigestEntry): boolean {
   return supersedes(entry, held) || (compareVersions(entry, held) === 0 && compareVersions(entry, held.details) > 0);
 }
 
 /**
- * Whether the other side has other addresses or tags for the same version. When it sees both, it makes their owner announce a higher one.
+ * Whether the other side has other addresses or tags for the same version. When it sees both, it
+ * makes their owner announce a higher one.
  */
 function differs(held: Member, entry: DigestEntry, senderId: string): boolean {
   if (entry.checksum === undefined || held.state !== 'alive' || entry.state !== 'alive') return false;
   return compareVersions(entry, held) === 0 && entry.checksum !== checksumOf(held, senderId);
 }
 
-/** It depends on the node that sends the digest, so a lie cannot be made to match the truth for all of them. */
+/**
+ * It depends on the node that sends the digest, so a lie cannot be made to match the truth for all
+ * of them.
+ */
 function checksumOf({ address, gossipAddress, tags, tagsReference }: Member, senderId: string): number {
   const announced =
     tagsReference === undefined ? textOf(tags) : JSON.stringify([tagsReference.bytes, tagsReference.hash]);
@@ -225,5 +243,8 @@ const FRESH_END_MS = 60_000;
 
 /** Short, because syncs are a watcher's only source of updates. */
 const WATCH_INTERVAL_MS = 500;
-/** The fraction of a watcher's rounds that also poll a departed node. Low, because each attempt can take seconds to fail. */
+/**
+ * The fraction of a watcher's rounds that also poll a departed node. Low, because each attempt can
+ * take seconds to fail.
+ */
 const GONE_SHARE = 0.25;

@@ -13,12 +13,15 @@ export type TagsFetchResult =
 /**
  * Fetches tags that are too large for announcements, and serves them to others.
  *
- * This node first asks the first node that passed the announcement on, then the latest, and after that the owner and random nodes in turn. So when one node
- * of a thousand changes its tags, not all others ask it. One request covers everything wanted from the same node. The hash tells whether an answer is
- * right, whichever node sent it. A want ends when the tags are here, or when their node is gone or announces others.
+ * This node first asks the first node that passed the announcement on, then the latest, and after
+ * that the owner and random nodes in turn. So when one node of a thousand changes its tags, not all
+ * others ask it. One request covers everything wanted from the same node. The hash tells whether an
+ * answer is right, whichever node sent it. A want ends when the tags are here, or when their node
+ * is gone or announces others.
  *
- * A member can make up thousands of nodes with large tags, so fetched tags have a budget. When half of it is used, those of failed and left nodes are
- * dropped. If that is not enough, only owners are asked: they show a certificate with their name, which made-up nodes lack.
+ * A member can make up thousands of nodes with large tags, so fetched tags have a budget. When half
+ * of it is used, those of failed and left nodes are dropped. If that is not enough, only owners are
+ * asked: they show a certificate with their name, which made-up nodes lack.
  */
 export class TagExchange {
   readonly #context: SwimContext;
@@ -51,7 +54,10 @@ export class TagExchange {
     this.fetchDue(now);
   }
 
-  /** The end of a `fetchTags`: returns the tags that it brought. Call {@link fetchDue} after taking them. */
+  /**
+   * The end of a `fetchTags`: returns the tags that it brought. Call {@link fetchDue} after taking
+   * them.
+   */
   handleResult(
     token: number,
     result: TagsFetchResult,
@@ -96,7 +102,10 @@ export class TagExchange {
     this.#arm(now);
   }
 
-  /** Ends the wants that are over, and returns those that are due. Nodes that were heard come first, because made-up ones can take all turns. */
+  /**
+   * Ends the wants that are over, and returns those that are due. Nodes that were heard come first,
+   * because made-up ones can take all turns.
+   */
   #due(now: number): readonly Want[] {
     const heard: Want[] = [];
     const unheard: Want[] = [];
@@ -108,7 +117,10 @@ export class TagExchange {
     return heard.concat(unheard);
   }
 
-  /** Drops the fetched tags of failed and left nodes if room is short. Returns the memory that all fetched tags take then. */
+  /**
+   * Drops the fetched tags of failed and left nodes if room is short. Returns the memory that all
+   * fetched tags take then.
+   */
   #makeRoom(): number {
     const { active, down } = this.#context.table;
     const activeBytes = fetchedBytesOf(active);
@@ -209,7 +221,10 @@ export class TagExchange {
     return isWanted ? member : undefined;
   }
 
-  /** Sets the timer for the next want. While all turns are taken, an answer triggers the next request instead. */
+  /**
+   * Sets the timer for the next want. While all turns are taken, an answer triggers the next
+   * request instead.
+   */
   #arm(now: number): void {
     if (this.#fetches.size >= MAX_FETCHES) return;
     let nextMs = Number.POSITIVE_INFINITY;
@@ -258,8 +273,14 @@ const MAX_BATCH_BYTES = 256 * 1024;
 const TIMEOUT_MS = 3_000;
 const FIRST_BACKOFF_MS = 100;
 const MAX_BACKOFF_MS = 30_000;
-/** Once fetched tags take this much memory, a node's tags are fetched only from that node. Enough for 1,000 nodes with the largest tags. */
+/**
+ * Once fetched tags take this much memory, a node's tags are fetched only from that node. Enough
+ * for 1,000 nodes with the largest tags.
+ */
 const MAX_HEARSAY_BYTES = 64 * 1024 * 1024;
-/** Fetching stops at this much memory. Asking only owners is not enough: with a join token or a shared certificate, a member can pose as any node. */
+/**
+ * Fetching stops at this much memory. Asking only owners is not enough: with a join token or a
+ * shared certificate, a member can pose as any node.
+ */
 const MAX_HELD_BYTES = 2 * MAX_HEARSAY_BYTES;
 const FULL_PAUSE_MS = 5_000;

@@ -4,8 +4,9 @@ import { ByteWriter } from '../../base/util/byte-writer.ts';
 import type { Tags } from './node-info.ts';
 
 /**
- * Stands in an announcement for tags of more than {@link MAX_INLINE_TAG_BYTES}. The nodes that hear it fetch the tags over the reliable transport
- * (`tag-exchange.ts`), and the hash tells whether they got the right ones.
+ * Stands in an announcement for tags of more than {@link MAX_INLINE_TAG_BYTES}. The nodes that hear
+ * it fetch the tags over the reliable transport (`tag-exchange.ts`), and the hash tells whether
+ * they got the right ones.
  */
 export interface TagsReference {
   /** Size of the tags as {@link encodeTags} writes them. */
@@ -13,7 +14,10 @@ export interface TagsReference {
   readonly hash: string;
 }
 
-/** The first 16 bytes of the SHA-256 hash, as 32 hexadecimal digits. Passed in, because this folder is pure. */
+/**
+ * The first 16 bytes of the SHA-256 hash, as 32 hexadecimal digits. Passed in, because this folder
+ * is pure.
+ */
 export type TagHash = (encoded: Uint8Array) => string;
 
 /** What an announcement says of a node's tags. */
@@ -37,7 +41,10 @@ export function hasCurrentTags(held: HeldTags): boolean {
   return held.tagsReference === undefined || held.tagsReference.hash === held.tagsHash;
 }
 
-/** True if both are missing, or agree in hash and size. A forged reference may have the right hash and a wrong size. */
+/**
+ * True if both are missing, or agree in hash and size. A forged reference may have the right hash
+ * and a wrong size.
+ */
 export function isSameReference(a: TagsReference | undefined, b: TagsReference | undefined): boolean {
   return a?.hash === b?.hash && a?.bytes === b?.bytes;
 }
@@ -63,7 +70,10 @@ export function hasSameTags(a: Tags, b: Tags): boolean {
   return keys.length === Object.keys(b).length && keys.every((key) => Object.hasOwn(b, key) && a[key] === b[key]);
 }
 
-/** Throws unless the tags are text pairs within {@link MAX_TAGS} and {@link MAX_TAG_BYTES}. @throws RpcError `INVALID_ARGUMENT` naming the tag or the size. */
+/**
+ * Throws unless the tags are text pairs within {@link MAX_TAGS} and {@link MAX_TAG_BYTES}. @throws
+ * RpcError `INVALID_ARGUMENT` naming the tag or the size.
+ */
 export function expectTags(tags: unknown): asserts tags is Tags {
   if (typeof tags !== 'object' || tags === null || Array.isArray(tags))
     throw invalidArgument('tags', 'an object of text pairs', tags);
@@ -87,14 +97,19 @@ export function expectTags(tags: unknown): asserts tags is Tags {
   }
 }
 
-/** The size of the pairs on the wire: keys and values in UTF-8, each with one or two length bytes. */
+/**
+ * The size of the pairs on the wire: keys and values in UTF-8, each with one or two length bytes.
+ */
 export function tagBytes(tags: Tags): number {
   let total = 0;
   for (const [key, value] of Object.entries(tags)) total += textBytes(key) + textBytes(value);
   return total;
 }
 
-/** About the most memory that tags take, in bytes. One letter outside Latin-1 makes a text take two bytes for each. */
+/**
+ * About the most memory that tags take, in bytes. One letter outside Latin-1 makes a text take two
+ * bytes for each.
+ */
 export function tagMemory(tags: Tags): number {
   return 2 * tagBytes(tags) + MEMORY_OF_A_TAG * Object.keys(tags).length;
 }
@@ -108,8 +123,8 @@ function textBytes(text: string): number {
 }
 
 /**
- * Writes the tags of an announcement, which are its last field. Extensions may follow, each with a type, the length of its body as a varint, and
- * the body. Readers skip unknown ones.
+ * Writes the tags of an announcement, which are its last field. Extensions may follow, each with a
+ * type, the length of its body as a varint, and the body. Readers skip unknown ones.
  */
 export function writeAnnouncedTags(writer: ByteWriter, { tags, tagsReference }: AnnouncedTags): void {
   writeTags(writer, tags);
@@ -141,7 +156,9 @@ function readReference(body: Buffer): TagsReference {
   return { bytes, hash: body.toString('hex', 2, 2 + HASH_BYTES) };
 }
 
-/** The one way to write large tags, in the order of their keys: this is what nodes hash and fetch. */
+/**
+ * The one way to write large tags, in the order of their keys: this is what nodes hash and fetch.
+ */
 export function encodeTags(tags: Tags): Uint8Array {
   const writer = new ByteWriter();
   writeTags(writer, Object.fromEntries(Object.entries(tags).sort(([a], [b]) => (a < b ? -1 : 1))));

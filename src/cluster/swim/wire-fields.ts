@@ -5,7 +5,8 @@ import type { ByteWriter } from '../../base/util/byte-writer.ts';
 import { type NodeState, STATE_RANK, stateFromRank } from './node-info.ts';
 
 /**
- * The fields that datagrams and internal calls share, with their limits. Readers accept only what a correct node could have written.
+ * The fields that datagrams and internal calls share, with their limits. Readers accept only what a
+ * correct node could have written.
  *
  * @throws MalformedBytesError from every reader.
  */
@@ -62,7 +63,10 @@ export function expectNodeId(nodeId: unknown): asserts nodeId is string {
   throw invalidArgument('nodeId', `at most ${MAX_NODE_ID_BYTES} bytes of UTF-8`, nodeId);
 }
 
-/** Throws unless `address` is a `host:port` that can be announced. @throws RpcError `INVALID_ARGUMENT`. */
+/**
+ * Throws unless `address` is a `host:port` that can be announced. @throws RpcError
+ * `INVALID_ARGUMENT`.
+ */
 export function expectAddress(name: string, address: unknown): asserts address is string {
   expectText(name, address);
   if (isAddress(address)) return;
@@ -76,7 +80,10 @@ function isAddress(address: string): boolean {
 /** Bytes of a node id in UTF-8. */
 export const MAX_NODE_ID_BYTES = 128;
 
-/** Bytes of a `host:port`. Chosen so that a node's whole record fits one datagram with every other field at its limit. */
+/**
+ * Bytes of a `host:port`. Chosen so that a node's whole record fits one datagram with every other
+ * field at its limit.
+ */
 export const MAX_ADDRESS_BYTES = 160;
 
 /** Higher epochs are not believed, because a node must be able to go above any epoch that is. */

@@ -8,7 +8,10 @@ import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import { decodeFile, encodingOf } from './decode-file.ts';
 import type { GenerateOptions } from './generate.ts';
 
-/** What a configuration file can contain: options of {@link GenerateOptions}, with paths relative to the file. */
+/**
+ * What a configuration file can contain: options of {@link GenerateOptions}, with paths relative to
+ * the file.
+ */
 export type GeneratorConfig = Partial<
   Pick<
     GenerateOptions,
@@ -26,7 +29,10 @@ export interface LoadedConfig {
 
 /** Options of {@link loadConfig}. */
 export interface LoadConfigOptions {
-  /** The file. Default: one of {@link CONFIG_NAMES} in `cwd` or above, up to the package's root, which has a `package.json`. */
+  /**
+   * The file. Default: one of {@link CONFIG_NAMES} in `cwd` or above, up to the package's root,
+   * which has a `package.json`.
+   */
   readonly path?: string;
   /** Default: the working directory of the process. */
   readonly cwd?: string;
@@ -35,7 +41,8 @@ export interface LoadConfigOptions {
 /**
  * Reads the generator's configuration file. Returns `undefined` if there is none.
  *
- * @throws RpcError `NOT_FOUND` when `path` does not exist, `INVALID_ARGUMENT` when the file cannot be read or has an unknown option, or an option here is unknown
+ * @throws RpcError `NOT_FOUND` when `path` does not exist, `INVALID_ARGUMENT` when the file cannot
+ * be read or has an unknown option, or an option here is unknown
  * @example
  * const config = await loadConfig();
  * if (config !== undefined) await generate({ input: 'definitions', ...config.settings });
@@ -53,7 +60,10 @@ export async function loadConfig(options: AllowUndefined<LoadConfigOptions> = {}
 /** The names of a configuration file. */
 export const CONFIG_NAMES = ['rpcnet.config.json', 'rpcnet.config.js', 'rpcnet.config.mjs'] as const;
 
-/** A configuration file may be a program, so one outside of the package is not run unless it is named. */
+/**
+ * A configuration file may be a program, so one outside of the package is not run unless it is
+ * named.
+ */
 function findConfig(cwd: string): string | undefined {
   const root = packageRoot(cwd);
   for (let folder = cwd; ; folder = dirname(folder)) {
@@ -65,7 +75,10 @@ function findConfig(cwd: string): string | undefined {
   }
 }
 
-/** The nearest folder with a `package.json`; the folder itself if there is none, or the way there leads through a shared folder. */
+/**
+ * The nearest folder with a `package.json`; the folder itself if there is none, or the way there
+ * leads through a shared folder.
+ */
 function packageRoot(cwd: string): string {
   for (let folder = cwd; ; folder = dirname(folder)) {
     if (isShared(folder)) return cwd;
@@ -74,7 +87,9 @@ function packageRoot(cwd: string): string {
   }
 }
 
-/** Whether it is a folder such as /tmp, where other users may create files but cannot change yours. */
+/**
+ * Whether it is a folder such as /tmp, where other users may create files but cannot change yours.
+ */
 function isShared(folder: string): boolean {
   return ((statSync(folder, { throwIfNoEntry: false })?.mode ?? 0) & STICKY) !== 0;
 }
@@ -91,7 +106,8 @@ function readJson(path: string): unknown {
 
 async function importConfig(path: string): Promise<unknown> {
   const url = pathToFileURL(path);
-  // Node caches modules: to read a changed one again, an ES module needs another URL, and a CommonJS one must leave the cache.
+  // Node caches modules: to read a changed one again, an ES module needs another URL, and a
+  // CommonJS one must leave the cache.
   delete createRequire(path).cache[path];
   url.searchParams.set('changed', String(statSync(path).mtimeMs));
   let exports: { readonly default?: unknown };

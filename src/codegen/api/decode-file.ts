@@ -2,8 +2,8 @@ import { isUtf8 } from 'node:buffer';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 
 /**
- * Returns the text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it. Other encodings cannot be told apart,
- * so they are refused.
+ * Returns the text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes
+ * it. Other encodings cannot be told apart, so they are refused.
  * @param name what an error calls the file
  * @throws RpcError `INVALID_ARGUMENT`
  */

@@ -3,10 +3,12 @@ import { dirname, isAbsolute, join, relative, resolve, sep } from 'node:path';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 
 /**
- * Finds definition files. An input is a file, a directory with `*.rpc.ts` files in it or below, or a pattern that matches such files or directories.
- * Inputs with `!` first are left out. Hidden folders, `node_modules` and links to folders are skipped.
+ * Finds definition files. An input is a file, a directory with `*.rpc.ts` files in it or below, or
+ * a pattern that matches such files or directories. Inputs with `!` first are left out. Hidden
+ * folders, `node_modules` and links to folders are skipped.
  *
- * @throws RpcError `INVALID_ARGUMENT` when an input is an empty string, `NOT_FOUND` when an input does not exist or has no definitions
+ * @throws RpcError `INVALID_ARGUMENT` when an input is an empty string, `NOT_FOUND` when an input
+ * does not exist or has no definitions
  */
 export function findInputs(inputs: readonly string[], cwd: string): readonly string[] {
   if (inputs.includes(''))
@@ -39,7 +41,10 @@ export function inputFolders(inputs: readonly string[], cwd: string): readonly s
   return [...folders];
 }
 
-/** The definitions that are gone, and have left a lock file where the inputs would include them, or beside one of the `found` ones. */
+/**
+ * The definitions that are gone, and have left a lock file where the inputs would include them, or
+ * beside one of the `found` ones.
+ */
 export function findVanished(inputs: readonly string[], cwd: string, found: readonly string[]): readonly string[] {
   const folders = new Set(found.map((path) => dirname(path)));
   return inputFolders(inputs, cwd)
@@ -94,7 +99,10 @@ function definitionsIn(folder: string): readonly string[] {
     .filter((path) => existsSync(path) && !isFolder(path));
 }
 
-/** A folder and every folder below it, without `node_modules` and hidden ones; none if there is no such folder. */
+/**
+ * A folder and every folder below it, without `node_modules` and hidden ones; none if there is no
+ * such folder.
+ */
 export function foldersFrom(folder: string): readonly string[] {
   if (!isFolder(folder)) return [];
   const below = readdirSync(folder, { withFileTypes: true })
@@ -122,13 +130,16 @@ function emptyText(input: string): string {
 }
 
 /**
- * A pattern for files: `*` (anything but a slash), `**` (any folders or none), `?` (one character) and `{a,b}` (one or the other, also nested).
- * Hidden files match only if the pattern has the dot.
+ * A pattern for files: `*` (anything but a slash), `**` (any folders or none), `?` (one character)
+ * and `{a,b}` (one or the other, also nested). Hidden files match only if the pattern has the dot.
  */
 export interface Glob {
   /** The folder that all matches are below: the pattern up to its first part with a wildcard. */
   readonly base: string;
-  /** Whether a path below the base, relative to it and with forward slashes, fits the rest of the pattern. */
+  /**
+   * Whether a path below the base, relative to it and with forward slashes, fits the rest of the
+   * pattern.
+   */
   matches(path: string): boolean;
 }
 

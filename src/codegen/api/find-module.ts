@@ -5,8 +5,9 @@ import { toSlashes } from './find-inputs.ts';
 import { nearestFile, parseConfig, type Tsconfig, tsconfigFor, withConfigDir } from './tsconfig.ts';
 
 /**
- * Returns a function that finds the types of an import as the compiler does: in packages and `@types`, in workspaces, by `imports` of
- * package.json and by `paths` and `rootDirs` of tsconfig.json. It caches what it has read, so each run needs a new one.
+ * Returns a function that finds the types of an import as the compiler does: in packages and
+ * `@types`, in workspaces, by `imports` of package.json and by `paths` and `rootDirs` of
+ * tsconfig.json. It caches what it has read, so each run needs a new one.
  */
 export function createModuleFinder(): (file: string, specifier: string) => string | undefined {
   const base = new ResolverFactory({});
@@ -65,7 +66,8 @@ function toImporter(file: string, base: ResolverFactory): Importer {
   const conditions = [...common, isCommonJs ? 'require' : 'import', ...(resolution === 'bundler' ? [] : ['node'])];
   const resolvers = [
     base.cloneWithOptions({ tsconfig: 'auto', conditionNames: conditions }),
-    // A tsconfig.json that cannot be read, as in a package whose base is not installed, must not hide the packages.
+    // A tsconfig.json that cannot be read, as in a package whose base is not installed, must not
+    // hide the packages.
     base.cloneWithOptions({ conditionNames: conditions }),
     base.cloneWithOptions({ conditionNames: [...common, 'import', 'require', 'node'] }),
   ];
@@ -107,7 +109,10 @@ function inRootDirs(path: string, { options }: Tsconfig): readonly string[] {
   return own === undefined ? [] : roots.map((root) => join(root, relative(own, path), path.endsWith(sep) ? sep : ''));
 }
 
-/** By `paths` and `baseUrl`. The resolver knows them too, but cannot read every tsconfig.json that the compiler can. */
+/**
+ * By `paths` and `baseUrl`. The resolver knows them too, but cannot read every tsconfig.json that
+ * the compiler can.
+ */
 function aliasesOf(specifier: string, { folder, options }: Tsconfig): readonly string[] {
   const [baseUrl] = strings(options.baseUrl);
   const match = matchPattern(options.paths, specifier);
@@ -123,7 +128,10 @@ function inNodeModules(specifier: string, folder: string): readonly string[] {
   return dirname(folder) === folder ? [path] : [path, ...inNodeModules(specifier, dirname(folder))];
 }
 
-/** The targets of the package's own `imports` or `exports`. The source of a built file comes first: the last build may be out of date. */
+/**
+ * The targets of the package's own `imports` or `exports`. The source of a built file comes first:
+ * the last build may be out of date.
+ */
 function ownSources(
   specifier: string,
   { manifest, packageFolder, conditions, exists }: Importer,
@@ -174,7 +182,10 @@ interface PatternMatch {
   fill(target: string): string;
 }
 
-/** The entry of a table for a name: the exact key, else the pattern with the longest part before its `*`. */
+/**
+ * The entry of a table for a name: the exact key, else the pattern with the longest part before its
+ * `*`.
+ */
 function matchPattern(table: unknown, name: string): PatternMatch | undefined {
   const entries = entriesOf(table);
   const exact = entries.find(([key]) => key === name);

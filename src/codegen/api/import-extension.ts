@@ -2,9 +2,10 @@ import type { ImportExtension } from '../emit/file-writer.ts';
 import { tsconfigFor } from './tsconfig.ts';
 
 /**
- * The extension that fits the nearest `tsconfig.json` at or above a folder: `ts` where TypeScript allows or rewrites it, `none` where a bundler or
- * CommonJS resolves files, `js` everywhere else and without a tsconfig. Where that tsconfig only refers to others, the one that includes the folder
- * counts, else the first.
+ * The extension that fits the nearest `tsconfig.json` at or above a folder: `ts` where TypeScript
+ * allows or rewrites it, `none` where a bundler or CommonJS resolves files, `js` everywhere else
+ * and without a tsconfig. Where that tsconfig only refers to others, the one that includes the
+ * folder counts, else the first.
  */
 export function importExtensionFor(folder: string): ImportExtension {
   const options = tsconfigFor(folder)?.options;

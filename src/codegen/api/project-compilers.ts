@@ -11,7 +11,10 @@ import type { Refusal } from '../lower/refusals.ts';
 import { leadsInto } from './find-module.ts';
 import { nearestFile, parseConfig, tsconfigFor } from './tsconfig.ts';
 
-/** Calls `run` with the compilers of the definitions' projects. Each is loaded when it is first needed, and closed at the end. */
+/**
+ * Calls `run` with the compilers of the definitions' projects. Each is loaded when it is first
+ * needed, and closed at the end.
+ */
 export function withCompilers<TOptions extends FileSetOptions, T>(
   run: (options: TOptions) => T,
   options: NoInfer<TOptions> & CompilerSources,
@@ -83,7 +86,8 @@ function projectKey(definition: string): string {
 /** The package.json of the TypeScript that a definition would import. */
 function findTypeScript(definition: string): string | undefined {
   try {
-    // Node.js remembers a failed lookup, and a watch must notice a later installation. Yarn's PnP has no such folder.
+    // Node.js remembers a failed lookup, and a watch must notice a later installation. Yarn's PnP
+    // has no such folder.
     if (process.versions.pnp === undefined)
       return nearestFile(dirname(definition), 'node_modules/typescript/package.json');
     return createRequire(definition).resolve('typescript/package.json');
@@ -195,7 +199,10 @@ function openNative(child: Native.API, project: Project): Compiler | Refusal {
   };
 }
 
-/** Returns a function from a path to the program's name for that file. The two differ below a symbolic link. */
+/**
+ * Returns a function from a path to the program's name for that file. The two differ below a
+ * symbolic link.
+ */
 function createFileNames(names: readonly string[]): (path: string) => string {
   const real = (path: string): string => (existsSync(path) ? realpathSync.native(path) : path);
   const known = new Set(names);
@@ -227,5 +234,8 @@ const SOURCE = /\.[cm]?tsx?$/u;
 const INSTALL_HINT = "run 'npm install -D typescript@latest'; versions 5, 6, and 7.1 or later work";
 const DEFAULT_OPTIONS = { target: 'esnext', module: 'esnext', moduleResolution: 'bundler', strict: true };
 
-/** Without `strictNullChecks`, the compiler would drop `null` from every type. `noImplicitAny` reveals circular inference. */
+/**
+ * Without `strictNullChecks`, the compiler would drop `null` from every type. `noImplicitAny`
+ * reveals circular inference.
+ */
 const FORCED_OPTIONS = { strictNullChecks: true, noImplicitAny: true, skipLibCheck: true, noCheck: false };

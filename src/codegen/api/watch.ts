@@ -11,21 +11,32 @@ import { GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generate }
 export interface WatchOptions {
   /** What to generate. A function is called before every run, so that the options can change. */
   readonly options: GenerateOptions | (() => Promise<GenerateOptions>);
-  /** Other files to watch, such as one that `options` reads. Relative to the working directory of the process. */
+  /**
+   * Other files to watch, such as one that `options` reads. Relative to the working directory of
+   * the process.
+   */
   readonly alsoWatch?: readonly string[];
   /** Ends the watch. */
   readonly signal: AbortSignal;
-  /** Called after the first run, and after every run that wrote or removed something or found other errors than the one before. */
+  /**
+   * Called after the first run, and after every run that wrote or removed something or found other
+   * errors than the one before.
+   */
   onResult(result: GenerateResult): void;
-  /** Called when a run is not possible, for instance without any input, and when a folder cannot be watched. The watch continues. */
+  /**
+   * Called when a run is not possible, for instance without any input, and when a folder cannot be
+   * watched. The watch continues.
+   */
   onError(error: RpcError): void;
 }
 
 /**
- * Generates now, and again whenever definitions or the files they import are changed, added or removed. Resolves when the signal is
- * aborted. Errors in definitions and missing files do not end it.
+ * Generates now, and again whenever definitions or the files they import are changed, added or
+ * removed. Resolves when the signal is aborted. Errors in definitions and missing files do not end
+ * it.
  *
- * @throws RpcError `INVALID_ARGUMENT` for an unknown option, `RESOURCE_EXHAUSTED` when no folder can be watched
+ * @throws RpcError `INVALID_ARGUMENT` for an unknown option, `RESOURCE_EXHAUSTED` when no folder
+ * can be watched
  */
 export async function watchDefinitions(
   options: AllowUndefined<Omit<WatchOptions, 'options'>> & {
@@ -121,7 +132,10 @@ class DefinitionWatch {
     }
   }
 
-  /** Watches the folders of inputs, of the files read last, and of `alsoWatch`. Returns whether one of them is new. */
+  /**
+   * Watches the folders of inputs, of the files read last, and of `alsoWatch`. Returns whether one
+   * of them is new.
+   */
   #watch(inputFolders: readonly string[]): boolean {
     const { alsoWatch = [] } = this.#options;
     return this.#watchers.update(
@@ -129,7 +143,10 @@ class DefinitionWatch {
     );
   }
 
-  /** Definitions and the files they import are TypeScript. Other changes matter only if they are folders. */
+  /**
+   * Definitions and the files they import are TypeScript. Other changes matter only if they are
+   * folders.
+   */
   #concerns(path: string): boolean {
     const { alsoWatch = [] } = this.#options;
     if (
@@ -171,22 +188,28 @@ function folderAbove(path: string): string {
   return folder === path || isFolder(folder) ? folder : folderAbove(folder);
 }
 
-/** A save is over after this time without changes: editors and formatters can write a file more than once. */
+/**
+ * A save is over after this time without changes: editors and formatters can write a file more than
+ * once.
+ */
 const QUIET_MS = 20;
 
 /** A run starts after this time, even if changes continue. */
 const MAX_WAIT_MS = 100;
 
 interface FolderListener {
-  /** Something in a folder was changed, added or removed. `path` is absent when the system does not tell which. */
+  /**
+   * Something in a folder was changed, added or removed. `path` is absent when the system does not
+   * tell which.
+   */
   onChange(path: string | undefined): void;
   /** A folder cannot be watched. */
   onError(error: RpcError): void;
 }
 
 /**
- * Watches a set of folders, without their subfolders, which works the same on all systems. It does not watch files, because many editors
- * save by replacing the old file with a new one.
+ * Watches a set of folders, without their subfolders, which works the same on all systems. It does
+ * not watch files, because many editors save by replacing the old file with a new one.
  */
 class FolderWatchers {
   readonly #listener: FolderListener;

@@ -1,4 +1,7 @@
-/** The user's TypeScript, with one program. These interfaces list what the public APIs of 5, 6 and 7.1 have in common. */
+/**
+ * The user's TypeScript, with one program. These interfaces list what the public APIs of 5, 6 and
+ * 7.1 have in common.
+ */
 export interface Compiler {
   readonly api: CompilerApi;
   readonly checker: Checker;
@@ -17,9 +20,14 @@ export interface Compiler {
 
 /** The compilers of one run of the generator. */
 export interface Compilers {
-  /** Returns the compiler of a definition's project, or why there is none. Whatever the compiler throws passes through. */
+  /**
+   * Returns the compiler of a definition's project, or why there is none. Whatever the compiler
+   * throws passes through.
+   */
   open(definition: string): Compiler | { readonly message: string; readonly hint: string };
-  /** Whether an import leads into the generator's output folder, which a fresh checkout may lack. */
+  /**
+   * Whether an import leads into the generator's output folder, which a fresh checkout may lack.
+   */
   isGenerated(file: string, specifier: string): boolean;
 }
 

@@ -9,7 +9,10 @@ import { isLimit } from '../lower/lower-limits.ts';
 export interface DeclaredProperty {
   readonly node: Node;
   readonly scope: Scope;
-  /** Its type. `undefined` also inside the body of a function, whose names the generator does not know. */
+  /**
+   * Its type. `undefined` also inside the body of a function, whose names the generator does not
+   * know.
+   */
   readonly annotation: TSType | undefined;
   /** The text of `annotation`. */
   readonly text: string;

@@ -28,8 +28,9 @@ export interface Answer {
 }
 
 /**
- * Turns the compiler's answer for a site into the model. Each path gets types of its own, because equal types may have different orders
- * in the lock file. Only types that contain each other are shared.
+ * Turns the compiler's answer for a site into the model. Each path gets types of its own, because
+ * equal types may have different orders in the lock file. Only types that contain each other are
+ * shared.
  */
 export function lowerAnswer(lowering: TypeLowering, answer: Answer, site: Site): TypeModel | undefined {
   lowering.needsCompiler();
@@ -52,7 +53,9 @@ interface Position {
 interface RecursiveType {
   isRead: boolean;
   target?: TypeModel | undefined;
-  /** Stands for a type that contains itself without an object in between, because only a shape can. */
+  /**
+   * Stands for a type that contains itself without an object in between, because only a shape can.
+   */
   standIn?: Extract<TypeModel, { kind: 'shape' }>;
 }
 
@@ -148,7 +151,10 @@ class AnswerLowering {
     }
   }
 
-  /** A numeric enum is lowered from its declaration too, so that the lock file gets the names of its numbers. */
+  /**
+   * A numeric enum is lowered from its declaration too, so that the lock file gets the names of its
+   * numbers.
+   */
   #literals({ values, owner }: Extract<TypeNode, { kind: 'literals' }>, position: Position): TypeModel | undefined {
     const members = values.map((value): TypeModel => ({ kind: 'literals', values: [value] }));
     const target = unionOf(this.#lowering, members, this.#at(position));
@@ -203,7 +209,10 @@ class AnswerLowering {
     return { name, ...optionality(type, optional), allowsUndefined: optional, at, doc: this.#provenance.docOf(step) };
   }
 
-  /** Reads a property from its declaration, because the compiler forgets `int32` and the limits of aliases. */
+  /**
+   * Reads a property from its declaration, because the compiler forgets `int32` and the limits of
+   * aliases.
+   */
   #asDeclared({ declared, type: node }: PropertyNode, position: Position): TypeModel | undefined {
     const type =
       declared?.annotation &&

@@ -7,11 +7,16 @@ import { isLimit } from '../lower/lower-limits.ts';
 import type { EnumModel } from '../model.ts';
 import { childrenOf, isProperty, type PropertySyntax, propertyNameOf } from './find-declaration.ts';
 
-/** What a piece of source says, outside of its properties, that the compiler's types do not show. */
+/**
+ * What a piece of source says, outside of its properties, that the compiler's types do not show.
+ */
 export interface Outline extends Source {
   /** Sized numbers and doc tags, such as `int32` and `@max`. */
   readonly limits: string[];
-  /** The scalars that a mapped type gives its properties whatever they had, as `string` in `{ [K in keyof T]: string }`. */
+  /**
+   * The scalars that a mapped type gives its properties whatever they had, as `string` in
+   * `{ [K in keyof T]: string }`.
+   */
   readonly replacements: string[];
   /** Enums and constants that give names to numbers. */
   readonly enums: EnumModel[];
@@ -155,7 +160,10 @@ function sourceOf(found: Resolution): Source | undefined {
   return found.kind === 'other' ? found.statement : undefined;
 }
 
-/** The functions, classes and generic types of a package compute types. Only its other declarations hold models. */
+/**
+ * The functions, classes and generic types of a package compute types. Only its other declarations
+ * hold models.
+ */
 function isMachinery({ node, scope }: Source): boolean {
   const { type, typeParameters } = node as { readonly type?: string; readonly typeParameters?: unknown };
   return (

@@ -10,8 +10,9 @@ export interface Step {
 }
 
 /**
- * The sources that one computed type is made from. The compiler forgets `int32`, doc tags and the names of numbers, and often which
- * declaration a property comes from. This class finds them again, by the names of the properties.
+ * The sources that one computed type is made from. The compiler forgets `int32`, doc tags and the
+ * names of numbers, and often which declaration a property comes from. This class finds them again,
+ * by the names of the properties.
  */
 export class Provenance {
   /** Every source that the type names, directly or not, the nearest first. */
@@ -52,7 +53,10 @@ export class Provenance {
     return docCommentBefore(first.value.scope.file, first.node.start).lines;
   }
 
-  /** Compares the model of the value at a path with its sources. Returns the limits that it lacks, and the enums of its numbers. */
+  /**
+   * Compares the model of the value at a path with its sources. Returns the limits that it lacks,
+   * and the enums of its numbers.
+   */
   compare(
     type: TypeModel,
     path: readonly Step[],
@@ -71,14 +75,20 @@ export class Provenance {
     };
   }
 
-  /** Whether a mapped type among the sources may have replaced a property's type with this one, which only looks the same. */
+  /**
+   * Whether a mapped type among the sources may have replaced a property's type with this one,
+   * which only looks the same.
+   */
   mayReplace(node: TypeNode): boolean {
     const bare = presentPart(node);
     const item = bare.kind === 'list' ? bare.parts[0] : bare;
     return item?.kind === 'scalar' && item.type.kind === 'scalar' && this.#replacements.has(item.type.scalar);
   }
 
-  /** The candidates that name these numbers. A default or an option, such as `{ length: 2 }`, has only some of them. */
+  /**
+   * The candidates that name these numbers. A default or an option, such as `{ length: 2 }`, has
+   * only some of them.
+   */
   #enumsOf(numbers: readonly number[], candidates: readonly EnumModel[]): readonly EnumModel[] {
     const valuesOf = ({ members }: EnumModel): readonly number[] => [...members.values()];
     const covers = (values: readonly number[]): boolean => numbers.every((one) => values.includes(one));
@@ -113,7 +123,10 @@ export class Provenance {
     ]);
   }
 
-  /** Returns what some outlines name or look up, and with `entersObjects` also what their properties do. */
+  /**
+   * Returns what some outlines name or look up, and with `entersObjects` also what their properties
+   * do.
+   */
   #follow(
     start: readonly Outline[],
     entersObjects: boolean,

@@ -4,12 +4,18 @@ import type { SourceRange } from '../diagnostic.ts';
 import type { TypeAt } from '../lower/lower-type.ts';
 import { isProperty, nodesAround, propertyNameOf } from './find-declaration.ts';
 
-/** A type without type parameters in scope, which the compiler can therefore evaluate, and the one that led to it. */
+/**
+ * A type without type parameters in scope, which the compiler can therefore evaluate, and the one
+ * that led to it.
+ */
 export interface Site extends TypeAt {
   readonly outer: Site | undefined;
 }
 
-/** The sites to ask the compiler for after a refusal, the smallest first: its own, and those around it that derive one type from another. */
+/**
+ * The sites to ask the compiler for after a refusal, the smallest first: its own, and those around
+ * it that derive one type from another.
+ */
 export function candidatesFrom(start: Site): readonly Site[] {
   const sites = chainFrom(start).filter((site) => isWritten(site) && syntaxOf(site).type !== 'TSParenthesizedType');
   return sites.filter((site, index) => (index === 0 || isDerived(site)) && !isOperand(site, sites[index + 1]));
@@ -21,7 +27,10 @@ export function userRangeOf(start: Site): SourceRange {
   return rangeOf(place.scope.file, node);
 }
 
-/** How messages name the type of a site: the user's name for it, and the properties that lead from there to the site. */
+/**
+ * How messages name the type of a site: the user's name for it, and the properties that lead from
+ * there to the site.
+ */
 export function nameOf(start: Site): string {
   const chain = chainFrom(start);
   const index = Math.max(
@@ -63,7 +72,10 @@ function isDerived(site: Site): boolean {
   return DERIVING_SYNTAX.has(node.type) || ('typeArguments' in node && Boolean(node.typeArguments));
 }
 
-/** Whether only the site around is of interest: `typeof schema` is no data, and the model of an object does not tell `200` from `'200'`. */
+/**
+ * Whether only the site around is of interest: `typeof schema` is no data, and the model of an
+ * object does not tell `200` from `'200'`.
+ */
 function isOperand(site: Site, outer: Site | undefined): boolean {
   if (outer === undefined || !isDerived(outer) || outer.place.scope !== site.place.scope) return false;
   const [node, around] = [syntaxOf(site), syntaxOf(outer)];

@@ -12,7 +12,10 @@ export type TypeNode = { readonly parts: readonly TypeNode[] } & (
   /** A union has neither `null` nor `undefined` among its parts. Without parts, it is `never`. */
   | { readonly kind: 'list' | 'set' | 'map' | 'record' | 'union' | 'nullable' | 'undefinable' }
   | { readonly kind: 'tuple'; readonly required: number; readonly hasRest: boolean }
-  /** The part of an object is the type of its index signature. Its properties are read on demand, and sorted by name. */
+  /**
+   * The part of an object is the type of its index signature. Its properties are read on demand,
+   * and sorted by name.
+   */
   | { readonly kind: 'object'; readonly properties: () => readonly PropertyNode[] }
   | UnsendableNode
 );
@@ -30,13 +33,17 @@ export interface PropertyNode {
   readonly type: TypeNode;
   /** The declaration that the compiler traces the property to. */
   readonly declared: DeclaredProperty | undefined;
-  /** What still holds of that declaration: its whole type but for `null` and `undefined`, only its doc tags, or nothing. */
+  /**
+   * What still holds of that declaration: its whole type but for `null` and `undefined`, only its
+   * doc tags, or nothing.
+   */
   readonly keeps: 'type' | 'tags' | 'nothing';
 }
 
 /**
- * The nodes of one type, ranked by their structure alone. Compilers differ in the order of a union's members, in which equal types they
- * share, and in how far they unroll a recursive one. None of that shows in the ranks.
+ * The nodes of one type, ranked by their structure alone. Compilers differ in the order of a
+ * union's members, in which equal types they share, and in how far they unroll a recursive one.
+ * None of that shows in the ranks.
  */
 export class TypeGraph {
   readonly root: TypeNode;
@@ -142,7 +149,8 @@ function labelOf(node: TypeNode): string {
       ? []
       : [declared?.text, declared?.limits.map(({ name, text }) => [name, text]), wrappersOf(type)],
   );
-  // Equal annotations may mean different types in different files. Their paths come last, so that they seldom decide an order.
+  // Equal annotations may mean different types in different files. Their paths come last, so that
+  // they seldom decide an order.
   const files = properties.map(({ keeps, declared }) => (keeps === 'type' ? declared?.scope.file.source.path : ''));
   return JSON.stringify([node.kind, properties.map(({ name, optional }) => [name, optional]), declarations, files]);
 }

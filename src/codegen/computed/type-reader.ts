@@ -8,7 +8,10 @@ import type { Compiler, CompilerNode, CompilerSymbol, CompilerType, TypeFlag } f
 import { enumAt, propertyAt } from './find-declaration.ts';
 import { findUnsendable, isNever, type PropertyNode, presentPart, TOO_LARGE, type TypeNode } from './type-graph.ts';
 
-/** Copies the compiler's types into nodes. Each is read once, because TypeScript 7 answers every question from another process. */
+/**
+ * Copies the compiler's types into nodes. Each is read once, because TypeScript 7 answers every
+ * question from another process.
+ */
 export class TypeReader {
   readonly #compiler: Compiler;
   readonly #files: FileSet;
@@ -98,7 +101,10 @@ export class TypeReader {
     return { kind: 'tuple', required, hasRest: rest >= 0, parts: this.#typeArguments(type, flags.length) };
   }
 
-  /** Reads an array, a date, bytes, a map or a set, and refuses other classes. `whole` is the intersection that `type` is part of. */
+  /**
+   * Reads an array, a date, bytes, a map or a set, and refuses other classes. `whole` is the
+   * intersection that `type` is part of.
+   */
   #builtIn(type: CompilerType, whole: CompilerType): TypeNode | undefined {
     const { api, checker } = this.#compiler;
     const { name = '', flags = 0 } = type.getSymbol() ?? {};
@@ -197,7 +203,10 @@ export class TypeReader {
   }
 }
 
-/** Makes one sorted node of the literals of each enum, and one of all other literals. `true` and `false` together are `boolean`. */
+/**
+ * Makes one sorted node of the literals of each enum, and one of all other literals. `true` and
+ * `false` together are `boolean`.
+ */
 function mergeLiterals(nodes: readonly TypeNode[]): readonly TypeNode[] {
   const literals = nodes.filter((node) => node.kind === 'literals');
   const isBoolean = [true, false].every((value) => literals.some(({ values }) => values.includes(value)));

@@ -9,7 +9,10 @@ export interface Failure extends Refusal {
   readonly at: SourceRange;
 }
 
-/** Finds the names that the compiler cannot resolve. Such a name becomes `any`, or drops properties, without a trace in the type. */
+/**
+ * Finds the names that the compiler cannot resolve. Such a name becomes `any`, or drops properties,
+ * without a trace in the type.
+ */
 export class UnresolvedNames {
   readonly #compiler: Compiler;
   readonly #compilers: Compilers;
@@ -67,7 +70,10 @@ export class UnresolvedNames {
     return { at: rangeOf(file, use), message, hint: isGenerated ? GENERATED_HINT : HINT };
   }
 
-  /** Asks for the symbol, because the compiler reports no errors in declaration files, nor after `@ts-nocheck`. */
+  /**
+   * Asks for the symbol, because the compiler reports no errors in declaration files, nor after
+   * `@ts-nocheck`.
+   */
   #isResolved({ source: { path } }: DefinitionFile, { first, start }: NameUse): boolean {
     const { api, checker, fileOf } = this.#compiler;
     const key = `${first} ${path}`;

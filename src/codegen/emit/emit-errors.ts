@@ -2,7 +2,10 @@ import { type ShapeBody, type TypeModel, unwrapAlias } from '../model.ts';
 import { literalText, propertyKey, quote } from '../type-text.ts';
 import type { FileWriter } from './file-writer.ts';
 
-/** Emits `errors.ts`: functions that create the service's typed errors, and one that recognizes them. */
+/**
+ * Emits `errors.ts`: functions that create the service's typed errors, and one that recognizes
+ * them.
+ */
 export function emitErrors(file: FileWriter, error: TypeModel): void {
   const { stem, prefix, service } = file.names;
   const { name } = service;

@@ -28,8 +28,9 @@ import { integerPattern } from './integer-pattern.ts';
 import { ServiceNames } from './names.ts';
 
 /**
- * Describes services as an OpenAPI 3.1 document, the way a gateway of `rpcnet/http` serves them: requests and responses are JSON, streams
- * server-sent events. A stream of bytes that a method takes is an upload; methods that take other streams are left out.
+ * Describes services as an OpenAPI 3.1 document, the way a gateway of `rpcnet/http` serves them:
+ * requests and responses are JSON, streams server-sent events. A stream of bytes that a method
+ * takes is an upload; methods that take other streams are left out.
  */
 export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
   const services = [...unsorted].sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -70,7 +71,9 @@ export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
   return `${JSON.stringify(document, undefined, 2)}\n`;
 }
 
-/** A JSON schema, or another part of the document. Keys with the value `undefined` are not written. */
+/**
+ * A JSON schema, or another part of the document. Keys with the value `undefined` are not written.
+ */
 type JsonSchema = Readonly<Record<string, unknown>>;
 
 function operationOf(
@@ -128,7 +131,10 @@ function isBytes(type: TypeModel): boolean {
   return bare.kind === 'scalar' && bare.scalar === 'bytes';
 }
 
-/** A `schema` describes the whole body. OpenAPI 3.2 has `itemSchema` for one event, which is an extension in 3.1. */
+/**
+ * A `schema` describes the whole body. OpenAPI 3.2 has `itemSchema` for one event, which is an
+ * extension in 3.1.
+ */
 function eventStreamOf(item: JsonSchema): JsonSchema {
   const data = { type: 'string', contentMediaType: 'application/json' };
   const event = (name: string, contentSchema: JsonSchema): JsonSchema => ({
@@ -147,7 +153,10 @@ function eventStreamOf(item: JsonSchema): JsonSchema {
   };
 }
 
-/** Scalars stand in a query as they are, lists of them as a repeated parameter, and everything else as JSON. */
+/**
+ * Scalars stand in a query as they are, lists of them as a repeated parameter, and everything else
+ * as JSON.
+ */
 function queryParameter(field: Field, schemas: Schemas): JsonSchema {
   const { name, type, optional, doc = [] } = field;
   const bare = withoutNull(type);
@@ -287,7 +296,9 @@ class Schemas {
   }
 }
 
-/** Each service has its own copy of a type. Copies share their name and their place in the source. */
+/**
+ * Each service has its own copy of a type. Copies share their name and their place in the source.
+ */
 function keyOf(shape: Shape): Declaration | string {
   const { declaration, at } = shape;
   const places = [at, ...(shape.expression?.parts ?? []).flatMap(shapesIn).map((part) => part.at)].map(
@@ -410,7 +421,10 @@ function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
   }
 }
 
-/** In prose, because with a union of number and text, generated clients could not compute with any number. */
+/**
+ * In prose, because with a union of number and text, generated clients could not compute with any
+ * number.
+ */
 const NUMBERS =
   'JSON has no NaN and no infinities, so such a number is sent as the text "NaN", "Infinity" or "-Infinity".';
 

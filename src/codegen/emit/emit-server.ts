@@ -4,7 +4,10 @@ import { responseType } from './emit-codec.ts';
 import type { FileWriter } from './file-writer.ts';
 import { LocalNames } from './names.ts';
 
-/** Emits `server.ts`: the interface to implement, the registration, and a server that serves one handler. */
+/**
+ * Emits `server.ts`: the interface to implement, the registration, and a server that serves one
+ * handler.
+ */
 export function emitServer(file: FileWriter): void {
   const { service, stem, prefix } = file.names;
   const { doc, methods, name } = service;

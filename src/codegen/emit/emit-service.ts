@@ -61,7 +61,10 @@ export function emitService(service: ServiceModel, options: EmitOptions): readon
   return [...files, { path: `${folder}/index.ts`, text: index.print(header) }];
 }
 
-/** Emits `types.ts`: the definition's types in one place, so that programs need not know where the definition is. */
+/**
+ * Emits `types.ts`: the definition's types in one place, so that programs need not know where the
+ * definition is.
+ */
 function emitTypes(file: FileWriter, exports: readonly TypeExport[], moduleOf: (path: string) => string): void {
   const byModule = new Map<string, string[]>();
   for (const { name, original, module: source } of exports) {

@@ -20,13 +20,16 @@ export interface ImportOptions {
   /** The module of the library that they import from, usually `rpcnet/generated`. */
   readonly runtimeModule: string;
   readonly importExtension: ImportExtension;
-  /** Writes the code of 0.3.0, which `--check` accepts too. Its options refuse `undefined`, and its clients do not check their channel. */
+  /**
+   * Writes the code of 0.3.0, which `--check` accepts too. Its options refuse `undefined`, and its
+   * clients do not check their channel.
+   */
   readonly isLegacy?: boolean;
 }
 
 /**
- * Writes one generated file. Emitters ask for a name of another module where they use it; the writer then writes each import once, sorted,
- * and type-only where nothing is used as a value.
+ * Writes one generated file. Emitters ask for a name of another module where they use it; the
+ * writer then writes each import once, sorted, and type-only where nothing is used as a value.
  */
 export class FileWriter implements TypeNames {
   readonly names: ServiceNames;
@@ -102,7 +105,10 @@ export class FileWriter implements TypeNames {
     return text;
   }
 
-  /** The type of a value inside a codec. In an untyped codec that is `Untyped`; `text` returns it for the others. */
+  /**
+   * The type of a value inside a codec. In an untyped codec that is `Untyped`; `text` returns it
+   * for the others.
+   */
   codecText(text: () => string): string {
     return this.names.service.isUntyped === true ? this.runtimeType('Untyped') : text();
   }
@@ -135,7 +141,10 @@ export class FileWriter implements TypeNames {
     this.branches([[open, body]], close);
   }
 
-  /** Adds blocks that belong together, such as `try {` and `catch {`: each closes on the line that opens the next. */
+  /**
+   * Adds blocks that belong together, such as `try {` and `catch {`: each closes on the line that
+   * opens the next.
+   */
   branches(parts: readonly (readonly [open: string, body: () => void])[], close = '}'): void {
     parts.forEach(([open, body], index) => {
       this.line(index === 0 ? open : `} ${open}`);
@@ -171,14 +180,17 @@ export class FileWriter implements TypeNames {
   #import(name: string, module: string, kind: Import['kind']): string {
     const names = this.#imports.get(module) ?? new Map<string, Import>();
     this.#imports.set(module, names);
-    // A definition may have a type of its own with the name of one of the library: then that of the library gets another.
+    // A definition may have a type of its own with the name of one of the library: then that of the
+    // library gets another.
     const local = module === this.#options.runtimeModule && this.names.declared.has(name) ? `Rpcnet${name}` : name;
     if (kind === 'value' || !names.has(name)) names.set(name, { kind, local });
     return local;
   }
 }
 
-/** A path in a line comment: a line break in the name of a file or folder must not end the comment. */
+/**
+ * A path in a line comment: a line break in the name of a file or folder must not end the comment.
+ */
 export function toCommentText(path: string): string {
   return path.replace(/[%\p{Cc}\u2028\u2029]/gu, encodeURIComponent);
 }
@@ -229,7 +241,10 @@ export function wrapItems(open: string, items: readonly string[], close: string)
 /** Leaves room for the indentation of a class member. */
 const MAX_LINE = 130;
 
-/** The constants of a file: the values of literal unions, and the patterns that text must match. Equal ones share a name. */
+/**
+ * The constants of a file: the values of literal unions, and the patterns that text must match.
+ * Equal ones share a name.
+ */
 class Constants {
   /** The declarations of all constants. */
   readonly lines: string[] = [];
@@ -249,7 +264,8 @@ class Constants {
 
   /** The constant for a regular expression. */
   pattern(pattern: string, hint: string): string {
-    // The source of an expression has its slashes and line breaks escaped, so it can stand between slashes.
+    // The source of an expression has its slashes and line breaks escaped, so it can stand between
+    // slashes.
     const code = `/${new RegExp(pattern, 'u').source}/u`;
     return this.#constant(code, `${hint}Pattern`, (name) => [`const ${name} = ${code};`]);
   }

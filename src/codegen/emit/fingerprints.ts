@@ -7,12 +7,14 @@ import {
 } from '../../rpc/wire/type-layout/layout.ts';
 
 /**
- * The fingerprints of a service's methods: 16 hex digits over everything that shapes a method's bytes. That is its kind, the order, names,
- * types and optionality of fields, literals and variants, and the positions of removed fields. Names of types and methods do not count,
- * nor limits of values, nor which file a type is in.
+ * The fingerprints of a service's methods: 16 hex digits over everything that shapes a method's
+ * bytes. That is its kind, the order, names, types and optionality of fields, literals and
+ * variants, and the positions of removed fields. Names of types and methods do not count, nor
+ * limits of values, nor which file a type is in.
  *
- * The hashed text has a line for each message and for each type that the method reaches, with types numbered in the order in which they
- * are met. Each method numbers them differently, so a type is printed once with gaps, and only the hashing is repeated.
+ * The hashed text has a line for each message and for each type that the method reaches, with types
+ * numbered in the order in which they are met. Each method numbers them differently, so a type is
+ * printed once with gaps, and only the hashing is repeated.
  */
 export class Fingerprints {
   readonly #types: LayoutTypes;
@@ -78,7 +80,9 @@ interface NamedType {
   line: Line | undefined;
 }
 
-/** A newline and the text of a type, cut at its references: there is one piece more than references. */
+/**
+ * A newline and the text of a type, cut at its references: there is one piece more than references.
+ */
 interface Line {
   readonly pieces: readonly Uint8Array[];
   readonly references: readonly NamedType[];
@@ -87,12 +91,18 @@ interface Line {
 /** Raised when the same types are written as other bytes: it changes every fingerprint. */
 const ENCODING_VERSION = 'rpcnet-values/1';
 
-/** The 64-bit FNV-1a hash of the text's UTF-8 bytes, as 16 hex digits. It tells versions apart; it does not protect against forgery. */
+/**
+ * The 64-bit FNV-1a hash of the text's UTF-8 bytes, as 16 hex digits. It tells versions apart; it
+ * does not protect against forgery.
+ */
 export function hash64(text: string): string {
   return new Fnv1a().add(Buffer.from(text)).toHex();
 }
 
-/** In two 32-bit words, which is many times as fast as a bigint. Offset basis and prime (2^40 + 0x1b3): RFC 9923, section 5. */
+/**
+ * In two 32-bit words, which is many times as fast as a bigint. Offset basis and prime (2^40 +
+ * 0x1b3): RFC 9923, section 5.
+ */
 class Fnv1a {
   #high = 0xcbf2_9ce4 | 0;
   #low = 0x8422_2325 | 0;

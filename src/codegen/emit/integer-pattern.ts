@@ -1,6 +1,6 @@
 /**
- * Returns a regular expression for the integers of a range, as decimal text. JSON Schema applies `minimum` and `maximum` only to numbers,
- * and bigints are text. `undefined` leaves that end open.
+ * Returns a regular expression for the integers of a range, as decimal text. JSON Schema applies
+ * `minimum` and `maximum` only to numbers, and bigints are text. `undefined` leaves that end open.
  */
 export function integerPattern(min: bigint | undefined, max: bigint | undefined): string {
   if (min === undefined && max === undefined) return '^-?[0-9]+$';

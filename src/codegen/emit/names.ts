@@ -137,12 +137,17 @@ function toKebabCase(pascal: string): string {
     .toLowerCase();
 }
 
-/** Gives each field or parameter a local variable whose name clashes with nothing in its function. */
+/**
+ * Gives each field or parameter a local variable whose name clashes with nothing in its function.
+ */
 export class LocalNames {
   readonly #taken: Set<string>;
   readonly #reserved: ReadonlySet<string>;
 
-  /** @param use where the names stand: in functions that write and read, or in the signatures of clients and handlers, which call little */
+  /**
+   * @param use where the names stand: in functions that write and read, or in the signatures of
+   * clients and handlers, which call little
+   */
   constructor(taken: Iterable<string> = [], use: 'codec' | 'signature' = 'codec') {
     this.#taken = new Set(taken);
     this.#reserved = use === 'codec' ? CODEC_WORDS : WORDS;
@@ -155,8 +160,8 @@ export class LocalNames {
   }
 
   /**
-   * Reserved words, names of the library, and the patterns of names that generated files use themselves: `writeX`, `readX`,
-   * `computeMethods`, CONSTANTS.
+   * Reserved words, names of the library, and the patterns of names that generated files use
+   * themselves: `writeX`, `readX`, `computeMethods`, CONSTANTS.
    */
   #isReserved(name: string): boolean {
     return (

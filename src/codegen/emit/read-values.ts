@@ -30,7 +30,10 @@ export interface ReadPlace {
   readonly inside: Shape | undefined;
 }
 
-/** Emits `function readX(reader)`: the body of a struct or union, up to the reader's end. The mirror of the function that writes it. */
+/**
+ * Emits `function readX(reader)`: the body of a struct or union, up to the reader's end. The mirror
+ * of the function that writes it.
+ */
 export function emitReadFunction(file: FileWriter, shape: Shape): void {
   const { names } = file;
   const isRecursive = names.recursive.has(shape);
@@ -84,7 +87,10 @@ export function emitReadFields(file: FileWriter, fields: readonly Field[], optio
   else file.line(`return ${literal};`);
 }
 
-/** V8 keeps a property such as `'404'` in an array or a hash table, which costs far more than a field. */
+/**
+ * V8 keeps a property such as `'404'` in an array or a hash table, which costs far more than a
+ * field.
+ */
 function isIndex(name: string): boolean {
   return /^\d+$/u.test(name);
 }
@@ -183,7 +189,10 @@ export function emitRead(file: FileWriter, type: TypeModel, place: ReadPlace): v
   }
 }
 
-/** Limits of a collection's size are checked before its items are read, all others once the value is there. */
+/**
+ * Limits of a collection's size are checked before its items are read, all others once the value is
+ * there.
+ */
 function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): void {
   const { local, hint } = place;
   const inner = withoutLimits(type);
@@ -197,7 +206,8 @@ function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): vo
       ...place,
       checkCount: (count) => refuse(limitChecks(file, type, { local: count, hint, isCount: true }), count),
     });
-  // Of two entries of a record with the same key, one is left: there may be fewer than were counted.
+  // Of two entries of a record with the same key, one is left: there may be fewer than were
+  // counted.
   if (!isCounted(inner) || inner.kind === 'record') refuse(limitChecks(file, type, { local, hint }), local);
 }
 
@@ -261,7 +271,10 @@ function readCollection(
   if (type.kind === 'set' || type.kind === 'map') file.line(`${file.call('checkDistinct', `${local}.size`, count)};`);
 }
 
-/** What an item or entry takes in bytes, where it is more than in an array (measured on Node 20 and 26). */
+/**
+ * What an item or entry takes in bytes, where it is more than in an array (measured on Node 20 and
+ * 26).
+ */
 const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = {
   list: [],
   set: [40],
@@ -273,7 +286,8 @@ const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = 
 const ARRAY_MEMORY = 48;
 
 /**
- * Whether a peer could choose keys that V8 takes long to tell apart: there must be many of them, and they must be numbers, bigints or text.
+ * Whether a peer could choose keys that V8 takes long to tell apart: there must be many of them,
+ * and they must be numbers, bigints or text.
  */
 function canCollide(type: TypeModel): boolean {
   const bare = withoutLimits(type);
@@ -368,8 +382,8 @@ function readChoice(file: FileWriter, type: Extract<TypeModel, { kind: 'choice' 
 }
 
 /**
- * The fewest bytes a value takes, always at least one: a count is checked against it before memory is allocated.
- * Types that always contain themselves have no value and are refused before.
+ * The fewest bytes a value takes, always at least one: a count is checked against it before memory
+ * is allocated. Types that always contain themselves have no value and are refused before.
  */
 function minBytes(type: TypeModel): number {
   const bare = unwrapAlias(type);

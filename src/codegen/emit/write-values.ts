@@ -24,7 +24,9 @@ import { literalText, propertyAccess, propertyKey, quote, SCALAR_TEXTS } from '.
 import type { FileWriter } from './file-writer.ts';
 import { DESCRIBED_TYPES, LocalNames } from './names.ts';
 
-/** A value in a local variable, and how an error names the way to it inside the current function. */
+/**
+ * A value in a local variable, and how an error names the way to it inside the current function.
+ */
 export interface WritePlace {
   readonly local: string;
   /** Code for each step: quoted field names, and variables with an index or key. */
@@ -34,7 +36,10 @@ export interface WritePlace {
   readonly inside: Shape | undefined;
 }
 
-/** Emits `function writeX(value, writer)`: the body of a struct or union, without the length before it. */
+/**
+ * Emits `function writeX(value, writer)`: the body of a struct or union, without the length before
+ * it.
+ */
 export function emitWriteFunction(file: FileWriter, shape: Shape): void {
   const { names } = file;
   const isRecursive = names.recursive.has(shape);
@@ -49,7 +54,10 @@ export function emitWriteFunction(file: FileWriter, shape: Shape): void {
   });
 }
 
-/** Emits statements that write the fields of `value`: required ones, then the optional ones that are there. */
+/**
+ * Emits statements that write the fields of `value`: required ones, then the optional ones that are
+ * there.
+ */
 export function emitWriteFields(file: FileWriter, fields: readonly Field[], inside?: Shape): void {
   const locals = new LocalNames();
   const named = fields.map((field): NamedField => ({ field, local: locals.claim(field.name) }));
@@ -198,7 +206,10 @@ function writeOptionalFields(
   }
 }
 
-/** Optional fields with the variable that has a bit for each: as many fields as fit a word, then the next word. */
+/**
+ * Optional fields with the variable that has a bit for each: as many fields as fit a word, then the
+ * next word.
+ */
 export function presenceWords<T>(
   optional: readonly T[],
   locals: LocalNames,
@@ -296,7 +307,10 @@ function writeMap(
   refuseRoundedAlike(file, keyType, place);
 }
 
-/** Two numbers may be one when they are rounded, and then the receiver would take the bytes as malformed. */
+/**
+ * Two numbers may be one when they are rounded, and then the receiver would take the bytes as
+ * malformed.
+ */
 function refuseRoundedAlike(file: FileWriter, type: TypeModel, place: WritePlace): void {
   const hasFloat32 = (part: TypeModel): boolean => {
     const bare = unwrapAlias(part);
@@ -358,7 +372,10 @@ function writeTuple(file: FileWriter, type: TupleModel, place: WritePlace): void
   file.block(`for (let ${index} = ${items.length}; ${index} < ${count}; ${index}++) {`, () => item(index, rest));
 }
 
-/** Whether every value of a tuple has the same number of items, and at least one: then no count is written. */
+/**
+ * Whether every value of a tuple has the same number of items, and at least one: then no count is
+ * written.
+ */
 export function hasFixedSize({ items, rest, required }: TupleModel): boolean {
   return rest === undefined && required === items.length && required > 0;
 }
@@ -394,8 +411,8 @@ function writeChoice(file: FileWriter, members: readonly TypeModel[], place: Wri
 interface Recognition {
   readonly test: string;
   /**
-   * Members with a lower rank are tested first: literals before the plain types that include them, any object after the objects of other
-   * kinds.
+   * Members with a lower rank are tested first: literals before the plain types that include them,
+   * any object after the objects of other kinds.
    */
   readonly rank: number;
   /** The member in words. */
@@ -436,7 +453,10 @@ const COLLECTION_CHECKS: Readonly<Record<string, readonly [check: string, expect
   map: ['isMap', 'a Map'],
 };
 
-/** One check of a limit: code that is true when the value is outside, and what was expected in words. */
+/**
+ * One check of a limit: code that is true when the value is outside, and what was expected in
+ * words.
+ */
 export interface LimitCheck {
   readonly isOutside: string;
   readonly expected: string;
@@ -452,8 +472,8 @@ interface LimitPlace {
 }
 
 /**
- * The checks for a value with limits, those of its aliases included. Patterns come last: they are slow, and lengths keep long text from
- * them.
+ * The checks for a value with limits, those of its aliases included. Patterns come last: they are
+ * slow, and lengths keep long text from them.
  */
 export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPlace): readonly LimitCheck[] {
   const bare = withoutLimits(type);
@@ -527,7 +547,10 @@ const SIZES: Readonly<Record<string, readonly [property: string, unit: string]>>
 interface ScalarCalls {
   readonly write: string;
   readonly read: string;
-  /** The last argument, where several scalars share functions: the largest value of an integer, the class of a typed array. */
+  /**
+   * The last argument, where several scalars share functions: the largest value of an integer, the
+   * class of a typed array.
+   */
   readonly argument?: number | string;
   readonly expected: string;
   readonly minBytes: number;

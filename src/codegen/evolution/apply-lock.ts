@@ -25,7 +25,10 @@ export interface LockedService {
   readonly history: History;
 }
 
-/** Known names keep their order, the places of removed optional fields stay reserved, and new names come last. */
+/**
+ * Known names keep their order, the places of removed optional fields stay reserved, and new names
+ * come last.
+ */
 export function applyLock(service: ServiceModel, orders: Orders | undefined): LockedService {
   if (orders === undefined) return { service, schema: describeService(service), history: new Map() };
   return new LockedModel(service, orders).apply();
@@ -109,7 +112,10 @@ class LockedModel {
     }
   }
 
-  /** Each use of an alias keeps its own order. A new use takes that of the first one in the lock file. */
+  /**
+   * Each use of an alias keeps its own order. A new use takes that of the first one in the lock
+   * file.
+   */
   #alias(alias: AliasModel, place: Place | undefined): AliasModel {
     const known = this.#pairs.hasOrder(alias, place) ? place : this.#pairs.placeOf(alias);
     const copy = { ...alias, target: alias.target && this.#type(alias.target, known) };

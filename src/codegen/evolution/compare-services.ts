@@ -9,11 +9,14 @@ export interface ServiceChange {
   readonly verdict: 'compatible' | 'breaking';
   /** As in the definition, for example `ComputeService`. */
   readonly service: string;
-  /** The methods whose messages it changes; empty when it is the service itself, or the names of an enum. */
+  /**
+   * The methods whose messages it changes; empty when it is the service itself, or the names of an
+   * enum.
+   */
   readonly methods: readonly string[];
   /**
-   * What changed: a type and field such as `Item.price`, or a place in the messages of the method such as `request.count`; empty for a
-   * whole method.
+   * What changed: a type and field such as `Item.price`, or a place in the messages of the method
+   * such as `request.count`; empty for a whole method.
    */
   readonly place: string;
   /** The type that it belongs to, if that has a name. */
@@ -39,7 +42,10 @@ export function compareServices(
   ];
 }
 
-/** One line for a change, for example `breaking: ShopService.find, order: Item.price changed from string to number`. */
+/**
+ * One line for a change, for example `breaking: ShopService.find, order: Item.price changed from
+ * string to number`.
+ */
 export function changeText({ verdict, service, methods, place, text }: ServiceChange): string {
   const where = methods.length === 0 ? service : `${service}.${methods.join(', ')}`;
   return `${verdict}: ${where}${place === '' ? '' : `: ${place}`} ${text}`;
@@ -80,7 +86,8 @@ class SharedChanges {
   add(method: string, differences: readonly LayoutDifference[]): void {
     for (const difference of differences) {
       const { change, type, within, first, second } = difference;
-      // Without a type it is a place in the messages of this one method, unless it is the error type, which all methods share.
+      // Without a type it is a place in the messages of this one method, unless it is the error
+      // type, which all methods share.
       const owner = type ?? (within === 'error' ? '' : method);
       const key = [change, owner, within, first, second].join('\n');
       const known = this.#byKey.get(key);
@@ -116,7 +123,10 @@ function wholeMethod(verdict: ServiceChange['verdict'], method: string, text: st
   return { verdict, service: method.slice(0, dot), methods: [method.slice(dot + 1)], place: '', type: undefined, text };
 }
 
-/** What happened to a place between two versions, as the rest of a sentence that begins with the place. */
+/**
+ * What happened to a place between two versions, as the rest of a sentence that begins with the
+ * place.
+ */
 function describeChange({ change, subject, first, second }: LayoutDifference): string {
   switch (change) {
     case 'optionalAdded':

@@ -23,13 +23,17 @@ export function describeService(service: ServiceModel): ServiceSchema {
 }
 
 /**
- * The layouts of a service's shapes with the limits of their values, as `limit(T,"maxLength",20)`. They are for checks at run time only.
+ * The layouts of a service's shapes with the limits of their values, as `limit(T,"maxLength",20)`.
+ * They are for checks at run time only.
  */
 export function describeWithLimits(service: ServiceModel): ServiceSchema['types'] {
   return new ServiceDescriber(service, 'limits').describe().types;
 }
 
-/** The names of a service's objects and unions: those of declarations as they are, others with a number where they clash. */
+/**
+ * The names of a service's objects and unions: those of declarations as they are, others with a
+ * number where they clash.
+ */
 export function shapeNames(service: ServiceModel): ReadonlyMap<Shape, string> {
   const { shapes } = reachableFrom(service);
   const names = new Map<Shape, string>();

@@ -1,11 +1,17 @@
-/** A numeric enum travels as its numbers, so no layout shows that a number has got another meaning. The lock file keeps the names for that. */
+/**
+ * A numeric enum travels as its numbers, so no layout shows that a number has got another meaning.
+ * The lock file keeps the names for that.
+ */
 import { type EnumModel, partsOf, type ServiceModel, type Shape, type TypeModel } from '../model.ts';
 import { claimName } from '../type-text.ts';
 
 /** An enum as the lock file has it. */
 export interface EnumSchema {
   readonly members: ReadonlyMap<string, number>;
-  /** The fields and messages that have it as their type, such as `Order.status`. They show when another enum replaces it. */
+  /**
+   * The fields and messages that have it as their type, such as `Order.status`. They show when
+   * another enum replaces it.
+   */
   readonly uses: readonly string[];
 }
 
@@ -73,7 +79,10 @@ export function compareEnums(before: Enums, after: Enums): readonly EnumChange[]
 
 type NamedEnum = readonly [name: string, schema: EnumSchema];
 
-/** The enums that have taken over one of its uses, and the one of its name. Without any, the new one that shares the most names. */
+/**
+ * The enums that have taken over one of its uses, and the one of its name. Without any, the new one
+ * that shares the most names.
+ */
 function successorsOf([name, old]: NamedEnum, before: Enums, after: Enums): readonly NamedEnum[] {
   const lostUses = old.uses.filter((use) => !after.get(name)?.uses.includes(use));
   const heirs = [...after].filter(([other, { uses }]) =>

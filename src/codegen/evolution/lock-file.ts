@@ -12,7 +12,8 @@ import {
 import type { EnumSchema } from './enums.ts';
 
 /**
- * The layout of a service's messages on the wire. A lock file remembers it, so that fields keep their places when the definition changes.
+ * The layout of a service's messages on the wire. A lock file remembers it, so that fields keep
+ * their places when the definition changes.
  */
 export interface ServiceSchema {
   readonly name: string;
@@ -44,7 +45,9 @@ export function lockPathOf(definition: string): string {
   return `${definition.replace(/\.ts$/u, '')}.lock.json`;
 }
 
-/** The text of a lock file: the same services always have the same text, with a line for each field. */
+/**
+ * The text of a lock file: the same services always have the same text, with a line for each field.
+ */
 export function lockText(
   services: readonly ServiceSchema[],
   histories: ReadonlyMap<string, History> = new Map(),

@@ -26,7 +26,10 @@ interface LockFile {
   readonly histories: ReadonlyMap<string, History>;
 }
 
-/** The lock files of one run. A service is found by its name, so it keeps its layout when it moves to another file. */
+/**
+ * The lock files of one run. A service is found by its name, so it keeps its layout when it moves
+ * to another file.
+ */
 export class LockSet {
   /** By the path of the definition. */
   readonly #files = new Map<string, LockFile>();
@@ -49,7 +52,9 @@ export class LockSet {
     }
   }
 
-  /** Gives a service the layout that is locked for it, and warns if one of its enums was renumbered. */
+  /**
+   * Gives a service the layout that is locked for it, and warns if one of its enums was renumbered.
+   */
   apply(service: ServiceModel): LockedService {
     const { name, at } = service;
     const files = [this.#files.get(at.file.path), ...this.#files.values()];
@@ -60,7 +65,9 @@ export class LockSet {
     return locked;
   }
 
-  /** The next text of a definition's lock file. It keeps the orders of the services that are gone. */
+  /**
+   * The next text of a definition's lock file. It keeps the orders of the services that are gone.
+   */
   textOf(definition: string, services: readonly LockedService[]): string {
     const file = this.#files.get(definition);
     const histories = new Map(file?.histories);

@@ -1,8 +1,10 @@
 /**
- * What a lock file remembers of a service: at each place, the order of all names that have ever stood there. A name that returns takes its
- * former position, so undoing an edit restores the layout.
+ * What a lock file remembers of a service: at each place, the order of all names that have ever
+ * stood there. A name that returns takes its former position, so undoing an edit restores the
+ * layout.
  *
- * The present layouts imply most of these lists. The lock file stores only the others, under `history`.
+ * The present layouts imply most of these lists. The lock file stores only the others, under
+ * `history`.
  */
 import {
   ANY_OBJECT,
@@ -35,7 +37,10 @@ export class Place {
     return this.#at(`.${/^[\w$]+$/u.test(name) ? name : JSON.stringify(name)}`);
   }
 
-  /** A part of a collection or tuple. A type keeps its place inside the wrappers, such as `nullable`. */
+  /**
+   * A part of a collection or tuple. A type keeps its place inside the wrappers, such as
+   * `nullable`.
+   */
   part(kind: string, index: number): Place {
     return COLLECTIONS.has(kind) ? this.#at(`[${index}]`) : this;
   }
@@ -58,8 +63,9 @@ export const ERROR_PLACE: Place = new Place('(error)');
 const COLLECTIONS: ReadonlySet<string> = new Set(['list', 'set', 'map', 'record', 'tuple']);
 
 /**
- * The lists of a place, each with the oldest name first. `optional` has whole fields, because a removed one is skipped by its type. `types`
- * has the object types that were used there, the latest first.
+ * The lists of a place, each with the oldest name first. `optional` has whole fields, because a
+ * removed one is skipped by its type. `types` has the object types that were used there, the latest
+ * first.
  */
 type Subject = 'required' | 'optional' | 'literals' | 'members' | 'discriminants' | 'variants' | 'types';
 
@@ -67,7 +73,9 @@ export class Orders {
   /** By owner, and by subject and path. */
   readonly #lists = new Map<string, Map<string, readonly string[]>>();
 
-  /** Where `history` contradicts the `present` layouts, as it may after a merge, the layouts count. */
+  /**
+   * Where `history` contradicts the `present` layouts, as it may after a merge, the layouts count.
+   */
   constructor(present?: ServiceSchema, history: History = new Map()) {
     if (present !== undefined) this.#addService(present);
     for (const [owner, lists] of history) {
@@ -89,7 +97,10 @@ export class Orders {
     return this.#lists.has(name);
   }
 
-  /** Returns what the lock file must store beside the `next` layouts. `origins` has, for their types, the names in these orders. */
+  /**
+   * Returns what the lock file must store beside the `next` layouts. `origins` has, for their
+   * types, the names in these orders.
+   */
   historyBeside(next: ServiceSchema, origins: ReadonlyMap<string, string>): History {
     const heirs = this.#heirs(origins);
     const renamed = (key: string, names: readonly string[]): readonly string[] =>
@@ -106,7 +117,10 @@ export class Orders {
     return history;
   }
 
-  /** The next names of each owner. A type that is gone gives up its name, or it would be mistaken for one that is renamed to it. */
+  /**
+   * The next names of each owner. A type that is gone gives up its name, or it would be mistaken
+   * for one that is renamed to it.
+   */
   #heirs(origins: ReadonlyMap<string, string>): ReadonlyMap<string, readonly string[]> {
     const heirs = new Map<string, readonly string[]>();
     for (const [name, origin] of origins) heirs.set(origin, [...(heirs.get(origin) ?? []), name]);

@@ -2,7 +2,10 @@ import { ANY_OBJECT, type LayoutField, type LayoutType } from '../../rpc/wire/ty
 import type { SourceRange } from '../diagnostic.ts';
 import type { Field, Scalar, TypeModel } from '../model.ts';
 
-/** The field that keeps the place of a removed one. It keeps the type, because old programs still send the field. */
+/**
+ * The field that keeps the place of a removed one. It keeps the type, because old programs still
+ * send the field.
+ */
 export function reservedField(locked: LayoutField, at: SourceRange): Field {
   const reserved = withoutReferences(locked.type);
   return { name: locked.name, type: skippedType(reserved), optional: true, allowsUndefined: true, at, reserved };

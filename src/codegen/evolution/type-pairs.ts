@@ -15,9 +15,9 @@ import { shapeNames } from './describe-service.ts';
 import { ERROR_PLACE, type Orders, Place } from './orders.ts';
 
 /**
- * Finds the types of a service in its lock file. A declared object type is found by its name, or if it was renamed by where it is used. For
- * other object types the use comes first, because their names are made up and may contain a position. Aliases are not in the lock file,
- * only their uses.
+ * Finds the types of a service in its lock file. A declared object type is found by its name, or if
+ * it was renamed by where it is used. For other object types the use comes first, because their
+ * names are made up and may contain a position. Aliases are not in the lock file, only their uses.
  */
 export class TypePairs {
   readonly #service: ServiceModel;
@@ -49,7 +49,10 @@ export class TypePairs {
     return partsOf(type).some((part, index) => this.hasOrder(part, place?.part(type.kind, index)));
   }
 
-  /** The body of a shape. Where several fields could tell the members of a union apart, the one that did so first does. */
+  /**
+   * The body of a shape. Where several fields could tell the members of a union apart, the one that
+   * did so first does.
+   */
   bodyOf(shape: Shape): ShapeBody | undefined {
     const names = this.#orders.at(this.placeOf(shape), 'discriminants');
     return names.flatMap((name) => withDiscriminant(shape, name) ?? [])[0] ?? shape.body;

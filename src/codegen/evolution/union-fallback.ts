@@ -2,8 +2,9 @@ import { type LayoutLiteral, type LayoutType, resolveReference } from '../../rpc
 import type { TypeInTable } from '../../rpc/wire/type-layout/subtypes.ts';
 
 /**
- * Whether two versions of a union lose a property that both have. That happens if only one version requires a property of a member:
- * a value without it then matches a smaller member, and no receiver can tell that from a new optional property of the smaller one.
+ * Whether two versions of a union lose a property that both have. That happens if only one version
+ * requires a property of a member: a value without it then matches a smaller member, and no
+ * receiver can tell that from a new optional property of the smaller one.
  */
 export function fallsBackToSmallerMember(first: readonly TypeInTable[], second: readonly TypeInTable[]): boolean {
   const [one, other] = [first.map(outlineOf), second.map(outlineOf)];
@@ -12,7 +13,8 @@ export function fallsBackToSmallerMember(first: readonly TypeInTable[], second: 
 
 function losesProperty(sender: readonly Outline[], receiver: readonly Outline[]): boolean {
   return receiver.some((meant) => {
-    // Members have no names. Twins require the same, so a member has changed if the sender has fewer of its twins.
+    // Members have no names. Twins require the same, so a member has changed if the sender has
+    // fewer of its twins.
     const isTwin = (member: Outline): boolean => takes(meant, member) && takes(member, meant);
     const [own, others] = [receiver.filter(isTwin), sender.filter(isTwin)];
     const count = (twins: readonly Outline[], path: string): number => twins.filter((twin) => twin.has(path)).length;
@@ -23,7 +25,10 @@ function losesProperty(sender: readonly Outline[], receiver: readonly Outline[])
   });
 }
 
-/** Whether a value of `sent` has the part at `path`, and matches only members without it. The smallest such values are tried. */
+/**
+ * Whether a value of `sent` has the part at `path`, and matches only members without it. The
+ * smallest such values are tried.
+ */
 function drops(receiver: readonly Outline[], sent: Outline, path: string): boolean {
   return receiver.some((smaller) => {
     if (smaller.has(path)) return false;

@@ -3,8 +3,9 @@ import { type Constant, namePath, type Spanned } from '../definition-files.ts';
 import type { LiteralValue } from '../model.ts';
 
 /**
- * The type of a constant, as the syntax that one would write for it. So `['a', 'b'] as const` is lowered as `['a', 'b']`. What only a type
- * checker can evaluate becomes a node that is refused if it is needed.
+ * The type of a constant, as the syntax that one would write for it. So `['a', 'b'] as const` is
+ * lowered as `['a', 'b']`. What only a type checker can evaluate becomes a node that is refused if
+ * it is needed.
  */
 export function typeOfConstant(constant: Constant): TSType {
   return withMemberNames(plainTypeOf(constant), constant.node.id as EnumMember['owner']);
@@ -148,7 +149,10 @@ function enumMembers({
 
 type EnumValue = LiteralValue | undefined;
 
-/** The initializer of an enum's member: a literal, an earlier member, or flags such as `1 << 3` and `Read | Write`. */
+/**
+ * The initializer of an enum's member: a literal, an earlier member, or flags such as `1 << 3` and
+ * `Read | Write`.
+ */
 function evaluate(node: Expression, earlier: ReadonlyMap<string, EnumValue>): EnumValue {
   if (node.type === 'ParenthesizedExpression') return evaluate(node.expression, earlier);
   const path = namePath(node);

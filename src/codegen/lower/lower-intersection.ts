@@ -6,8 +6,9 @@ import { bodyOfObjects, MAX_MEMBERS, membersOf, UNDEFINED, unionOf } from './low
 import { isObjectType, type ObjectType, type ShapeOptions } from './shapes.ts';
 
 /**
- * Lowers `A & B`: the values that have both types. Of object types, that is an object with the properties of all. An object type beside any
- * other type is a brand, as in `string & { brand: 'id' }`, and values do not have it.
+ * Lowers `A & B`: the values that have both types. Of object types, that is an object with the
+ * properties of all. An object type beside any other type is a brand, as in
+ * `string & { brand: 'id' }`, and values do not have it.
  */
 export function lowerIntersection(
   lowering: TypeLowering,

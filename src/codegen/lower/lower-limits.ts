@@ -9,7 +9,10 @@ import type { TypeLowering } from './lower-type.ts';
 import { describedUnion } from './lower-union.ts';
 import { NOT_UTF8 } from './refusals.ts';
 
-/** Adds the limits among some tags to a type. In a union, each limit goes to the members that it fits. */
+/**
+ * Adds the limits among some tags to a type. In a union, each limit goes to the members that it
+ * fits.
+ */
 export function withLimits(
   lowering: TypeLowering,
   type: TypeModel | undefined,
@@ -119,7 +122,8 @@ function readNumber(tag: DocTag, report: Report, warn: Report): number | undefin
 
 function readPattern(tag: DocTag, report: Report, warn: Report): string | undefined {
   if (tag.text.includes('\ufffd')) return void report(tag, NOT_UTF8.message, NOT_UTF8.hint);
-  // No text has a quote before its start or after its end, so such quotes are not part of the pattern.
+  // No text has a quote before its start or after its end, so such quotes are not part of the
+  // pattern.
   const [, , quoted] = /^(["'`])(\^.*|.*\$)\1$/u.exec(tag.text) ?? [];
   const pattern = quoted ?? tag.text.replace(/^\/(.*)\/$/u, '$1');
   if (quoted?.includes('\\\\') === true) {
@@ -157,7 +161,10 @@ function readPattern(tag: DocTag, report: Report, warn: Report): string | undefi
   return undefined;
 }
 
-/** Reports a limit outside the range of a sized number, a fraction as the limit of a bigint, and bytes as the length of something else. */
+/**
+ * Reports a limit outside the range of a sized number, a fraction as the limit of a bigint, and
+ * bytes as the length of something else.
+ */
 function isInRange(type: TypeModel, { tag, name, value, isInBytes = false }: Limit, report: Report): boolean {
   const refuse = (message: string, hint: string): false => {
     report(tag, message, hint);

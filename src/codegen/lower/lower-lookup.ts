@@ -4,7 +4,10 @@ import type { TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
 import { membersOf, unionOf } from './lower-union.ts';
 import type { Refusal } from './refusals.ts';
 
-/** Lowers `T['name']` and `T[number]`. Only the properties that it names are read, so the others may be of any type. */
+/**
+ * Lowers `T['name']` and `T[number]`. Only the properties that it names are read, so the others may
+ * be of any type.
+ */
 export function lowerIndexedAccess(
   lowering: TypeLowering,
   node: TSIndexedAccessType,

@@ -4,7 +4,10 @@ import type { TypeLowering, TypePlace } from './lower-type.ts';
 import { membersOf } from './lower-union.ts';
 import { needsChecker } from './refusals.ts';
 
-/** Lowers a template literal type, such as that of texts that begin with `user_`, to a string with a pattern. */
+/**
+ * Lowers a template literal type, such as that of texts that begin with `user_`, to a string with a
+ * pattern.
+ */
 export function lowerTemplate(
   lowering: TypeLowering,
   node: TSTemplateLiteralType,
@@ -20,7 +23,10 @@ export function lowerTemplate(
   );
 }
 
-/** The strings that have values of these types between these texts; `undefined` if one of the types has no pattern. */
+/**
+ * The strings that have values of these types between these texts; `undefined` if one of the types
+ * has no pattern.
+ */
 export function templateOf(texts: readonly string[], types: readonly TypeModel[]): TypeModel | undefined {
   const gaps = types.map((type) => membersOf(type).flatMap(patternsFor));
   if (gaps.flat().includes(undefined)) return undefined;
@@ -51,5 +57,8 @@ const GAP_PATTERNS: Readonly<Record<string, string>> = {
   boolean: 'true|false',
 };
 
-/** Longer than any string, so that the default length for patterns does not apply: a `data:` URL may be long. */
+/**
+ * Longer than any string, so that the default length for patterns does not apply: a `data:` URL may
+ * be long.
+ */
 const MAX_TEXT_LENGTH = 2 ** 30;

@@ -34,9 +34,10 @@ function flatten(types: readonly TSType[]): TSType[] {
 }
 
 /**
- * The union of types. All literals become one member, and all object types another. If the members then differ by `typeof`,
- * `Array.isArray` or their class, and the objects by a discriminant, the union has a compact layout. Otherwise its values describe
- * themselves. `null` and `undefined` are not members: they are wrapped around the result.
+ * The union of types. All literals become one member, and all object types another. If the members
+ * then differ by `typeof`, `Array.isArray` or their class, and the objects by a discriminant, the
+ * union has a compact layout. Otherwise its values describe themselves. `null` and `undefined` are
+ * not members: they are wrapped around the result.
  */
 export function unionOf(
   lowering: TypeLowering,
@@ -66,7 +67,10 @@ export function unionOf(
   return hasUndefined ? { kind: 'undefinable', inner: nullable } : nullable;
 }
 
-/** The members of a union, {@link NULL} and {@link UNDEFINED} among them; any other type is its only member. Shapes stay whole. */
+/**
+ * The members of a union, {@link NULL} and {@link UNDEFINED} among them; any other type is its only
+ * member. Shapes stay whole.
+ */
 export function membersOf(type: TypeModel): readonly TypeModel[] {
   const bare = unwrapAlias(type);
   if (bare === UNDEFINED) return [UNDEFINED];
@@ -81,7 +85,10 @@ const NULL: TypeModel = scalar('null');
 /** Stands for `undefined` among the members of a union. It is no type of its own. */
 export const UNDEFINED: TypeModel = { kind: 'choice', members: [] };
 
-/** One type for all members. The literals among them become one member, and the object types another. */
+/**
+ * One type for all members. The literals among them become one member, and the object types
+ * another.
+ */
 function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
   if (members.length === 1) return members[0] as TypeModel;
   const kinds: readonly string[] = members.map((member) => unwrapAlias(member).kind);
@@ -124,7 +131,10 @@ function isMixed(type: TypeModel): boolean {
   return bare.kind === 'shape' && bare.shape.isMixed === true;
 }
 
-/** Merges the literals of all members into one type. Leaves out those that another member includes, such as `'a'` in `string | 'a'`. */
+/**
+ * Merges the literals of all members into one type. Leaves out those that another member includes,
+ * such as `'a'` in `string | 'a'`.
+ */
 function mergeLiterals(members: readonly TypeModel[]): TypeModel | undefined {
   const types = members.map(unwrapAlias);
   const plain = new Set<string>(types.flatMap((type) => (type.kind === 'scalar' ? [type.scalar] : [])));
@@ -158,7 +168,10 @@ function mergeShapes(lowering: TypeLowering, members: readonly TypeModel[], at: 
   });
 }
 
-/** The body of a shape whose values have one of several object types that have no names of their own. */
+/**
+ * The body of a shape whose values have one of several object types that have no names of their
+ * own.
+ */
 export function bodyOfObjects(
   lowering: TypeLowering,
   objects: readonly ObjectType[],
@@ -177,7 +190,10 @@ export function bodyOfObjects(
   return body ?? { kind: 'anyOf', members: objects.map(member) };
 }
 
-/** What the values of a type are at run time. Two members of a union with the same description cannot be told apart by it. */
+/**
+ * What the values of a type are at run time. Two members of a union with the same description
+ * cannot be told apart by it.
+ */
 function describeValues(type: TypeModel): readonly string[] {
   const bare = withoutLimits(type);
   if (bare.kind === 'literals') return [...new Set(bare.values.map((value) => typeof value))];
@@ -188,7 +204,10 @@ function describeValues(type: TypeModel): readonly string[] {
 /** How many literals or variants a compact layout has. */
 export const MAX_MEMBERS = 256;
 
-/** The compact body of a union of objects: the field whose literals tell them apart, and a variant for each of its values. */
+/**
+ * The compact body of a union of objects: the field whose literals tell them apart, and a variant
+ * for each of its values.
+ */
 function discriminated(objects: readonly ObjectType[]): ShapeBody | undefined {
   if (objects.some(({ rest }) => rest !== undefined)) return undefined;
   const discriminant = objects[0]?.fields.find(({ name }) => {

@@ -54,7 +54,8 @@ export function lowerUtility(
   if (name === 'Exclude' || name === 'Extract') return utility.filter(subject, argument as TypeModel);
   if (name === 'NonNullable') return utility.nonNullable(subject);
   if (name !== 'Readonly') return utility.derive(subject, argument);
-  // The model only knows read-only lists and tuples: whether a field is read-only makes no difference on the wire.
+  // The model only knows read-only lists and tuples: whether a field is read-only makes no
+  // difference on the wire.
   const bare = unwrapAlias(subject);
   return bare.kind === 'list' || bare.kind === 'tuple' ? { ...bare, readonly: true } : subject;
 }

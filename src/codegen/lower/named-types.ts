@@ -35,7 +35,10 @@ export class NamedTypes {
     this.#lowering = lowering;
   }
 
-  /** Returns the type that a declaration stands for with these type arguments; `at` is where it is used. */
+  /**
+   * Returns the type that a declaration stands for with these type arguments; `at` is where it is
+   * used.
+   */
   instantiate(declaration: Declaration, typeArguments: readonly TypeModel[], at: TypeAt): TypeModel | undefined {
     const { keys } = this.#lowering;
     const instances = this.#instances.get(declaration) ?? new Map<string, Instance>();
@@ -155,7 +158,10 @@ function aliasOf({ declaration, expression }: Naming, target: TypeModel): TypeMo
   return { kind: 'alias', declaration, expression, target };
 }
 
-/** Whether a type already has the name of its alias. Only object types, and unions and intersections of them, take it. */
+/**
+ * Whether a type already has the name of its alias. Only object types, and unions and intersections
+ * of them, take it.
+ */
 function isNamedBy(type: TypeModel, { declaration, expression }: Naming): boolean {
   return (
     type.kind === 'shape' &&

@@ -1,6 +1,9 @@
 import { type BareType, partsOf, type Shape, type TypeModel, unwrapAlias } from '../model.ts';
 
-/** Compares types by short keys. Comparing their full text would be slow, because nested types repeat their parts. */
+/**
+ * Compares types by short keys. Comparing their full text would be slow, because nested types
+ * repeat their parts.
+ */
 export class TypeKeys {
   readonly #numbers = new Map<object | string, number>();
   readonly #keys = new WeakMap<TypeModel, string>();
@@ -15,7 +18,9 @@ export class TypeKeys {
     return key;
   }
 
-  /** How deep a type is nested: a type argument that grows with every use gets deeper without end. */
+  /**
+   * How deep a type is nested: a type argument that grows with every use gets deeper without end.
+   */
   depthOf(type: TypeModel): number {
     const bare = unwrapAlias(type);
     const node = bare.kind === 'shape' ? bare.shape : bare;
@@ -27,7 +32,9 @@ export class TypeKeys {
     return depth;
   }
 
-  /** How many types a type consists of, with those that it contains several times counted each time. */
+  /**
+   * How many types a type consists of, with those that it contains several times counted each time.
+   */
   sizeOf(type: TypeModel): number {
     const bare = unwrapAlias(type);
     const node = bare.kind === 'shape' ? bare.shape : bare;

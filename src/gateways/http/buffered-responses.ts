@@ -3,8 +3,9 @@ import { maxOutputBytes } from '../../rpc/server/server-options.ts';
 import { STALL_TIMEOUT_MS } from './request-memory.ts';
 
 /**
- * Large responses and events that clients have yet to read. As at a server, those that made no progress for a minute are dropped above
- * `maxBufferedBytes`, and far above it those that have waited longest.
+ * Large responses and events that clients have yet to read. As at a server, those that made no
+ * progress for a minute are dropped above `maxBufferedBytes`, and far above it those that have
+ * waited longest.
  */
 export class BufferedResponses<TResponse> {
   readonly #limitBytes: number;
@@ -20,7 +21,10 @@ export class BufferedResponses<TResponse> {
     this.#drop = drop;
   }
 
-  /** Notes that a response has made progress, and how much memory it holds from now on: 0 when it was read, or its client has left. */
+  /**
+   * Notes that a response has made progress, and how much memory it holds from now on: 0 when it
+   * was read, or its client has left.
+   */
   hold(response: TResponse, bytes: number): void {
     this.#bytes -= this.#unread.get(response)?.bytes ?? 0;
     this.#unread.delete(response);

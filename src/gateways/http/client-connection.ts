@@ -4,8 +4,9 @@ import type { Clock } from '../../base/interfaces/environment.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 
 /**
- * Returns what asks a client with `Expect: 100-continue` for its body, and undefined for other clients. It is idempotent. Only for the
- * servers of a `Drain`: any other server has asked by itself.
+ * Returns what asks a client with `Expect: 100-continue` for its body, and undefined for other
+ * clients. It is idempotent. Only for the servers of a `Drain`: any other server has asked by
+ * itself.
  */
 export function bodyInvitation(response: ServerResponse): (() => void) | undefined {
   if (response.req.headers.expect === undefined || response.req.httpVersion !== '1.1') return undefined;
@@ -17,8 +18,9 @@ export function bodyInvitation(response: ServerResponse): (() => void) | undefin
 }
 
 /**
- * Sends the last bytes of a response, and ends it. Closing a connection with unread input resets it, and the client loses the response
- * (RFC 9112, 9.6). So such a connection stays open while the rest of its request is discarded.
+ * Sends the last bytes of a response, and ends it. Closing a connection with unread input resets
+ * it, and the client loses the response (RFC 9112, 9.6). So such a connection stays open while the
+ * rest of its request is discarded.
  */
 export function endResponse(response: ServerResponse, last: string | Uint8Array | undefined, clock: Clock): void {
   if (!wouldCloseEarly(response)) return void response.end(last);
@@ -46,7 +48,8 @@ function wouldCloseEarly(response: ServerResponse): boolean {
   const { complete, httpVersion, httpVersionMajor, headers } = response.req;
   if (complete || httpVersionMajor !== 1 || response.destroyed) return false;
   if (headers['content-length'] === undefined && headers['transfer-encoding'] === undefined) return false;
-  // Node.js also closes after a response that came in place of `100 Continue`, and a client need not wait for either.
+  // Node.js also closes after a response that came in place of `100 Continue`, and a client need
+  // not wait for either.
   if (httpVersion === '1.0' || headers.expect !== undefined) return true;
   return /\bclose\b/iu.test(`${headers.connection} ${response.getHeader('connection')}`);
 }

@@ -8,7 +8,10 @@ import type { Events } from './event-stream.ts';
 export interface DownloadOptions {
   /** Default `application/octet-stream`. */
   readonly contentType?: string | undefined;
-  /** The name under which browsers save the file. Any text is safe: slashes and control characters become `_`. */
+  /**
+   * The name under which browsers save the file. Any text is safe: slashes and control characters
+   * become `_`.
+   */
   readonly fileName?: string | undefined;
 }
 
@@ -26,7 +29,10 @@ export function downloadHeaders(options: DownloadOptions): Record<string, string
   };
 }
 
-/** RFC 6266, appendix D: a plain name for all clients, and the exact one in UTF-8 where that differs. */
+/**
+ * RFC 6266, appendix D: a plain name for all clients, and the exact one in UTF-8 where that
+ * differs.
+ */
 function contentDisposition(fileName: string): string {
   if (fileName === '') return 'attachment';
   // The end has the extension.
@@ -40,8 +46,8 @@ function contentDisposition(fileName: string): string {
 }
 
 /**
- * Waits for the first chunk, so that an error before it gets its own status. After a later error, the body rejects with what `onBroken`
- * returns, and the connection must be cut.
+ * Waits for the first chunk, so that an error before it gets its own status. After a later error,
+ * the body rejects with what `onBroken` returns, and the connection must be cut.
  * @throws RpcError
  */
 export async function openDownload(

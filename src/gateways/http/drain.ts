@@ -13,8 +13,8 @@ import { cutOff } from './client-connection.ts';
  * The requests and HTTP servers of a gateway, and their graceful shutdown.
  *
  * - *open* until {@link close}.
- * - *draining*: its servers accept no connection, and each connection ends after its response. A request that still arrives is served.
- *   Ends when nothing is left, or with the grace period.
+ * - *draining*: its servers accept no connection, and each connection ends after its response. A
+ *   request that still arrives is served. Ends when nothing is left, or with the grace period.
  * - *closed*: requests are aborted with {@link GATEWAY_CLOSED}, new ones at once.
  */
 export class Drain {
@@ -33,8 +33,10 @@ export class Drain {
   }
 
   /**
-   * Starts an HTTP server that closes with this, and returns its address. It leaves `100 Continue` to the listener: see `bodyInvitation`.
-   * @throws RpcError `INVALID_ARGUMENT` for a wrong address, `ALREADY_EXISTS` when the port is in use, `CANCELLED` after {@link close}
+   * Starts an HTTP server that closes with this, and returns its address. It leaves `100 Continue`
+   * to the listener: see `bodyInvitation`.
+   * @throws RpcError `INVALID_ARGUMENT` for a wrong address, `ALREADY_EXISTS` when the port is in
+   * use, `CANCELLED` after {@link close}
    */
   listen(address: string, listener: RequestListener): Promise<string> {
     return listenWithIpv4Fallback(address, async (at) => {
@@ -43,7 +45,8 @@ export class Drain {
       const http = createServer(SERVER_OPTIONS, listener).on('checkContinue', listener);
       http.on('connection', (socket) => {
         this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)));
-        // The `close` that follows an error ends the request. Node.js does not listen for errors during all of a socket's life.
+        // The `close` that follows an error ends the request. Node.js does not listen for errors
+        // during all of a socket's life.
         socket.on('error', () => undefined);
       });
       await once(http.listen(parsed.port, parsed.host), 'listening').catch((error: Error) => {
@@ -63,13 +66,19 @@ export class Drain {
     });
   }
 
-  /** Lets requests to its servers, now and later, take longer to arrive than the five minutes of `node:http`. */
+  /**
+   * Lets requests to its servers, now and later, take longer to arrive than the five minutes of
+   * `node:http`.
+   */
   removeRequestTimeout(): void {
     this.#hasRequestTimeout = false;
     for (const http of this.#servers) http.requestTimeout = 0;
   }
 
-  /** Counts a request until its response closes, or without one until {@link end}. Returns what aborts its call. */
+  /**
+   * Counts a request until its response closes, or without one until {@link end}. Returns what
+   * aborts its call.
+   */
   begin(response?: ServerResponse): AbortController {
     const request = new AbortController();
     this.#running.set(request, response);
@@ -138,5 +147,8 @@ const DEFAULT_GRACE_MS = 10_000;
 /** How long aborted requests have to send their error. */
 const FAREWELL_MS = 1_000;
 
-/** Longer than clients and load balancers keep an idle connection, so that none is closed while a request is on its way. */
+/**
+ * Longer than clients and load balancers keep an idle connection, so that none is closed while a
+ * request is on its way.
+ */
 const SERVER_OPTIONS: ServerOptions = { keepAliveTimeout: 75_000 };

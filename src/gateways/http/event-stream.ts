@@ -15,7 +15,10 @@ export interface Events extends AsyncIterable<EncodedEvent> {
 /** How items and errors become events. */
 export interface EventSettings<T> {
   readonly clock: Clock;
-  /** Shared with other streams: thousands of items may be ready, and other clients wait while they are written. */
+  /**
+   * Shared with other streams: thousands of items may be ready, and other clients wait while they
+   * are written.
+   */
   readonly counter: YieldCounter;
   /** Whether to begin with a comment. Firefox opens a stream only at the first byte of its body. */
   readonly startsQuiet?: boolean;
@@ -25,11 +28,12 @@ export interface EventSettings<T> {
 }
 
 /**
- * Writes a stream as server-sent events: one for each item, and `end` or `error` as the last. `first` is the outcome of the first
- * `items.next()`, which may still be pending.
+ * Writes a stream as server-sent events: one for each item, and `end` or `error` as the last.
+ * `first` is the outcome of the first `items.next()`, which may still be pending.
  *
- * A browser's `EventSource` connects again when a response is over, and sends the id of the last event. So the last event has the id
- * {@link END_ID}, unless its error may pass: then the browser shall try again.
+ * A browser's `EventSource` connects again when a response is over, and sends the id of the last
+ * event. So the last event has the id {@link END_ID}, unless its error may pass: then the browser
+ * shall try again.
  */
 export function eventStream<T>(
   items: AsyncIterator<T>,
@@ -40,8 +44,8 @@ export function eventStream<T>(
 }
 
 /**
- * Written by hand, so that an event costs two promises and no timer. Neither an item nor its text stays in memory while the next one is
- * awaited, which may take days.
+ * Written by hand, so that an event costs two promises and no timer. Neither an item nor its text
+ * stays in memory while the next one is awaited, which may take days.
  */
 class EventStream<T> implements Events {
   readonly #items: AsyncIterator<T>;
@@ -114,7 +118,10 @@ class EventStream<T> implements Events {
     if (!this.#isOver) this.#end(errorEvent(await this.#settings.toError(thrown)));
   };
 
-  /** The timer is not moved for each event: it looks how long the reader has waited, and is set again for the rest. */
+  /**
+   * The timer is not moved for each event: it looks how long the reader has waited, and is set
+   * again for the rest.
+   */
   readonly #onKeepAlive = (): void => {
     const { clock } = this.#settings;
     const resolve = this.#resolve;

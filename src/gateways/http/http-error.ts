@@ -31,15 +31,16 @@ export interface PublicError {
 }
 
 /**
- * What a client may know of an error. What a handler meant for its caller is passed on. All else could name workers and their addresses, so it gets a text that says
- * nothing: `isHidden`.
+ * What a client may know of an error. What a handler meant for its caller is passed on. All else
+ * could name workers and their addresses, so it gets a text that says nothing: `isHidden`.
  */
 export function toPublicError(error: RpcError, details?: unknown): PublicError & { readonly isHidden: boolean } {
   const { retryAfterMs } = error;
   // The call reached no handler: unless its request was refused, the client has not caused that.
   const code =
     isFromNoHandler(error) && error.code !== 'DEADLINE_EXCEEDED' && !isUnreadable(error) ? 'UNAVAILABLE' : error.code;
-  // Such as a message above `maxMessageBytes`. Clients repeat a request after 429, and this one can never succeed.
+  // Such as a message above `maxMessageBytes`. Clients repeat a request after 429, and this one can
+  // never succeed.
   const isBeyondLimit = code === 'RESOURCE_EXHAUSTED' && !error.retryable && retryAfterMs === undefined;
   const status = error instanceof HttpError ? error.status : isBeyondLimit ? 413 : HTTP_STATUS[code];
   const hidden = HIDDEN_TEXTS[status];

@@ -40,30 +40,42 @@ import { sendResponse, unreadResponses } from './send-response.ts';
 
 /** Settings of an {@link HttpGateway}; every one optional. */
 export interface HttpGatewayOptions {
-  /** Headers that handlers find in `context.metadata`, for example `['authorization', 'traceparent']`. Default: none. */
+  /**
+   * Headers that handlers find in `context.metadata`, for example
+   * `['authorization', 'traceparent']`. Default: none.
+   */
   readonly forwardHeaders?: readonly string[];
-  /** The largest body of a request, in bytes. The file of an upload does not count: its route has `maxFileBytes`. Default 4 MiB. */
+  /**
+   * The largest body of a request, in bytes. The file of an upload does not count: its route has
+   * `maxFileBytes`. Default 4 MiB.
+   */
   readonly maxBodyBytes?: number;
   /**
-   * Limits the bytes held for requests, from their first chunk until their call ends. Above it, senders wait. A service of this
-   * process has the same limit as a server. Default 512 MiB, at least 64 MiB.
+   * Limits the bytes held for requests, from their first chunk until their call ends. Above it,
+   * senders wait. A service of this process has the same limit as a server. Default 512 MiB, at
+   * least 64 MiB.
    *
-   * A request counts by its size at first, then by twice its size plus its decoded values. At the limit, the gateway stops reading bodies
-   * above 64 KiB, except the oldest. While running calls alone fill it, no further call starts. So both together can take twice the limit.
+   * A request counts by its size at first, then by twice its size plus its decoded values. At the
+   * limit, the gateway stops reading bodies above 64 KiB, except the oldest. While running calls
+   * alone fill it, no further call starts. So both together can take twice the limit.
    *
-   * Unread responses of `listener` above 64 KiB count separately. Above the limit, those that have stalled for 60 s are cut off. At twice
-   * the limit, and at least 1 GiB, the one that has waited longest is cut off at once.
+   * Unread responses of `listener` above 64 KiB count separately. Above the limit, those that have
+   * stalled for 60 s are cut off. At twice the limit, and at least 1 GiB, the one that has waited
+   * longest is cut off at once.
    */
   readonly maxBufferedBytes?: number;
-  /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
+  /**
+   * Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`)
+   * up.
+   */
   readonly logger?: Logger;
   /** Clock, randomness and network, for tests: see `rpcnet/testing`. */
   readonly runtime?: Runtime;
 }
 
 /**
- * Serves methods over HTTP: requests and responses as JSON, streams as server-sent events, and streams of bytes as uploads and
- * downloads. Only methods that were given a path are served.
+ * Serves methods over HTTP: requests and responses as JSON, streams as server-sent events, and
+ * streams of bytes as uploads and downloads. Only methods that were given a path are served.
  *
  * When a client leaves, its call is cancelled. While it reads slowly, the handler waits.
  *
@@ -86,7 +98,8 @@ export class HttpGateway implements AsyncDisposable {
   #hasUploads = false;
 
   /**
-   * @param target what handles the calls: the workers of a node or pool, a `Client` or another channel, or a service of this process
+   * @param target what handles the calls: the workers of a node or pool, a `Client` or another
+   * channel, or a service of this process
    * @throws RpcError `INVALID_ARGUMENT` for another target, or a wrong option
    */
   constructor(
@@ -123,20 +136,23 @@ export class HttpGateway implements AsyncDisposable {
   }
 
   /**
-   * Serves a method at a path: `POST` with the request as JSON, and for methods that are marked `@safe` also `GET` with its fields in the
-   * query. An empty body counts as `{}`, and an optional field may be `null`.
+   * Serves a method at a path: `POST` with the request as JSON, and for methods that are marked
+   * `@safe` also `GET` with its fields in the query. An empty body counts as `{}`, and an optional
+   * field may be `null`.
    *
-   * In a query, the type of a field says how its text is read. `null` is null where the type allows that, and `+` is written `%2B`. An empty
-   * list is left out, and a list's single value that begins with `[` is JSON. A union or unknown type is read as JSON if it can be, but
-   * numbers from 2^53 up stay text there.
+   * In a query, the type of a field says how its text is read. `null` is null where the type allows
+   * that, and `+` is written `%2B`. An empty list is left out, and a list's single value that
+   * begins with `[` is JSON. A union or unknown type is read as JSON if it can be, but numbers from
+   * 2^53 up stay text there.
    *
-   * A method whose last parameter is a stream of bytes takes an upload, with `POST` or `PUT`: the body is the file and the query has the
-   * other parameters, or a multipart form has the fields and then the file.
+   * A method whose last parameter is a stream of bytes takes an upload, with `POST` or `PUT`: the
+   * body is the file and the query has the other parameters, or a multipart form has the fields and
+   * then the file.
    *
-   * `chooseOptions` returns the options of each call, such as `affinity`, `timeoutMs`, `metadata` and `resume`. For files, pass
-   * {@link RouteOptions} in its place.
-   * @throws RpcError `INVALID_ARGUMENT` for a wrong option, or a method without a definition or that takes a stream of anything but bytes,
-   * `ALREADY_EXISTS` when the path is taken
+   * `chooseOptions` returns the options of each call, such as `affinity`, `timeoutMs`, `metadata`
+   * and `resume`. For files, pass {@link RouteOptions} in its place.
+   * @throws RpcError `INVALID_ARGUMENT` for a wrong option, or a method without a definition or
+   * that takes a stream of anything but bytes, `ALREADY_EXISTS` when the path is taken
    */
   route<TRequest, TResponse, TReceived = TRequest>(
     path: string,
@@ -164,15 +180,18 @@ export class HttpGateway implements AsyncDisposable {
   }
 
   /**
-   * Serves an OpenAPI document of the methods that have a path, now or later. The events of a stream are under `x-itemSchema`. A `number`
-   * is described as a number, although `NaN`, `Infinity` and `-Infinity` are sent as text.
-   * @param document what `rpcnet-gen --openapi` wrote, parsed. Of the services in it, only what this gateway serves is shown. Do not change
-   * it afterwards.
-   * @throws RpcError `INVALID_ARGUMENT` for another document, `ALREADY_EXISTS` when the path is taken
+   * Serves an OpenAPI document of the methods that have a path, now or later. The events of a
+   * stream are under `x-itemSchema`. A `number` is described as a number, although `NaN`,
+   * `Infinity` and `-Infinity` are sent as text.
+   * @param document what `rpcnet-gen --openapi` wrote, parsed. Of the services in it, only what
+   * this gateway serves is shown. Do not change it afterwards.
+   * @throws RpcError `INVALID_ARGUMENT` for another document, `ALREADY_EXISTS` when the path is
+   * taken
    */
   openapi(path: string, document: object): this {
     expectDocument(document);
-    // Cached: building the document takes milliseconds, and the route is public. Routes are only ever added.
+    // Cached: building the document takes milliseconds, and the route is public. Routes are only
+    // ever added.
     let made: { readonly routes: number; readonly response: HttpResponse } | undefined;
     const respond = async ({ method }: HttpRequest): Promise<HttpResponse> => {
       if (method !== 'GET' && method !== 'HEAD')
@@ -198,9 +217,10 @@ export class HttpGateway implements AsyncDisposable {
   }
 
   /**
-   * Starts an HTTP server on `host:port`, and returns its address. Port 0 takes a free one, and `[::]` is every address. For a server of
-   * your own, use {@link listener} or {@link fetch}.
-   * @throws RpcError `INVALID_ARGUMENT` for a wrong address, `ALREADY_EXISTS` when the port is in use, `CANCELLED` after {@link close}
+   * Starts an HTTP server on `host:port`, and returns its address. Port 0 takes a free one, and
+   * `[::]` is every address. For a server of your own, use {@link listener} or {@link fetch}.
+   * @throws RpcError `INVALID_ARGUMENT` for a wrong address, `ALREADY_EXISTS` when the port is in
+   * use, `CANCELLED` after {@link close}
    */
   listen(address: string): Promise<string> {
     const serve = oneAtATime((request, response) => this.#serve(request, response, bodyInvitation(response)));
@@ -210,7 +230,10 @@ export class HttpGateway implements AsyncDisposable {
     });
   }
 
-  /** Replaces `requestTimeout` of `node:http`, which would cut off long uploads. For those, the time starts after the response. */
+  /**
+   * Replaces `requestTimeout` of `node:http`, which would cut off long uploads. For those, the time
+   * starts after the response.
+   */
   #limitRequestTime(request: IncomingMessage, response: ServerResponse): void {
     const { socket, headers, url = '' } = request;
     if (headers['content-length'] === undefined && headers['transfer-encoding'] === undefined) return;
@@ -232,9 +255,10 @@ export class HttpGateway implements AsyncDisposable {
   }
 
   /**
-   * Shuts down gracefully: {@link listen} accepts no more connections, and requests get `graceMs` to finish. Then calls are cancelled, and
-   * streams end with an error event after which an `EventSource` reconnects. A service of this process closes as a server does; any other
-   * target stays open. Idempotent.
+   * Shuts down gracefully: {@link listen} accepts no more connections, and requests get `graceMs`
+   * to finish. Then calls are cancelled, and streams end with an error event after which an
+   * `EventSource` reconnects. A service of this process closes as a server does; any other target
+   * stays open. Idempotent.
    * @throws RpcError `INVALID_ARGUMENT` for a wrong option
    */
   close(options: AllowUndefined<CloseOptions> = {}): Promise<void> {
@@ -255,13 +279,17 @@ export class HttpGateway implements AsyncDisposable {
     const { stream } = request as Partial<Pick<Http2ServerRequest, 'stream'>>;
     // The client may have left while a middleware waited.
     if (response.destroyed || stream?.destroyed) return;
-    // After a reset without an error, Node.js 20 keeps a stream until its unsent data is written, which never happens.
+    // After a reset without an error, Node.js 20 keeps a stream until its unsent data is written,
+    // which never happens.
     stream?.once('aborted', () => queueMicrotask(() => stream.destroy()));
     if (stream !== undefined) this.#warnOfFragileHttp2();
     this.#serve(request, response);
   });
 
-  /** Returns a `Response` for a `Request`, for frameworks such as Hono. On `node:http`, put {@link oneAtATime} around their listener. */
+  /**
+   * Returns a `Response` for a `Request`, for frameworks such as Hono. On `node:http`, put
+   * {@link oneAtATime} around their listener.
+   */
   readonly fetch = async (request: Request): Promise<Response> => {
     const { pathname: path, search, host } = new URL(request.url);
     const headers = Object.fromEntries(request.headers);
@@ -311,7 +339,8 @@ export class HttpGateway implements AsyncDisposable {
 
   #serve(request: IncomingMessage, response: ServerResponse, invite?: () => void): void {
     const ended = this.#drain.begin(response);
-    // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a framework may have ended it.
+    // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a
+    // framework may have ended it.
     let isSent = false;
     response.once('close', () => {
       this.#buffered.hold(response, 0);
@@ -321,7 +350,8 @@ export class HttpGateway implements AsyncDisposable {
     const { path, query } = splitTarget(url);
     const headers = request.headers as HttpRequest['headers'];
     const body = (): RequestBody => bodyOf(request);
-    // Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body that is not needed is discarded.
+    // Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body that is
+    // not needed is discarded.
     if (method !== 'POST' && method !== 'PUT') request.resume();
     this.#respond({
       path,
@@ -351,7 +381,8 @@ export class HttpGateway implements AsyncDisposable {
     const route = this.#routes.get(decodePath(request.path));
     if (route === undefined) return jsonResponse(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' });
     const result = await route.respond(request);
-    // Not when the response closes: a client can put that off for ever, or leave while `chooseOptions` still has the request.
+    // Not when the response closes: a client can put that off for ever, or leave while
+    // `chooseOptions` still has the request.
     const { signal } = request;
     if (typeof result.body !== 'object' || signal.aborted) this.#parts.memory.release(signal);
     else onAbort(signal, () => this.#parts.memory.release(signal));
@@ -359,7 +390,10 @@ export class HttpGateway implements AsyncDisposable {
   }
 }
 
-/** Tells a node or pool by its shape, so that this entry does not load the cluster. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Tells a node or pool by its shape, so that this entry does not load the cluster. @throws RpcError
+ * `INVALID_ARGUMENT`
+ */
 function resolveTarget(target: ClusterNode | Pool | Channel | ServiceRegistration): Channel | ServiceRegistration {
   if ('unary' in Object(target)) return target as Channel;
   if (typeof (target as Pool)?.workers?.channel === 'function') return (target as Pool).workers.channel();
@@ -389,7 +423,10 @@ const REQUEST_TIMEOUT_MS = 300_000;
 const BODY_WAS_READ =
   'The body was read before the gateway got the request: let your middleware read request.clone() instead';
 
-/** Whether malformed frames can crash the HTTP/2 server of this version of Node.js (nodejs/node#64113 and #64850). 24.24 and 26.15 withstood a fuzzer. @internal */
+/**
+ * Whether malformed frames can crash the HTTP/2 server of this version of Node.js
+ * (nodejs/node#64113 and #64850). 24.24 and 26.15 withstood a fuzzer. @internal
+ */
 export function hasFragileHttp2(version: string): boolean {
   const [major = 0, minor = 0] = version.split('.').map(Number);
   return major === 24 ? minor < 24 : major < 26 || (major === 26 && minor < 15);
@@ -398,7 +435,10 @@ export function hasFragileHttp2(version: string): boolean {
 const FRAGILE_HTTP2 =
   'any client can crash the HTTP/2 server of this Node.js: use the latest 24 or 26, or put a proxy in front that speaks HTTP/1.1 to this port';
 
-/** A framework may have read the body, and left it as bytes, as text or parsed. Express 4 sets it to `{}` also when it has not. */
+/**
+ * A framework may have read the body, and left it as bytes, as text or parsed. Express 4 sets it to
+ * `{}` also when it has not.
+ */
 function bodyOf(request: IncomingMessage & { readonly body?: unknown }): RequestBody {
   const { body, readable, headers } = request;
   if (isBytes(body) || typeof body === 'string')

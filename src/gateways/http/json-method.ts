@@ -11,8 +11,8 @@ import { writeAny } from '../../rpc/wire/values/any.ts';
 import { toEncodeError } from '../../rpc/wire/values/mismatch.ts';
 
 /**
- * Turns the values of a method into JSON and back, by way of the bytes that clients and servers exchange: each value is checked as a server
- * checks it.
+ * Turns the values of a method into JSON and back, by way of the bytes that clients and servers
+ * exchange: each value is checked as a server checks it.
  */
 export class JsonMethod<TRequest, TResponse> {
   readonly layout: MethodLayout;
@@ -54,7 +54,10 @@ export class JsonMethod<TRequest, TResponse> {
     }
   }
 
-  /** What the handler will get for a request that was made in this process, or a promise of that. @throws RpcError `INVALID_ARGUMENT` */
+  /**
+   * What the handler will get for a request that was made in this process, or a promise of that.
+   * @throws RpcError `INVALID_ARGUMENT`
+   */
   toReceived(request: TRequest): unknown {
     return decodeRequest(this.#typed, bytesOf(this.#typed.request, request));
   }
@@ -80,7 +83,10 @@ export class JsonMethod<TRequest, TResponse> {
     return writer.view();
   }
 
-  /** The reverse of {@link toBytes}, for bytes from a stranger. @throws RpcError, MalformedBytesError */
+  /**
+   * The reverse of {@link toBytes}, for bytes from a stranger. @throws RpcError,
+   * MalformedBytesError
+   */
   async fromBytes(bytes: Buffer): Promise<TResponse> {
     return this.#typed.response.decode(new ByteReader(unshared(bytes)));
   }
@@ -94,7 +100,8 @@ export class JsonMethod<TRequest, TResponse> {
     try {
       if (codec.prepare === undefined) return this.#json.error?.decode(bytesOf(codec, details));
       const prepared = await codec.prepare(details);
-      // What this process throws has passed no server, so the schema has yet to remove what it does not name.
+      // What this process throws has passed no server, so the schema has yet to remove what it does
+      // not name.
       return wasReceived(error, codec) ? toJson(details) : this.#json.error?.decode(bytesOf(codec, prepared));
     } catch {
       // The details belong to another service.
@@ -106,7 +113,10 @@ export class JsonMethod<TRequest, TResponse> {
 export interface CheckedRequest<TRequest> {
   /** What is sent to the service. */
   readonly request: TRequest;
-  /** The request as the handler will get it: with the defaults and transformations of a schema. A promise if that is asynchronous. */
+  /**
+   * The request as the handler will get it: with the defaults and transformations of a schema. A
+   * promise if that is asynchronous.
+   */
   readonly received: unknown;
   /** The memory that `received` takes, without the content of its text and bytes. */
   readonly memoryBytes: number;
@@ -114,7 +124,10 @@ export interface CheckedRequest<TRequest> {
 
 const MAX_KEPT_BYTES = 65_536;
 
-/** Whether a type is a schema of `defineService`. The server applies it, and doing that here too could change the value twice. */
+/**
+ * Whether a type is a schema of `defineService`. The server applies it, and doing that here too
+ * could change the value twice.
+ */
 function isDefined(type: string | undefined): boolean {
   return type?.startsWith('any(') === true;
 }

@@ -18,7 +18,10 @@ export interface LocalClient {
   close(options: CloseOptions): Promise<void>;
 }
 
-/** Returns a client for a service of this process. As with a remote call, values are checked, and deadlines and cancellation work. */
+/**
+ * Returns a client for a service of this process. As with a remote call, values are checked, and
+ * deadlines and cancellation work.
+ */
 export function createLocalClient(service: ServiceRegistration, runtime: Runtime, limits: LocalLimits): LocalClient {
   const { maxMessageBytes, maxBufferedBytes } = limits;
   const network = createMemoryNetwork(runtime);

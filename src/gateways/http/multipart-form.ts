@@ -13,7 +13,10 @@ export interface UploadedFile {
   readonly contentType: string | undefined;
 }
 
-/** A body of the type `multipart/form-data`: fields, and then one file. The parser gets a chunk only when its output has been taken. */
+/**
+ * A body of the type `multipart/form-data`: fields, and then one file. The parser gets a chunk only
+ * when its output has been taken.
+ */
 export class MultipartForm {
   readonly fields: [name: string, value: string][] = [];
   readonly #parser: BusboyInstance;
@@ -76,7 +79,10 @@ export class MultipartForm {
     });
   }
 
-  /** Reads up to the beginning of the file. The fields count as memory of `request`. @throws RpcError */
+  /**
+   * Reads up to the beginning of the file. The fields count as memory of `request`. @throws
+   * RpcError
+   */
   async readFields(request: AbortSignal): Promise<UploadedFile> {
     while (this.#file === undefined) {
       if (this.#isBodyOver) throw invalid(NO_FILE);
@@ -85,7 +91,10 @@ export class MultipartForm {
     return this.#file;
   }
 
-  /** Returns the next chunk of the file, and undefined once the whole form has proved to be complete. @throws RpcError */
+  /**
+   * Returns the next chunk of the file, and undefined once the whole form has proved to be
+   * complete. @throws RpcError
+   */
   async read(): Promise<Uint8Array | undefined> {
     while (this.#fileChunks.length === 0 && !this.#isBodyOver) await this.#parseChunk();
     return this.#fileChunks.shift();
@@ -108,7 +117,8 @@ export class MultipartForm {
         signal: this.#body.signal,
       });
       if (outcome !== 'done') this.#refuse('The form could not be read to its end');
-      // The parser's streams emit their events in later ticks, which all run before this promise continues.
+      // The parser's streams emit their events in later ticks, which all run before this promise
+      // continues.
       await new Promise((resolve) => process.nextTick(resolve));
     }
     if (this.#error !== undefined) throw this.#error;

@@ -24,7 +24,8 @@ export interface DescribedRoute {
 }
 
 /**
- * Returns the part of a document of `rpcnet-gen --openapi` that describes some methods, with their paths. Types that only others use are left out.
+ * Returns the part of a document of `rpcnet-gen --openapi` that describes some methods, with their
+ * paths. Types that only others use are left out.
  */
 export function selectFromDocument(
   document: object,

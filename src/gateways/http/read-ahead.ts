@@ -8,9 +8,10 @@ import type { UploadBody } from './upload-body.ts';
 type Result = IteratorResult<EncodedEvent, void>;
 
 /**
- * The streamed response to an upload. A browser reads nothing before it has sent the whole file, and a handler that waits to send reads no
- * more of that file. So during the upload, a limited part of the response is kept for the client. If that is full and stays unread, both
- * sides would wait for ever, and the call fails.
+ * The streamed response to an upload. A browser reads nothing before it has sent the whole file,
+ * and a handler that waits to send reads no more of that file. So during the upload, a limited part
+ * of the response is kept for the client. If that is full and stays unread, both sides would wait
+ * for ever, and the call fails.
  */
 export class ReadAhead implements Events {
   readonly #source: Events;
@@ -31,8 +32,9 @@ export class ReadAhead implements Events {
   }
 
   /**
-   * Waits until the response may begin: the upload is over, or no more can be kept. Proxies stop sending a body once its response has begun.
-   * Returns the length of a response that is already complete, by which they see its end while the gateway waits for the rest of that body.
+   * Waits until the response may begin: the upload is over, or no more can be kept. Proxies stop
+   * sending a body once its response has begun. Returns the length of a response that is already
+   * complete, by which they see its end while the gateway waits for the rest of that body.
    * @throws RpcError if the upload or a download has failed by then
    */
   async hold(): Promise<number | undefined> {

@@ -12,7 +12,10 @@ import { HttpError } from './http-error.ts';
 import { disconnectedError, type RequestMemory, STALL_TIMEOUT_MS } from './request-memory.ts';
 import { iterateBody } from './shared-body.ts';
 
-/** The body of a request as it arrives, or as a framework has parsed it. `isAltered`: it may not be all the bytes that were sent. */
+/**
+ * The body of a request as it arrives, or as a framework has parsed it. `isAltered`: it may not be
+ * all the bytes that were sent.
+ */
 export type RequestBody =
   | { readonly kind: 'chunks'; readonly chunks: AsyncIterable<Uint8Array> | undefined; readonly isAltered?: boolean }
   | { readonly kind: 'bytes'; readonly bytes: Buffer; readonly isAltered?: boolean }
@@ -33,8 +36,8 @@ export interface BodyLimits {
 }
 
 /**
- * Reads a body no faster than `memory` allows. It counts there until the request is activated or released. `length` is what
- * the client has announced.
+ * Reads a body no faster than `memory` allows. It counts there until the request is activated or
+ * released. `length` is what the client has announced.
  * @throws RpcError with status 413 above `maxBodyBytes`, 408 when the client stalls, 429 when no
  * memory comes free, 500 when another reader has taken a part of the body
  */
@@ -68,7 +71,8 @@ export async function readBody(
       if (done) break;
       const received = writer.position + value.length;
       if (received > maxBodyBytes) throw tooLargeError(maxBodyBytes);
-      // Growing to the full length saves copies. A client must send a quarter first, so that a header alone reserves nothing.
+      // Growing to the full length saves copies. A client must send a quarter first, so that a
+      // header alone reserves nothing.
       if (4 * received >= length) writer.ensure(length - writer.position);
       writer.writeRaw(value);
       await memory.addPending(disconnected, value.length);
@@ -178,7 +182,9 @@ const KEY_BYTES = 32;
 /** How long the error response waits for the rest of a refused body. */
 const DISCARD_MS = 5_000;
 
-/** Many large bodies can end in one event-loop iteration, so they are parsed through the scheduler. */
+/**
+ * Many large bodies can end in one event-loop iteration, so they are parsed through the scheduler.
+ */
 const YIELD_ABOVE_BYTES = 65_536;
 
 const NO_BYTES = Buffer.alloc(0);

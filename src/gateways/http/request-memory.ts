@@ -3,10 +3,12 @@ import type { Clock } from '../../base/interfaces/environment.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 
 /**
- * Bytes that a gateway holds for requests, limited by `maxBufferedBytes`. A request is identified by the signal that aborts when its
- * client disconnects. It is *pending* while its body is buffered, and *active* from being decoded until its call ends.
+ * Bytes that a gateway holds for requests, limited by `maxBufferedBytes`. A request is identified
+ * by the signal that aborts when its client disconnects. It is *pending* while its body is
+ * buffered, and *active* from being decoded until its call ends.
  *
- * - While all requests together reach the limit, large bodies are not read any further. The oldest one is, so that one always completes.
+ * - While all requests together reach the limit, large bodies are not read any further. The oldest
+ *   one is, so that one always completes.
  * - While the active requests alone reach the limit, no request is decoded.
  */
 export class RequestMemory {
@@ -25,7 +27,10 @@ export class RequestMemory {
     this.#clock = clock;
   }
 
-  /** Counts a chunk of a body, and resolves when the next one may be read. @throws RpcError when the wait ends in vain */
+  /**
+   * Counts a chunk of a body, and resolves when the next one may be read. @throws RpcError when the
+   * wait ends in vain
+   */
   async addPending(request: AbortSignal, bytes: number): Promise<void> {
     const bodyBytes = (this.#pending.get(request) ?? 0) + bytes;
     this.#pending.set(request, bodyBytes);
@@ -35,8 +40,9 @@ export class RequestMemory {
   }
 
   /**
-   * Waits for capacity, then calls `decode` and counts the request as active until {@link release}. Both happen in one synchronous step,
-   * because a small body can take megabytes once it is decoded.
+   * Waits for capacity, then calls `decode` and counts the request as active until {@link release}.
+   * Both happen in one synchronous step, because a small body can take megabytes once it is
+   * decoded.
    * @throws RpcError when the wait ends in vain, or what `decode` throws
    */
   async activate<T extends { readonly memoryBytes: number }>(request: AbortSignal, decode: () => T): Promise<T> {
@@ -107,8 +113,13 @@ export function disconnectedError(): RpcError {
   return new RpcError('CANCELLED', 'The client disconnected before its request was decoded');
 }
 
-/** How long a request waits for memory, and how long the gateway waits for the next chunk of a body. */
+/**
+ * How long a request waits for memory, and how long the gateway waits for the next chunk of a body.
+ */
 export const STALL_TIMEOUT_MS = 60_000;
 
-/** Node.js buffers about this much of a paused request anyway. So stalled uploads never hold up small requests. */
+/**
+ * Node.js buffers about this much of a paused request anyway. So stalled uploads never hold up
+ * small requests.
+ */
 const UNPAUSED_BYTES = 65_536;

@@ -35,7 +35,8 @@ import { returnsBytes, UploadMethod } from './upload-method.ts';
 /** A request over HTTP, before it is passed on. */
 export interface HttpCall<TRequest> {
   /**
-   * The parameters of the method by their names, as its handler gets them: checked, and with the defaults and transformations of a schema.
+   * The parameters of the method by their names, as its handler gets them: checked, and with the
+   * defaults and transformations of a schema.
    */
   readonly request: Readonly<TRequest>;
   /** By lower-case name. */
@@ -51,7 +52,10 @@ export type HttpCallOptions<TRequest, TResponse> = {
     | undefined;
 };
 
-/** Returns the options of the call that a request becomes. To refuse the request, it throws an `RpcError`. */
+/**
+ * Returns the options of the call that a request becomes. To refuse the request, it throws an
+ * `RpcError`.
+ */
 export type ChooseOptions<TRequest, TResponse, TReceived = TRequest> = (
   call: HttpCall<ParametersOf<TReceived>>,
 ) => HttpCallOptions<TRequest, TResponse> | Promise<HttpCallOptions<TRequest, TResponse>>;
@@ -69,7 +73,10 @@ export interface RouteOptions<TRequest, TResponse, TReceived = TRequest> {
   readonly options?: ChooseOptions<TRequest, TResponse, TReceived> | undefined;
   /** The largest file of an upload, in bytes; 413 above it. Default 1 GiB. */
   readonly maxFileBytes?: number | undefined;
-  /** Sends the bytes that the method returns as a file. A function is called for each request, after `options`. Default: JSON or events. */
+  /**
+   * Sends the bytes that the method returns as a file. A function is called for each request, after
+   * `options`. Default: JSON or events.
+   */
   readonly download?:
     | DownloadOptions
     | ((call: HttpCall<ParametersOf<TReceived>>) => DownloadOptions | Promise<DownloadOptions>)
@@ -94,7 +101,10 @@ export interface HttpRequest {
   readonly invite?: (() => void) | undefined;
 }
 
-/** What is sent back: a text, or a stream of events or bytes. A stream that rejects must not look complete to the client. */
+/**
+ * What is sent back: a text, or a stream of events or bytes. A stream that rejects must not look
+ * complete to the client.
+ */
 export interface HttpResponse {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
@@ -165,7 +175,8 @@ export class Route<TRequest, TResponse> {
     } catch (thrown) {
       const error = await this.#toPublicError(thrown, http);
       const { status, body } = error;
-      // An EventSource gives up for good at any other status than 200, so it gets an error that may pass as an event.
+      // An EventSource gives up for good at any other status than 200, so it gets an error that may
+      // pass as an event.
       if (error.mayPass && http.method === 'GET' && http.headers.accept === 'text/event-stream')
         return { status: 200, headers: EVENT_STREAM, body: errorEvent(error) };
       const retryAfter =
@@ -305,7 +316,10 @@ export class Route<TRequest, TResponse> {
     return id;
   }
 
-  /** The call for the rest of a stream. The client may have forged the cursor, so `chooseOptions` sees that request too. */
+  /**
+   * The call for the rest of a stream. The client may have forged the cursor, so `chooseOptions`
+   * sees that request too.
+   */
   async #resumed(
     http: HttpRequest,
     { request, options }: StreamCall<TRequest, TResponse>,
@@ -361,7 +375,10 @@ export class Route<TRequest, TResponse> {
     return () => parseRequest(decompress(bytes, headers['content-encoding'], this.#parts.maxBodyBytes));
   }
 
-  /** A request that changes something must declare JSON: browsers then send a CORS preflight for pages of other origins. */
+  /**
+   * A request that changes something must declare JSON: browsers then send a CORS preflight for
+   * pages of other origins.
+   */
   #expectJsonPost({ method, headers }: HttpRequest): void {
     const { safe = false } = this.#parts.method;
     if (method !== 'POST') {
@@ -465,7 +482,8 @@ function fieldsOf(query: string): URLSearchParams {
   if (query.split('&', MAX_FIELDS + 1).length > MAX_FIELDS)
     throw new RpcError('INVALID_ARGUMENT', `The query has more than ${MAX_FIELDS} fields: send them as JSON with POST`);
   try {
-    // URLSearchParams would replace such bytes without a word. It takes a `%` without digits as it is.
+    // URLSearchParams would replace such bytes without a word. It takes a `%` without digits as it
+    // is.
     decodeURIComponent(query.replace(/%(?![0-9a-f]{2})/gi, '_'));
   } catch {
     throw new RpcError(
@@ -488,7 +506,8 @@ export function jsonResponse(
 ): HttpResponse {
   const body = JSON.stringify(value);
   const own = { 'content-type': 'application/json', 'content-length': String(Buffer.byteLength(body)) };
-  // A literal that begins with a spread would give each response a hidden class of its own in Node.js 20.
+  // A literal that begins with a spread would give each response a hidden class of its own in
+  // Node.js 20.
   return { status, headers: Object.assign({}, NOT_STORED, own, headers), body };
 }
 

@@ -34,14 +34,18 @@ export function unreadResponses(
   });
 }
 
-/** Sends no faster than the client reads. The headers of a stream go out at once. Rejects when the client disconnects. */
+/**
+ * Sends no faster than the client reads. The headers of a stream go out at once. Rejects when the
+ * client disconnects.
+ */
 export function sendResponse(
   response: ServerResponse,
   { status, headers, body }: SentResponse,
   reader: Reader,
 ): Promise<void> {
   if (typeof body === 'object' && 'next' in body) return sendStream(response, { status, headers, body }, reader);
-  // A socket would keep a text as well as its bytes. With a text, Node.js also writes the headers as UTF-8.
+  // A socket would keep a text as well as its bytes. With a text, Node.js also writes the headers
+  // as UTF-8.
   const bytes = typeof body === 'string' && (reader.ownsServer || body.length > LARGE_BODY) ? Buffer.from(body) : body;
   return sendWhole(response, { status, headers, body: bytes instanceof Uint8Array ? [bytes] : bytes }, reader);
 }
@@ -132,7 +136,10 @@ function withLengthLast(headers: SentResponse['headers']): SentResponse['headers
   return { ...others, 'content-length': length };
 }
 
-/** Each character of a relayed header stands for one byte, and `flushHeaders` would encode it as UTF-8. */
+/**
+ * Each character of a relayed header stands for one byte, and `flushHeaders` would encode it as
+ * UTF-8.
+ */
 function flushAsLatin1(response: ServerResponse): void {
   // Otherwise `write` corks the socket until the next tick.
   response.socket?.cork();
@@ -148,8 +155,8 @@ function isChunked({ req, statusCode }: ServerResponse, headers: SentResponse['h
 }
 
 /**
- * Writes a short text as one chunk, where `response.write` would queue four pieces. Returns false if the text is left to `response.write`,
- * which also handles a slow client.
+ * Writes a short text as one chunk, where `response.write` would queue four pieces. Returns false
+ * if the text is left to `response.write`, which also handles a slow client.
  */
 function writeChunk(socket: Socket, value: EncodedEvent): boolean {
   if (typeof value !== 'string' || value === '' || value.length > LARGE_BODY || !socket.writable) return false;
@@ -158,7 +165,10 @@ function writeChunk(socket: Socket, value: EncodedEvent): boolean {
 }
 
 interface Reader {
-  /** Set if no middleware can have wrapped the response, and the names of its headers are in lower case. Events then go to its socket. */
+  /**
+   * Set if no middleware can have wrapped the response, and the names of its headers are in lower
+   * case. Events then go to its socket.
+   */
   readonly ownsServer?: boolean;
   /** Aborts when the client has left. */
   readonly disconnected: AbortSignal;

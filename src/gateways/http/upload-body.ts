@@ -12,7 +12,8 @@ import { iterateBody } from './shared-body.ts';
  * The body of an upload, read as fast as its call takes it.
  *
  * - *open* until the last chunk was read, or until {@link close} or {@link fail}.
- * - *over*: what the client still sends is discarded, because a browser reads no response before it has sent everything.
+ * - *over*: what the client still sends is discarded, because a browser reads no response before it
+ *   has sent everything.
  */
 export class UploadBody {
   readonly #chunks: AsyncIterator<Uint8Array> | Iterator<Uint8Array>;
@@ -29,7 +30,8 @@ export class UploadBody {
     if (body.kind === 'parsed' || body.isAltered) throw new RpcError('INTERNAL', BODY_IS_ALTERED);
     this.#runtime = runtime;
     this.#chunks = body.kind === 'bytes' ? [body.bytes].values() : body.chunks ? iterateBody(body.chunks) : [].values();
-    // At once: a middleware that listens for `data` has made the stream flow, and chunks would pass unread.
+    // At once: a middleware that listens for `data` has made the stream flow, and chunks would pass
+    // unread.
     this.#next = this.#pull();
     this.#next.catch(() => undefined);
     if (disconnected.aborted) this.#ended.abort(disconnected.reason);

@@ -15,7 +15,9 @@ import type { CheckedRequest, JsonMethod } from './json-method.ts';
 
 type Field = readonly [name: string, value: string];
 
-/** Reads the parameters that stand before a stream of bytes. A method with only the stream has none. */
+/**
+ * Reads the parameters that stand before a stream of bytes. A method with only the stream has none.
+ */
 export class UploadMethod<TRequest, TResponse> {
   readonly #json: JsonMethod<TRequest, TResponse>;
   readonly #parameters: LayoutType | undefined;
@@ -80,7 +82,8 @@ function parametersIn(message: unknown): unknown {
 /** Clients over HTTP know nothing of the message around the parameters. */
 function refuse(thrown: unknown, form: readonly Field[] | undefined): never {
   const { code, message } = RpcError.from(thrown);
-  // What follows the file has not been read yet. Each schema library has its own word for an absent field.
+  // What follows the file has not been read yet. Each schema library has its own word for an absent
+  // field.
   const advice =
     form !== undefined && /undefined|missing|required/iu.test(message) ? '. In a form, fields go before the file' : '';
   throw new RpcError(code, message.replace(/\.\$parameters|\["\$parameters"\]/gu, '') + advice);

@@ -35,7 +35,8 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
       message: `Expected POST or PUT, got ${method}`,
       headers: { allow: 'POST, PUT' },
     });
-  // Any page can POST a form or a file with the user's cookies. Before a PUT, browsers send a CORS preflight.
+  // Any page can POST a form or a file with the user's cookies. Before a PUT, browsers send a CORS
+  // preflight.
   if (method === 'POST' && isCrossOrigin(http))
     throw new HttpError(403, 'PERMISSION_DENIED', {
       message: `A page of another origin (${headers.origin ?? 'unknown'}) cannot upload with POST: use PUT, and allow it with CORS. If the page is your own, let your proxy pass its host and port in X-Forwarded-Host`,
@@ -111,7 +112,10 @@ function isForm({ headers }: RequestHead): boolean {
   return /^multipart\/form-data *(?:;|$)/iu.test(headers['content-type'] ?? '');
 }
 
-/** Browsers send `Sec-Fetch-Site` only to HTTPS and localhost, and `Origin` with every POST. Other clients send neither. */
+/**
+ * Browsers send `Sec-Fetch-Site` only to HTTPS and localhost, and `Origin` with every POST. Other
+ * clients send neither.
+ */
 function isCrossOrigin({ headers, host }: RequestHead): boolean {
   const { origin, 'sec-fetch-site': site } = headers;
   if (site !== undefined) return site !== 'same-origin' && site !== 'none';

@@ -3,7 +3,10 @@ import type { IncomingHttpHeaders } from 'node:http';
 import { invalidSecret } from '../../base/errors/expect.ts';
 import { RequestError } from './relay/openai-error.ts';
 
-/** A key that clients may use. The log and the metrics show its `name`, and for a plain string its position, such as `key-2`. */
+/**
+ * A key that clients may use. The log and the metrics show its `name`, and for a plain string its
+ * position, such as `key-2`.
+ */
 export type ApiKey = string | { readonly key: string; readonly name: string };
 
 /** The keys of a gateway. */
@@ -31,7 +34,10 @@ export class ApiKeys {
     return this.#names.size === 0;
   }
 
-  /** Returns the name of a request's key; undefined if none is needed. @throws RequestError with status 401 */
+  /**
+   * Returns the name of a request's key; undefined if none is needed. @throws RequestError with
+   * status 401
+   */
   expect({ authorization = '', 'x-api-key': plain }: IncomingHttpHeaders): string | undefined {
     if (this.isEmpty) return undefined;
     const keys = [/^bearer +(\S+)$/iu.exec(authorization)?.[1], plain].filter(isKey);

@@ -12,12 +12,16 @@ import { adviceFor, isPathPattern } from './relay/path-patterns.ts';
 
 /** What gateways and workers of models have in common. */
 export interface ModelNodeOptions extends JoinOptions {
-  /** The largest body of a request, in bytes. Raise it at the gateway and at its workers. Default 32 MiB. */
+  /**
+   * The largest body of a request, in bytes. Raise it at the gateway and at its workers. Default 32
+   * MiB.
+   */
   readonly maxBodyBytes?: number;
 }
 
 /**
- * Returns the options of the node: its messages fit the largest body, and its calls get two minutes at a signal.
+ * Returns the options of the node: its messages fit the largest body, and its calls get two minutes
+ * at a signal.
  * @param own the names of the caller's own options, which are left out
  * @throws RpcError `INVALID_ARGUMENT`
  */
@@ -42,7 +46,10 @@ export function nodeOptions(
   };
 }
 
-/** Gives each model of a worker a row for operators. Models of one server share its slots, so each row shows all of them. */
+/**
+ * Gives each model of a worker a row for operators. Models of one server share its slots, so each
+ * row shows all of them.
+ */
 export function showModels({ server, cluster }: ClusterNode): void {
   server.serviceMeters.slots.add(() => {
     const { inFlight: used = 0, capacity = 0 } = server.limits.get(MODEL_SERVICE) ?? {};

@@ -1,6 +1,7 @@
 /*
- * Where things stand in the picture of who calls whom. Callers are to the left of those they call, and boxes of a role stand together. Lines run only through the
- * space between boxes: one that passes a column goes over it.
+ * Where things stand in the picture of who calls whom. Callers are to the left of those they call,
+ * and boxes of a role stand together. Lines run only through the space between boxes: one that
+ * passes a column goes over it.
  */
 
 /**
@@ -26,7 +27,8 @@
  * @typedef {object} Arrangement
  * @property {ReadonlyMap<string, Place>} places by the id of the box
  * @property {readonly { role: string, x: number, y: number, width: number }[]} labels
- * @property {readonly { left: number, right: number, over: number }[]} columns `over`: where lines pass it
+ * @property {readonly { left: number, right: number, over: number }[]} columns `over`: where lines
+ * pass it
  * @property {number} width more than there is, when boxes would be too narrow to read
  * @property {number} height
  */

@@ -66,9 +66,11 @@ function unfinishedText({ inFlight, waitingCalls }) {
 }
 
 /**
- * @param {{ history: readonly Moment[], nowMs: number, shown: Moment, isPointed: boolean, point: (atMs: number | undefined) => void }} view
+ * @param {{ history: readonly Moment[], nowMs: number, shown: Moment, isPointed: boolean, point:
+ * (atMs: number | undefined) => void }} view
  * @param {readonly { of: (moment: Moment) => number, kind: string }[]} lines
- * @param {{ least: number, text: (value: number) => string }} scale `least`: the smallest height of the scale
+ * @param {{ least: number, text: (value: number) => string }} scale `least`: the smallest height of
+ * the scale
  */
 function plot({ history, nowMs, shown, isPointed, point }, lines, { least, text }) {
   const peak = Math.max(...history.flatMap((moment) => lines.map(({ of }) => of(moment))));

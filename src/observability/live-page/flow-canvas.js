@@ -23,8 +23,8 @@ import { FAILING_SHARE } from './states.js';
  */
 
 /**
- * Draws the lines between nodes, and dots that move along them at the pace of the calls. The dots have a canvas of their own, so that the lines are drawn only when
- * they change.
+ * Draws the lines between nodes, and dots that move along them at the pace of the calls. The dots
+ * have a canvas of their own, so that the lines are drawn only when they change.
  */
 export class FlowCanvas {
   element;
@@ -234,7 +234,8 @@ function addDot(context, line, dot) {
  * @param {number} calls within a second
  */
 function dotsPerSecond(calls) {
-  // A node may report anything, and with a negative or infinite rate dots would be added without end.
+  // A node may report anything, and with a negative or infinite rate dots would be added without
+  // end.
   return 3 * Math.log1p(Math.min(Math.max(calls, 0), 1e9) / 3);
 }
 

@@ -11,7 +11,8 @@ import { followOverviews } from './stream.js';
 import { methodTable, nodeTable } from './tables.js';
 
 /*
- * The page of a running cluster. The server sends an overview once a second; each one is rendered as a whole, and lit-html changes what differs.
+ * The page of a running cluster. The server sends an overview once a second; each one is rendered
+ * as a whole, and lit-html changes what differs.
  */
 
 /** @type {Overview | undefined} */
@@ -19,7 +20,8 @@ let overview;
 /** Why there is no new overview; empty while they come. */
 let trouble = '';
 let needsToken = false;
-// In the part of the address that browsers do not send. It is removed at once, so that it is in no history.
+// In the part of the address that browsers do not send. It is removed at once, so that it is in no
+// history.
 let token = new URLSearchParams(location.hash.slice(1)).get('token') ?? '';
 if (token !== '') history.replaceState(null, '', location.pathname);
 /** @type {readonly Moment[]} */

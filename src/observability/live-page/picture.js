@@ -85,7 +85,8 @@ export class Picture {
   }
 
   /**
-   * To be called after the template was rendered. Returns whether there is another width, so that it must be rendered again.
+   * To be called after the template was rendered. Returns whether there is another width, so that
+   * it must be rendered again.
    *
    * @param {HTMLElement} element
    */
@@ -223,7 +224,10 @@ function compare(a, b) {
 
 /** The id and the role of all callers that are in no cluster. */
 const OUTSIDE = '';
-/** Heights of boxes and of the gaps between them. The picture uses the first size with which it is not too high. */
+/**
+ * Heights of boxes and of the gaps between them. The picture uses the first size with which it is
+ * not too high.
+ */
 const SIZES = [
   { height: 58, gap: 12, cell: 0 },
   { height: 32, gap: 8, cell: 0 },

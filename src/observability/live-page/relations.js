@@ -1,6 +1,12 @@
-/** @typedef {readonly [from: string, to: string]} Relation Two roles. The empty one stands for callers outside the cluster. */
+/**
+ * @typedef {readonly [from: string, to: string]} Relation Two roles. The empty one stands for
+ * callers outside the cluster.
+ */
 
-/** Which role calls which. Once a relation is sure it stays, so that nothing in the picture moves when the calls pause. */
+/**
+ * Which role calls which. Once a relation is sure it stays, so that nothing in the picture moves
+ * when the calls pause.
+ */
 export class Relations {
   /** @type {Map<string, number>} How often in a row each was seen. */
   #times = new Map();
@@ -8,8 +14,9 @@ export class Relations {
   #sure = new Map();
 
   /**
-   * To be called with each new overview. Members report their calls, so those are believed at once. Outside calls are inferred from what
-   * no member reports, and must appear in several overviews in a row.
+   * To be called with each new overview. Members report their calls, so those are believed at once.
+   * Outside calls are inferred from what no member reports, and must appear in several overviews in
+   * a row.
    *
    * @param {readonly Relation[]} relations
    */
@@ -34,5 +41,8 @@ export class Relations {
 
 /** Nodes report at different moments, so calls may seem to come from elsewhere for a second. */
 const SURE = 3;
-/** The first and last calls of a member that joins or leaves are in no report, and stay in the rates for up to four overviews. */
+/**
+ * The first and last calls of a member that joins or leaves are in no report, and stay in the rates
+ * for up to four overviews.
+ */
 const SURE_BESIDE_MEMBERS = 6;

@@ -18,7 +18,8 @@
  */
 
 /**
- * Finds a way for each line. Lines are as thick as their calls are many, and lie beside each other where they meet a box.
+ * Finds a way for each line. Lines are as thick as their calls are many, and lie beside each other
+ * where they meet a box.
  *
  * @param {readonly Calls[]} flows
  * @param {Arrangement} arrangement
@@ -95,7 +96,8 @@ export function mostAtOneSide(flows) {
 }
 
 /**
- * @param {{ from: Place, to: Place, start: number, end: number, passed: readonly number[] }} line `passed`: the height at which it passes each column
+ * @param {{ from: Place, to: Place, start: number, end: number, passed: readonly number[] }} line
+ * `passed`: the height at which it passes each column
  * @param {Arrangement} arrangement
  */
 function pointsOf({ from, to, start, end, passed }, { columns }) {

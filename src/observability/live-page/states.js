@@ -2,8 +2,9 @@
 import { agoText } from './figures.js';
 
 /**
- * The state of a node as the page shows it: one that should answer and does not is `silent`, and one with a {@link troubleOf} is
- * `failing` or `sick`. One that only passes on the faults of the nodes that it calls is `affected`.
+ * The state of a node as the page shows it: one that should answer and does not is `silent`, and
+ * one with a {@link troubleOf} is `failing` or `sick`. One that only passes on the faults of the
+ * nodes that it calls is `affected`.
  *
  * @param {NodeOverview} node
  */
@@ -48,7 +49,8 @@ export function isSidecar({ modelServer, process }) {
 export const FAILING_SHARE = 0.05;
 
 /**
- * What a node serves: the models of a model server, or else its services. Empty if it has none, or does not say.
+ * What a node serves: the models of a model server, or else its services. Empty if it has none, or
+ * does not say.
  *
  * @param {NodeOverview} node
  */

@@ -6,7 +6,8 @@
  * @param {object} listener
  * @param {() => string} listener.token needed where the page is open to other machines
  * @param {(message: OverviewMessage) => void} listener.onMessage
- * @param {(trouble: { status: number, text: string }) => void} listener.onTrouble status 0: the server could not be reached
+ * @param {(trouble: { status: number, text: string }) => void} listener.onTrouble status 0: the
+ * server could not be reached
  * @returns {Promise<never>}
  */
 export async function followOverviews({ token, onMessage, onTrouble }) {
@@ -34,7 +35,8 @@ export async function followOverviews({ token, onMessage, onTrouble }) {
 }
 
 /**
- * The data of server-sent events. `EventSource` cannot send a token, and does not say why it failed.
+ * The data of server-sent events. `EventSource` cannot send a token, and does not say why it
+ * failed.
  *
  * @param {ReadableStream<Uint8Array>} body
  */

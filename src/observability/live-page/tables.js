@@ -22,7 +22,8 @@ export function methodTable(methods) {
  * Nodes in trouble come first. A long list is cut, and can be searched.
  *
  * @param {readonly NodeOverview[]} nodes
- * @param {{ wanted: string, search: (text: string) => void, select: (nodeId: string) => void }} options `wanted`: a part of a name, service or tag
+ * @param {{ wanted: string, search: (text: string) => void, select: (nodeId: string) => void }}
+ * options `wanted`: a part of a name, service or tag
  */
 export function nodeTable(nodes, { wanted, search, select }) {
   const found = nodes.filter(({ nodeId, label, services = [], tags }) =>

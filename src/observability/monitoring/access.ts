@@ -19,9 +19,11 @@ export interface AccessOptions {
 /**
  * Why a request for the page or its data is refused; undefined when it is served.
  *
- * - The `Host` must be `localhost`, an IP address or an allowed name. Otherwise any web page could read a port on loopback, by a name of its own that leads there.
+ * - The `Host` must be `localhost`, an IP address or an allowed name. Otherwise any web page could
+ *   read a port on loopback, by a name of its own that leads there.
  * - From this machine everything is served. What a proxy passes on is not from this machine.
- * - Others need the token for the data. The page itself has none, so that a browser can load it before it knows the token.
+ * - Others need the token for the data. The page itself has none, so that a browser can load it
+ *   before it knows the token.
  */
 export function refusalOf(path: string, { ip = '', headers }: Visitor, options: AccessOptions): Refusal | undefined {
   const host = hostOf(headers.host ?? '');

@@ -17,24 +17,31 @@ import { ScrapeTargets } from './scrape-targets.ts';
 
 /** Where a server answers probes and Prometheus. */
 export interface AdminOptions {
-  /** `host:port` for HTTP. With port 0 the system chooses one. Use `127.0.0.1` unless others must reach it. */
+  /**
+   * `host:port` for HTTP. With port 0 the system chooses one. Use `127.0.0.1` unless others must
+   * reach it.
+   */
   readonly address: string;
   /**
-   * What others than this machine must show to see the page's data. Default: they do not see the page at all.
+   * What others than this machine must show to see the page's data. Default: they do not see the
+   * page at all.
    *
-   * The page asks for it, or takes it from `http://10.0.0.1:9700/#token=…`, which browsers do not send.
+   * The page asks for it, or takes it from `http://10.0.0.1:9700/#token=…`, which browsers do not
+   * send.
    */
   readonly token?: string;
   /**
    * Names by which the page may be opened, besides `localhost` and IP addresses. Default: none.
    *
-   * Other names are refused, because any website could point its own name at this port and read the page (DNS rebinding).
+   * Other names are refused, because any website could point its own name at this port and read the
+   * page (DNS rebinding).
    */
   readonly allowedHosts?: readonly string[];
 }
 
 /**
- * The HTTP port of a server for probes, Prometheus and the page. It only answers `GET`, and nothing that it does changes the server.
+ * The HTTP port of a server for probes, Prometheus and the page. It only answers `GET`, and nothing
+ * that it does changes the server.
  *
  * This folder is loaded by `server.enableAdmin()` and by `rpcnet/admin`, and by nothing else.
  */
@@ -94,7 +101,10 @@ export class AdminPort {
     return this.close();
   }
 
-  /** Large ones are made at most once a second: that takes long, and many connections may ask at once. */
+  /**
+   * Large ones are made at most once a second: that takes long, and many connections may ask at
+   * once.
+   */
   #metrics(): Buffer {
     const { clock } = this.#server.runtime;
     if (this.#largeMetrics !== undefined && clock.now() < this.#largeMetrics.until) return this.#largeMetrics.bytes;
@@ -124,7 +134,10 @@ export class AdminPort {
     }
   }
 
-  /** Prometheus replaces all its targets with each list that it gets, and keeps them after an error. So a node that does not know its cluster must not send one. */
+  /**
+   * Prometheus replaces all its targets with each list that it gets, and keeps them after an error.
+   * So a node that does not know its cluster must not send one.
+   */
   async #answerDiscovery(request: IncomingMessage, response: ServerResponse): Promise<void> {
     if (this.#server.lifecycleObstacles.length === 0) await this.#targets.refresh();
     const { lifecycleObstacles } = this.#server;

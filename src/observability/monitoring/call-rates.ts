@@ -32,7 +32,10 @@ export interface ServedCalls {
   readonly seconds: number;
   readonly count: number;
   readonly failed: number;
-  /** The failures that point to the server, such as `INTERNAL`, and not to the request, such as `NOT_FOUND`. */
+  /**
+   * The failures that point to the server, such as `INTERNAL`, and not to the request, such as
+   * `NOT_FOUND`.
+   */
   readonly faults: number;
   readonly durations: readonly SimilarCalls[];
   readonly inFlight: number;
@@ -94,7 +97,10 @@ export function madeBetween(first: CallReport, last: CallReport): readonly MadeR
   });
 }
 
-/** Every failed run of a model server is a fault, whatever its code. So is every failure at a node that does not tell them apart. */
+/**
+ * Every failed run of a model server is a fault, whatever its code. So is every failure at a node
+ * that does not tell them apart.
+ */
 function faultsOf(method: string, counts: Pick<MadeCalls, 'failed' | 'faults'> | undefined): number {
   return (serviceOf(method) === MODEL_SERVICE ? counts?.failed : (counts?.faults ?? counts?.failed)) ?? 0;
 }
@@ -124,7 +130,10 @@ export function rateOf(calls: readonly ServedCalls[]): Rate {
   };
 }
 
-/** The rate of each method that a node served between two of its reports. `correct` adds what other nodes know of the calls. */
+/**
+ * The rate of each method that a node served between two of its reports. `correct` adds what other
+ * nodes know of the calls.
+ */
 export function ratesBetween(
   before: CallReport,
   after: CallReport,
@@ -135,7 +144,10 @@ export function ratesBetween(
     .map((served) => ({ method: served.method, nodeId: served.nodeId, ...rateOf([served]) }));
 }
 
-/** The calls that ended since. Each bucket stands for the mean of its calls, or for its bound if their total time is unknown. */
+/**
+ * The calls that ended since. Each bucket stands for the mean of its calls, or for its bound if
+ * their total time is unknown.
+ */
 function newDurations(before: MethodReport | undefined, after: MethodReport): readonly SimilarCalls[] {
   const buckets = new Map<number, { readonly count: number; readonly sumMs: number }>();
   const add = ({ upToMs, count, sumMs = count * upToMs }: DurationBucket, sign: number): void => {

@@ -1,4 +1,5 @@
-// The model servers that a gateway calls without a sidecar are no nodes. Its page shows them as if they were, from its own counts.
+// The model servers that a gateway calls without a sidecar are no nodes. Its page shows them as if
+// they were, from its own counts.
 import type { CallReport, NodeStatus } from '../../cluster/admin/admin-protocol.ts';
 import { methodReport, serviceReport } from '../../cluster/admin/admin-report.ts';
 import type { ClusterMembership } from '../../cluster/cluster-membership.ts';

@@ -1,7 +1,10 @@
 import { createServer, type Server as HttpServer } from 'node:http';
 import { AddressCounts } from '../../base/util/address-counts.ts';
 
-/** Creates an HTTP server for short requests without a body. It limits connections and waiting times. */
+/**
+ * Creates an HTTP server for short requests without a body. It limits connections and waiting
+ * times.
+ */
 export function createHttpServer(): HttpServer {
   const timeouts = {
     headersTimeout: REQUEST_TIMEOUT_MS,
@@ -17,7 +20,8 @@ export function createHttpServer(): HttpServer {
     if (perAddress.of(host) >= MAX_CONNECTIONS_PER_ADDRESS) return void socket.destroy();
     socket.once('close', perAddress.add(host));
   });
-  // Accepting can fail at any time, when the process has too many open files. The client sees an error.
+  // Accepting can fail at any time, when the process has too many open files. The client sees an
+  // error.
   http.on('error', () => undefined);
   return http;
 }

@@ -14,7 +14,10 @@ export interface OverviewSource {
   report(nodeId: string): Promise<CallReport>;
 }
 
-/** Asks the nodes of a cluster once a second while the page is open somewhere, and not at all otherwise. */
+/**
+ * Asks the nodes of a cluster once a second while the page is open somewhere, and not at all
+ * otherwise.
+ */
 export class LiveOverview {
   readonly #source: OverviewSource;
   readonly #clock: Clock;
@@ -110,7 +113,8 @@ export class LiveOverview {
       this.#activities.set(nodeId, activityBetween(reports[0] ?? report, report));
       this.#silent.delete(nodeId);
     } catch (error) {
-      // The membership finds out why; the page only shows that there are no figures. A node that is asked too much is not silent.
+      // The membership finds out why; the page only shows that there are no figures. A node that is
+      // asked too much is not silent.
       if (RpcError.from(error).code !== 'RESOURCE_EXHAUSTED') this.#silent.add(nodeId);
     } finally {
       this.#asked.delete(nodeId);
@@ -128,7 +132,10 @@ export class LiveOverview {
 
 interface KeptReport extends CallReport {
   readonly size: number;
-  /** 1: without the calls that its node made. 2: also without those that it served, and its services. */
+  /**
+   * 1: without the calls that its node made. 2: also without those that it served, and its
+   * services.
+   */
   readonly cuts: number;
 }
 

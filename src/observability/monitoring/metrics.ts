@@ -52,7 +52,10 @@ interface ReadableMetric extends Metric {
   read(sources: Sources): readonly MetricValue[];
 }
 
-/** Reads every metric that has a value: those of all clients of the process and, if given, those of a server and its cluster. */
+/**
+ * Reads every metric that has a value: those of all clients of the process and, if given, those of
+ * a server and its cluster.
+ */
 export function readMetrics(
   server?: MonitoredServer,
 ): readonly (Metric & { readonly values: readonly MetricValue[] })[] {
@@ -434,7 +437,10 @@ function by(attribute: string, counts: Iterable<readonly [string, number]> = [])
   return [...counts].map(([key, value]) => ({ attributes: { [attribute]: key }, value }));
 }
 
-/** Reads a metric from the server's connections and from the clients', and labels each value with its `side`. */
+/**
+ * Reads a metric from the server's connections and from the clients', and labels each value with
+ * its `side`.
+ */
 function bySide(
   { server, clients }: Sources,
   read: (connections: ClientMeter['connections']) => readonly MetricValue[],
@@ -471,7 +477,10 @@ function byModel(read: (usage: ModelUsage) => readonly MetricValue[]): ReadableM
     );
 }
 
-/** A gateway reports all servers, because sidecars need no admin port. Any other node reports only its own server. */
+/**
+ * A gateway reports all servers, because sidecars need no admin port. Any other node reports only
+ * its own server.
+ */
 function modelServers({ server, cluster, services }: Sources): readonly MetricValue[] {
   if (server === undefined || cluster === undefined) return [];
   const { isModelGateway, directServers } = server.serviceMeters;

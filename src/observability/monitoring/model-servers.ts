@@ -1,4 +1,7 @@
-/** Where the figures of a sidecar differ from those of its model server, operators get those of the server. */
+/**
+ * Where the figures of a sidecar differ from those of its model server, operators get those of the
+ * server.
+ */
 
 import type { NodeStatus } from '../../cluster/admin/admin-protocol.ts';
 import { labelOf, serverAddressOf } from '../../cluster/admin/model-server-status.ts';
@@ -7,7 +10,10 @@ import { isActive } from '../../cluster/swim/node-info.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
 import { groupBy, type MadeRate, type ServedCalls, sumOf } from './call-rates.ts';
 
-/** A sidecar passes on its server's failure as a successful call, so the failures of a model server are those that its gateways count. */
+/**
+ * A sidecar passes on its server's failure as a successful call, so the failures of a model server
+ * are those that its gateways count.
+ */
 export function withGatewayFailures(made: readonly MadeRate[]): (calls: ServedCalls) => ServedCalls {
   const callsTo = groupBy(
     made.filter(({ method }) => serviceOf(method) === MODEL_SERVICE),
@@ -23,7 +29,10 @@ export function withGatewayFailures(made: readonly MadeRate[]): (calls: ServedCa
   };
 }
 
-/** Leaves out a sidecar that failed or left if its server has an active sidecar, or one that was heard from later. */
+/**
+ * Leaves out a sidecar that failed or left if its server has an active sidecar, or one that was
+ * heard from later.
+ */
 export function withoutReplacedSidecars(nodes: readonly NodeStatus[]): readonly NodeStatus[] {
   const silenceOf = ({ state, seenMsAgo = Number.MAX_VALUE }: NodeStatus): number => (isActive(state) ? -1 : seenMsAgo);
   const latest = new Map<string, NodeStatus>();
@@ -35,7 +44,9 @@ export function withoutReplacedSidecars(nodes: readonly NodeStatus[]): readonly 
   });
 }
 
-/** The label of each node, by node id. Sidecars of the same server are told apart by their node ids. */
+/**
+ * The label of each node, by node id. Sidecars of the same server are told apart by their node ids.
+ */
 export function labelsOf(nodes: readonly NodeStatus[]): ReadonlyMap<string, string> {
   return new Map(
     [...groupBy(nodes, labelOf)].flatMap(([label, same]) =>

@@ -47,7 +47,10 @@ export interface Overview {
   readonly waitingCalls: number;
   readonly services: readonly ServiceOverview[];
   readonly methods: readonly MethodRate[];
-  /** Without those that left more than a minute ago, and without sidecars that another one has replaced. */
+  /**
+   * Without those that left more than a minute ago, and without sidecars that another one has
+   * replaced.
+   */
   readonly nodes: readonly NodeOverview[];
   /** Whether there are too many nodes to show who calls whom: then the flows are between roles. */
   readonly isLarge: boolean;
@@ -66,7 +69,10 @@ export interface ServiceOverview extends ServiceRate {
 
 export interface MethodRate extends Rate {
   readonly method: string;
-  /** The part of `failedShare` that points to the server, such as `INTERNAL`, and not to the request, such as `NOT_FOUND`. */
+  /**
+   * The part of `failedShare` that points to the server, such as `INTERNAL`, and not to the
+   * request, such as `NOT_FOUND`.
+   */
   readonly faultShare: number;
 }
 
@@ -78,7 +84,10 @@ export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>
   readonly modelServer?: ModelServerStatus;
   /** What the node is for: its tag `role`, or `nodes`. */
   readonly role: string;
-  /** The heading of the node in the picture: its role, with its services if the nodes of that role differ in them. */
+  /**
+   * The heading of the node in the picture: its role, with its services if the nodes of that role
+   * differ in them.
+   */
   readonly group: string;
   /** See {@link MethodRate.faultShare}. */
   readonly faultShare: number;
@@ -144,7 +153,9 @@ export function activityBetween(first: CallReport, last: CallReport): NodeActivi
 /** What an overview takes from the response of a node. */
 export type SeenNodes = Pick<ClusterStatus, 'seenBy' | 'nodes' | 'hasQuorum' | 'timeMs' | 'events'>;
 
-/** Puts together what the nodes have said, by node id. Those in `silent` have not answered since. */
+/**
+ * Puts together what the nodes have said, by node id. Those in `silent` have not answered since.
+ */
 export function overviewOf(
   { seenBy, nodes: seen, hasQuorum, timeMs, events }: SeenNodes,
   reported: ReadonlyMap<string, NodeActivity>,
@@ -269,7 +280,8 @@ function ownFaultShares(present: readonly NodeActivity[]): ReadonlyMap<string, n
     present.flatMap(({ served }) => served),
     ({ nodeId, method }) => keyOf({ to: nodeId, method }),
   );
-  // When a handler times out, it cancels its own calls, and only their workers count those as faults.
+  // When a handler times out, it cancels its own calls, and only their workers count those as
+  // faults.
   const faultsPerSecond = (calls: MadeRate): number =>
     calls.to === calls.from
       ? 0
@@ -303,7 +315,10 @@ export function roleOf({ role }: Tags): string | undefined {
   return role === undefined ? undefined : cutText(role, ROLE_CHARACTERS);
 }
 
-/** Tags may take 64 MB in all, and six times that as JSON. A last tag with the key `…` stands for those that are left out. */
+/**
+ * Tags may take 64 MB in all, and six times that as JSON. A last tag with the key `…` stands for
+ * those that are left out.
+ */
 function cutTags(tags: Tags, characters: number): Tags {
   const kept: [string, string][] = [];
   let left = characters;
@@ -337,7 +352,10 @@ interface Origin {
   readonly calls: ServedCalls;
   /** The share from outside the cluster. */
   readonly outsideShare: number;
-  /** The share that no other call has led to: those from outside, and those of nodes that serve none themselves. */
+  /**
+   * The share that no other call has led to: those from outside, and those of nodes that serve none
+   * themselves.
+   */
   readonly enteringShare: number;
 }
 
@@ -357,8 +375,9 @@ function originsOf(present: readonly NodeActivity[], made: readonly MadeRate[]):
 }
 
 /**
- * The share of the served calls that are not among the `made` ones. Nodes report at different moments, so a rest counts only if it is
- * beyond chance: over all replicas of the method, or by far at one of them.
+ * The share of the served calls that are not among the `made` ones. Nodes report at different
+ * moments, so a rest counts only if it is beyond chance: over all replicas of the method, or by far
+ * at one of them.
  */
 function sharesBesides(all: readonly ServedCalls[], made: readonly MadeRate[]): ReadonlyMap<ServedCalls, number> {
   const callers = groupBy(made, keyOf);

@@ -38,7 +38,10 @@ function histogramLines(name: string, labels: readonly string[], durations: Dura
   ];
 }
 
-/** Those that OpenTelemetry advises for calls, five below, where most calls of a fast network are, and more up to ten minutes. */
+/**
+ * Those that OpenTelemetry advises for calls, five below, where most calls of a fast network are,
+ * and more up to ten minutes.
+ */
 export const BOUNDS_SECONDS: readonly number[] = [
   0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10, 16,
   25, 40, 63, 100, 160, 250, 400, 600,

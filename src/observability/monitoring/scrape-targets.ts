@@ -13,8 +13,8 @@ export interface ScrapeTarget {
 }
 
 /**
- * Finds the admin ports that `/sd` lists. It asks each node where its port listens, because tags show neither a port of `enableAdmin` nor
- * that a port is on loopback.
+ * Finds the admin ports that `/sd` lists. It asks each node where its port listens, because tags
+ * show neither a port of `enableAdmin` nor that a port is on loopback.
  */
 export class ScrapeTargets {
   readonly #server: MonitoredServer;
@@ -28,7 +28,10 @@ export class ScrapeTargets {
     this.#own = parseAddress(adminAddress) as HostPort;
   }
 
-  /** Asks the nodes whose ports are unknown. Responses that take over a second count for later lists. Never rejects. */
+  /**
+   * Asks the nodes whose ports are unknown. Responses that take over a second count for later
+   * lists. Never rejects.
+   */
   async refresh(): Promise<void> {
     const { cluster, runtime } = this.#server;
     if (cluster === undefined) return;
@@ -45,7 +48,10 @@ export class ScrapeTargets {
     await waitFor(this.#asking, { clock: runtime.clock, ms: PATIENCE_MS });
   }
 
-  /** The targets as of the last {@link refresh}, for a Prometheus that has reached this node with the header `host`. */
+  /**
+   * The targets as of the last {@link refresh}, for a Prometheus that has reached this node with
+   * the header `host`.
+   */
   list(host = ''): readonly ScrapeTarget[] {
     const { cluster, address = '', runtime } = this.#server;
     const asked = parseAddress(host) ?? parseAddress(`${host}:80`) ?? this.#own;
@@ -97,7 +103,10 @@ export class ScrapeTargets {
     }
   }
 
-  /** The name that was asked may stand for many nodes, so it is used only if the node's own address is of no use. */
+  /**
+   * The name that was asked may stand for many nodes, so it is used only if the node's own address
+   * is of no use.
+   */
   #ownTarget(address: string, asked: HostPort, port = this.#own.port): string {
     const host = port === this.#own.port && !isLocalOnly(this.#own.host) ? this.#own.host : hostOf(address);
     if (port !== this.#own.port) return formatAddress(isLocalOnly(host) ? asked.host : host, port);
@@ -108,7 +117,8 @@ export class ScrapeTargets {
 
   #targetOf({ node, adminAddress }: KnownNode, asked: HostPort): string | undefined {
     const bound = parseAddress(adminAddress ?? '');
-    // A node that has not said may have called `enableAdmin`, which sets no tag. A sidecar with a port has the tag.
+    // A node that has not said may have called `enableAdmin`, which sets no tag. A sidecar with a
+    // port has the tag.
     const mayHavePort = adminAddress === undefined && isActive(node.state) && !(SERVER_TAG in node.tags);
     const port = taggedPort(node) ?? bound?.port ?? (mayHavePort ? this.#own.port : undefined);
     if (port === undefined) return undefined;

@@ -21,9 +21,15 @@ export interface ServiceRate {
   readonly firstItemP50Ms?: number;
   readonly firstItemP99Ms?: number;
   readonly itemsPerSecond: number;
-  /** The share of a model's or a path's runs in which a server failed, from 0 to 1. Absent if no run ended. */
+  /**
+   * The share of a model's or a path's runs in which a server failed, from 0 to 1. Absent if no run
+   * ended.
+   */
   readonly failedShare?: number;
-  /** The share of a model's or a path's requests that failed for the client too. Absent if no request ended. */
+  /**
+   * The share of a model's or a path's requests that failed for the client too. Absent if no
+   * request ended.
+   */
   readonly failedRequestShare?: number;
 }
 
@@ -34,7 +40,10 @@ export interface NodeService extends Omit<ServiceReport, 'items'> {
   readonly isPartial?: true;
 }
 
-/** What a node did for each service between two of its reports. Of a node that reports no services, only the running calls are known. */
+/**
+ * What a node did for each service between two of its reports. Of a node that reports no services,
+ * only the running calls are known.
+ */
 export function servicesBetween(before: CallReport, after: CallReport): readonly NodeService[] {
   if (after.services === undefined)
     return [...groupBy(after.methods, ({ name }) => serviceOf(name))].map(([name, methods]) =>
@@ -67,8 +76,8 @@ function usageBetween(before: UsageTotals | undefined, after: UsageTotals): Usag
 }
 
 /**
- * The services of each active node, by node id. A node without an entry in `reported` may be too busy to respond, so its tags and the calls
- * that others have `made` to it stand in.
+ * The services of each active node, by node id. A node without an entry in `reported` may be too
+ * busy to respond, so its tags and the calls that others have `made` to it stand in.
  */
 export function servicesOfNodes(
   nodes: readonly NodeStatus[],
@@ -113,7 +122,10 @@ export function avoidedWorkers(
   );
 }
 
-/** Leaves out the row of the service that carries the requests for models, if it only repeats their rows. Requests for paths wait in it alone. */
+/**
+ * Leaves out the row of the service that carries the requests for models, if it only repeats their
+ * rows. Requests for paths wait in it alone.
+ */
 export function withoutRelayRow(rates: readonly ServiceRate[]): readonly ServiceRate[] {
   const models = rates.filter(({ name }) => isModelRow(name));
   const waiting = rates.find(({ name }) => name === MODEL_SERVICE)?.waitingCalls ?? 0;
@@ -138,7 +150,8 @@ function withoutAvoidedSlots(ofNodes: ReadonlyMap<string, readonly NodeService[]
 function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
   const serving = parts.filter(({ usedSlots }) => usedSlots !== undefined);
   const limited = serving.filter(({ capacity }) => capacity !== undefined);
-  // A gateway may offer the service of its workers under the same name, and its calls must not count twice.
+  // A gateway may offer the service of its workers under the same name, and its calls must not
+  // count twice.
   const workers = limited.length > 0 ? limited : serving;
   const atCallers = parts.flatMap(({ clientFirstItemsMs }) => clientFirstItemsMs);
   const firstItemsMs = (

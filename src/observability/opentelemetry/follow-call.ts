@@ -12,9 +12,15 @@ export interface StreamedMessages {
 
 /** What follows a call. */
 export interface CallFollower {
-  /** Runs what the application does for the call: its handler, and each step of a stream of responses. */
+  /**
+   * Runs what the application does for the call: its handler, and each step of a stream of
+   * responses.
+   */
   run<T>(task: () => T): T;
-  /** Called once: after the response or the end of the stream, after an error, or when the reader leaves the stream. */
+  /**
+   * Called once: after the response or the end of the stream, after an error, or when the reader
+   * leaves the stream.
+   */
   onEnd(error: unknown, streamed: StreamedMessages): void;
 }
 
@@ -70,7 +76,10 @@ interface ItemWatcher {
   onEnd(error?: unknown): void;
 }
 
-/** The same items. They are not opened before they are read, because an upload can go to another worker only until then. */
+/**
+ * The same items. They are not opened before they are read, because an upload can go to another
+ * worker only until then.
+ */
 function watchItems(
   items: AsyncIterable<unknown>,
   { run, onItem, onEnd }: ItemWatcher,

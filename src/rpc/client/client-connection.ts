@@ -32,10 +32,11 @@ export interface ConnectionOptions {
 }
 
 /**
- * Keeps one connection to one address for a client: connects when it is needed, notices its loss, and connects again with backoff while
- * calls wait.
+ * Keeps one connection to one address for a client: connects when it is needed, notices its loss,
+ * and connects again with backoff while calls wait.
  *
- * A connection that drains (the server said GOAWAY) goes on with the calls it has; new calls get a new connection.
+ * A connection that drains (the server said GOAWAY) goes on with the calls it has; new calls get a
+ * new connection.
  */
 export class ClientConnection {
   readonly address: string;
@@ -102,7 +103,10 @@ export class ClientConnection {
     return sum;
   }
 
-  /** Connects with one attempt now, also during a pause, unless an attempt runs. It may take `timeoutFactor` times `connectTimeoutMs`. */
+  /**
+   * Connects with one attempt now, also during a pause, unless an attempt runs. It may take
+   * `timeoutFactor` times `connectTimeoutMs`.
+   */
   connectNow(timeoutFactor = 1): void {
     if (this.#attempt || this.#isClosed) return;
     this.#cancelRetry();
@@ -116,7 +120,10 @@ export class ClientConnection {
     this.#publish(this.#whyNotUsable());
   }
 
-  /** Once, until there is a connection. Not for calls that fail with the attempt: their caller goes elsewhere, or is told. */
+  /**
+   * Once, until there is a connection. Not for calls that fail with the attempt: their caller goes
+   * elsewhere, or is told.
+   */
   #warn(): void {
     if (this.#owner.isWaiting && this.#options.settings.whenDisconnected === 'wait') {
       const message = 'could not connect yet, still trying: check that the server runs and its address is right';
@@ -155,8 +162,8 @@ export class ClientConnection {
   }
 
   /**
-   * Asks a connection that was silent for a while whether it still works, before calls go over it. Connects anew when there is no answer
-   * soon.
+   * Asks a connection that was silent for a while whether it still works, before calls go over it.
+   * Connects anew when there is no answer soon.
    */
   #check(connection: ClientCalls): void {
     connection.connection.liveness.ask(() => {
@@ -189,7 +196,10 @@ export class ClientConnection {
     for (const connection of [...this.#connections]) connection.close('the client was closed');
   }
 
-  /** A full or closing server turns a client away only after the handshake. Then the other addresses of its name are tried. */
+  /**
+   * A full or closing server turns a client away only after the handshake. Then the other addresses
+   * of its name are tried.
+   */
   async #open(signal: AbortSignal, connectTimeoutMs: number): Promise<ClientCalls> {
     const { clock } = this.#options.runtime;
     const startedAt = clock.now();
@@ -223,7 +233,10 @@ export class ClientConnection {
     }
   }
 
-  /** A server checks the client's certificate after the transport has connected, and QUIC refuses some that TLS accepts. */
+  /**
+   * A server checks the client's certificate after the transport has connected, and QUIC refuses
+   * some that TLS accepts.
+   */
   #canRetryOverTls({ protocol }: Connection): boolean {
     const { transport, settings } = this.#options;
     return protocol === 'quic' && transport.name === 'auto' && settings.cert !== undefined;
@@ -272,7 +285,8 @@ export class ClientConnection {
   async #handshake(connection: Connection, helloTimeoutMs: number): Promise<ClientCalls> {
     const opened = new Deferred<ClientCalls>();
     const { settings, runtime } = this.#options;
-    // Stays undefined when the connection closed before the handshake began; `onClosed` is called later all the same.
+    // Stays undefined when the connection closed before the handshake began; `onClosed` is called
+    // later all the same.
     let calls: ClientCalls | undefined;
     let noteEnd: (() => void) | undefined;
     const events: ClientConnectionEvents = {
@@ -349,7 +363,8 @@ export class ClientConnection {
   }
 
   /**
-   * A connection that drains as soon as it is open counts as a failed attempt: its server is going away, and would be asked over and over.
+   * A connection that drains as soon as it is open counts as a failed attempt: its server is going
+   * away, and would be asked over and over.
    */
   #dropped(connection: ClientCalls, drained?: RpcError): void {
     if (this.#current !== connection) return;

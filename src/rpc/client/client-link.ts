@@ -13,7 +13,10 @@ import type { ClientSettings } from './client-options.ts';
 import { LayoutComparisons, type WaitLimit } from './layout-comparisons.ts';
 import { abortError, type CallHolder, type OutgoingCall, type Place } from './outgoing-call.ts';
 
-/** The link of a client to its server: calls that wait for a connection, its state and the listeners to it. */
+/**
+ * The link of a client to its server: calls that wait for a connection, its state and the listeners
+ * to it.
+ */
 export class ClientLink implements ConnectionOwner, CallHolder {
   readonly address: string;
   readonly #connection: ClientConnection;
@@ -84,8 +87,8 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   /**
-   * The methods that the server announced when the connection was opened. Connects if there is none. @throws RpcError what the attempt
-   * failed with.
+   * The methods that the server announced when the connection was opened. Connects if there is
+   * none. @throws RpcError what the attempt failed with.
    */
   async methods(): Promise<readonly HelloMethod[]> {
     this.#expectOpen();
@@ -106,11 +109,12 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   /**
-   * Waits for a connection that can take the call, with as many attempts as its `deadlineAt` allows, and for a slot on it. Then calls
-   * `begin`. For a stream the wait counts as a pause.
-   * @throws RpcError (not taken) `UNAVAILABLE` when attempts fail and the client is set to fail; `UNAUTHENTICATED` and the like at once;
-   * `RESOURCE_EXHAUSTED` when `maxWaitingCalls` wait already; `DEADLINE_EXCEEDED` when the time is up; `CANCELLED` when the client closes
-   * or a signal aborts.
+   * Waits for a connection that can take the call, with as many attempts as its `deadlineAt`
+   * allows, and for a slot on it. Then calls `begin`. For a stream the wait counts as a pause.
+   * @throws RpcError (not taken) `UNAVAILABLE` when attempts fail and the client is set to fail;
+   * `UNAUTHENTICATED` and the like at once; `RESOURCE_EXHAUSTED` when `maxWaitingCalls` wait
+   * already; `DEADLINE_EXCEEDED` when the time is up; `CANCELLED` when the client closes or a
+   * signal aborts.
    */
   async place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AnySignal): Promise<T> {
     const { method, options, deadlineAt, itemTimeoutMs } = call;
@@ -148,12 +152,18 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     }
   }
 
-  /** A call to a worker does not wait here: it fails, and goes to another worker or to the queue of its `ClusterClient`. */
+  /**
+   * A call to a worker does not wait here: it fails, and goes to another worker or to the queue of
+   * its `ClusterClient`.
+   */
   #mustQueue(connection: ClientCalls, ahead: number): boolean {
     return (ahead > 0 || connection.isFull) && this.#settings.clusterName === undefined;
   }
 
-  /** Resolves when the call is first in line and a slot is free, or the connection takes no more calls. */
+  /**
+   * Resolves when the call is first in line and a slot is free, or the connection takes no more
+   * calls.
+   */
   async #waitForSlot(connection: ClientCalls, method: string, { deadlineAt, signal }: WaitLimit): Promise<void> {
     const { clock } = this.runtime;
     const waiter: SlotWaiter = { woken: new Deferred(), list: undefined, previous: undefined, next: undefined };
@@ -193,7 +203,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return () => void this.#listeners.delete(entry);
   }
 
-  /** Ends the connection, its calls and what waits: with `reason`, or else `CANCELLED`. Idempotent. */
+  /**
+   * Ends the connection, its calls and what waits: with `reason`, or else `CANCELLED`. Idempotent.
+   */
   close(reason?: RpcError): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
@@ -334,6 +346,9 @@ export type ClientState = 'idle' | 'connecting' | 'open' | 'closed';
 export interface ClientStateChange {
   readonly state: ClientState;
   readonly previous: ClientState;
-  /** Why, when something failed: the connection was lost, the server is going away, an attempt came to nothing. */
+  /**
+   * Why, when something failed: the connection was lost, the server is going away, an attempt came
+   * to nothing.
+   */
   readonly error: RpcError | undefined;
 }

@@ -7,37 +7,53 @@ import type { Interceptor } from '../interceptors.ts';
 import type { Runtime, TransportChoice } from '../runtime.ts';
 import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../wire/frame.ts';
 
-/** The options of a client. All are optional; what few programs need to change is under `tuning`. */
+/**
+ * The options of a client. All are optional; what few programs need to change is under `tuning`.
+ */
 export interface ClientOptions {
   /**
-   * PEM of the authority that signed the server's certificate, or of that certificate itself (pinned). Default: the system's authorities,
-   * and `cert` if it is self-signed.
+   * PEM of the authority that signed the server's certificate, or of that certificate itself
+   * (pinned). Default: the system's authorities, and `cert` if it is self-signed.
    */
   readonly ca?: Pem;
   /** This side's certificate and key (PEM), for servers that ask for one. */
   readonly cert?: Pem;
   readonly key?: Pem;
-  /** The DNS name or IP address that the server's certificate must have, unless that is self-signed. Default `localhost`. */
+  /**
+   * The DNS name or IP address that the server's certificate must have, unless that is self-signed.
+   * Default `localhost`.
+   */
   readonly serverName?: string;
   /** Milliseconds for connecting, handshake included. Default 5,000. */
   readonly connectTimeoutMs?: number;
-  /** Milliseconds until a unary call fails, if neither the call nor its method sets a timeout; 0 is no deadline. Default 30,000. */
+  /**
+   * Milliseconds until a unary call fails, if neither the call nor its method sets a timeout; 0 is
+   * no deadline. Default 30,000.
+   */
   readonly defaultTimeoutMs?: number;
   /**
-   * What calls do without a connection: `wait` until their deadline while the client reconnects (default), or `fail` with `UNAVAILABLE`
-   * when the next attempt to connect fails, for callers that can go elsewhere. The pause between attempts doubles from 100 ms to 2 s, with
-   * 20 % jitter. A call that waits in vain fails with `DEADLINE_EXCEEDED`, and its message says why the last attempt failed.
+   * What calls do without a connection: `wait` until their deadline while the client reconnects
+   * (default), or `fail` with `UNAVAILABLE` when the next attempt to connect fails, for callers
+   * that can go elsewhere. The pause between attempts doubles from 100 ms to 2 s, with 20 % jitter.
+   * A call that waits in vain fails with `DEADLINE_EXCEEDED`, and its message says why the last
+   * attempt failed.
    */
   readonly whenDisconnected?: 'wait' | 'fail';
   /** The largest response or stream item that is accepted, in bytes. Default 4 MiB. */
   readonly maxMessageBytes?: number;
-  /** Whether the calls of this client are counted, for `metricsText` of `rpcnet/admin`. Default: while the process has an admin port. */
+  /**
+   * Whether the calls of this client are counted, for `metricsText` of `rpcnet/admin`. Default:
+   * while the process has an admin port.
+   */
   readonly metrics?: boolean;
   /** Every call passes through these; the first is the outermost. Default: none. */
   readonly interceptors?: readonly (Interceptor | Deprecated<'clientInterceptor'>)[];
   /** `auto` (default): QUIC, and TLS on TCP where QUIC does not get through. */
   readonly transport?: TransportChoice;
-  /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
+  /**
+   * Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`)
+   * up.
+   */
   readonly logger?: Logger;
   /** Clock, randomness and network, for tests: see `rpcnet/testing`. */
   readonly runtime?: Runtime;
@@ -59,8 +75,8 @@ export interface ConnectionTuning
     >
   > {
   /**
-   * A connection without any traffic ends after this many milliseconds. Keep-alive pings prevent it while both sides are well. Default
-   * 30,000.
+   * A connection without any traffic ends after this many milliseconds. Keep-alive pings prevent it
+   * while both sides are well. Default 30,000.
    */
   readonly idleTimeoutMs?: number;
 }
@@ -68,8 +84,8 @@ export interface ConnectionTuning
 /** What few clients need to change. */
 export interface ClientTuning extends ConnectionTuning {
   /**
-   * Calls that may wait for a connection at the same time; above it they fail with `RESOURCE_EXHAUSTED` at once. Default: no limit but
-   * their deadlines.
+   * Calls that may wait for a connection at the same time; above it they fail with
+   * `RESOURCE_EXHAUSTED` at once. Default: no limit but their deadlines.
    */
   readonly maxWaitingCalls?: number;
 }
@@ -87,7 +103,10 @@ export interface ClientSettings extends CallSettings {
   readonly maxWaitingCalls: number;
 }
 
-/** Fills in defaults and checks. @throws RpcError `INVALID_ARGUMENT` naming the option, what was expected and what came. */
+/**
+ * Fills in defaults and checks. @throws RpcError `INVALID_ARGUMENT` naming the option, what was
+ * expected and what came.
+ */
 export function resolveClientOptions(options: ClientOptions): ClientSettings {
   expectNames('', options, CLIENT_OPTIONS);
   const { ca, cert, key, serverName = 'localhost', tuning = {} } = options;
@@ -114,7 +133,9 @@ export function resolveClientOptions(options: ClientOptions): ClientSettings {
   };
 }
 
-/** An option for the clients of workers only: a server of another cluster refuses their connections. */
+/**
+ * An option for the clients of workers only: a server of another cluster refuses their connections.
+ */
 export const CLUSTER_NAME: unique symbol = Symbol('clusterName');
 
 /** Integer options: their defaults and the least they may be. */

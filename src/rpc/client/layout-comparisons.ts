@@ -15,8 +15,9 @@ export interface WaitLimit {
 }
 
 /**
- * Asks servers for the layout of methods whose fingerprints differ, once for each connection and method however many calls wait for it. The
- * response goes to the connection, which then lets the calls through or says what differs.
+ * Asks servers for the layout of methods whose fingerprints differ, once for each connection and
+ * method however many calls wait for it. The response goes to the connection, which then lets the
+ * calls through or says what differs.
  */
 export class LayoutComparisons {
   readonly #clock: Clock;
@@ -31,7 +32,8 @@ export class LayoutComparisons {
 
   /**
    * Resolves when the connection knows whether it can call the method, or is lost.
-   * @throws RpcError (not taken) when the server does not answer, the time is up or the signal aborts.
+   * @throws RpcError (not taken) when the server does not answer, the time is up or the signal
+   * aborts.
    */
   async compare(connection: ClientCalls, method: AnyMethod, { deadlineAt, signal }: WaitLimit): Promise<void> {
     const clock = this.#clock;

@@ -24,8 +24,9 @@ export interface CallHolder {
   /** @internal */
   readonly runtime: CallEnvironment;
   /**
-   * Waits for a connection that can take the call, until its `deadlineAt` or until it is abandoned, and calls `begin` with it. `abandoned`
-   * also follows the signal of the call. Default: that signal.
+   * Waits for a connection that can take the call, until its `deadlineAt` or until it is abandoned,
+   * and calls `begin` with it. `abandoned` also follows the signal of the call. Default: that
+   * signal.
    * @throws RpcError when there is none.
    */
   place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AnySignal): Promise<T>;
@@ -41,7 +42,9 @@ export interface Place {
 export abstract class OutgoingCall extends ClientCall {
   /** Set when the call has started. */
   holder: CallHolder | undefined = undefined;
-  /** How often it was made before, because no handler had received it or its connection was lost. */
+  /**
+   * How often it was made before, because no handler had received it or its connection was lost.
+   */
   restarts = 0;
   /** An iterable when the client streams. */
   readonly request: unknown;
@@ -59,7 +62,8 @@ export abstract class OutgoingCall extends ClientCall {
     this.isRelayed = options.isRelaying !== undefined;
     this.isPooled = options.handle !== undefined;
     this.#schemaScope = this.isPooled && method.request.accepts ? new AsyncResource('RpcSchema') : undefined;
-    // The listener runs in the caller's async context, not the socket's, also when the call is made again with these options.
+    // The listener runs in the caller's async context, not the socket's, also when the call is made
+    // again with these options.
     const listener = options.onResponseMetadata;
     this.options = listener ? { ...options, onResponseMetadata: AsyncResource.bind(listener) } : options;
   }
@@ -92,8 +96,9 @@ export abstract class OutgoingCall extends ClientCall {
   }
 
   /**
-   * Whether a call that failed can be made again: it reached no handler, because its server is closing. A server that is overloaded would
-   * refuse it again, and not every stream of requests can be read again.
+   * Whether a call that failed can be made again: it reached no handler, because its server is
+   * closing. A server that is overloaded would refuse it again, and not every stream of requests
+   * can be read again.
    */
   canStartAgain(error: RpcError): boolean {
     if (!error.notTaken || error.code !== 'UNAVAILABLE' || error.retryAfterMs !== undefined) return false;
@@ -117,7 +122,9 @@ export abstract class OutgoingCall extends ClientCall {
     });
   }
 
-  /** The caller has the result or the error: the call is not made again. For calls that are counted. */
+  /**
+   * The caller has the result or the error: the call is not made again. For calls that are counted.
+   */
   onSettled(_error: RpcError | undefined): void {}
 
   override onEnded(error: RpcError | undefined): void {
@@ -160,7 +167,9 @@ function metadataOf({ metadata = NO_METADATA, priority }: CallOptions): Metadata
 export class UnaryCall extends OutgoingCall {
   /** Whether the call was made before, and its connection was lost. */
   #isRepeated = false;
-  /** Whether the call was sent before on a connection that broke, so a handler may have received it. */
+  /**
+   * Whether the call was sent before on a connection that broke, so a handler may have received it.
+   */
   #mayHaveRun = false;
   readonly #promise: Promise<unknown>;
   readonly #resolve: (value: unknown) => void;
@@ -175,14 +184,15 @@ export class UnaryCall extends OutgoingCall {
 
   override get canGoEarly(): boolean {
     const { method, options } = this;
-    // A cluster client gives up a connection whose HELLO is late, and would send the call to a second worker while the first one has it.
+    // A cluster client gives up a connection whose HELLO is late, and would send the call to a
+    // second worker while the first one has it.
     if (options.handle !== undefined) return false;
     return this.restarts === 0 && method.kind === 'unary' && isIdempotentCall(method, options);
   }
 
   /**
-   * Makes the call, and again while it reaches no handler, or once more if it is idempotent and its connection was lost. Resolves with the
-   * response.
+   * Makes the call, and again while it reaches no handler, or once more if it is idempotent and its
+   * connection was lost. Resolves with the response.
    */
   run(holder: CallHolder, connection: ClientCalls, timeoutMs: number): Promise<unknown> {
     try {
@@ -287,7 +297,9 @@ export function asTaken(error: RpcError): RpcError {
   return error.notTaken ? changedError(error, { notTaken: false }) : error;
 }
 
-/** The error when a response is not what its type says: whatever a codec throws at it means that. */
+/**
+ * The error when a response is not what its type says: whatever a codec throws at it means that.
+ */
 export function malformedResponse(call: ClientCall, cause: unknown): RpcError {
   return new RpcError(
     'INTERNAL',
@@ -299,7 +311,10 @@ export function malformedResponse(call: ClientCall, cause: unknown): RpcError {
 /** Decoding is synchronous: one cursor serves every call. */
 const scratch = forApplication(new ByteReader(Buffer.alloc(0)));
 
-/** The executor of every promise, so that a call needs no closure for it: it leaves behind what settles the promise that was just made. */
+/**
+ * The executor of every promise, so that a call needs no closure for it: it leaves behind what
+ * settles the promise that was just made.
+ */
 const settlers = {
   resolve: (_value: unknown): void => undefined,
   reject: (_error: RpcError): void => undefined,
@@ -310,11 +325,15 @@ const settlers = {
 };
 
 /**
- * Sends the items of an iterable as the messages of a call, as fast as credit allows, then ends the client's stream. When the call ends
- * first, the iterator's `return()` is called; when the iterable fails, the call is cancelled with that error.
+ * Sends the items of an iterable as the messages of a call, as fast as credit allows, then ends the
+ * client's stream. When the call ends first, the iterator's `return()` is called; when the iterable
+ * fails, the call is cancelled with that error.
  */
 export class RequestSender {
-  /** Since when it has waited for credit, or has sent everything. Infinity while the server may be waiting for the next request. */
+  /**
+   * Since when it has waited for credit, or has sent everything. Infinity while the server may be
+   * waiting for the next request.
+   */
   waitsForServerSince: number = Number.POSITIVE_INFINITY;
   sentCount = 0;
   /** The first message of an upload, once it was sent. */
@@ -329,8 +348,8 @@ export class RequestSender {
   #hasCredit = true;
 
   /**
-   * With `awaitsConfirmation`, it reads only one item until the server has accepted the call, so that another server can get them all after
-   * a refusal.
+   * With `awaitsConfirmation`, it reads only one item until the server has accepted the call, so
+   * that another server can get them all after a refusal.
    */
   constructor(call: ClientCall, awaitsConfirmation: boolean) {
     this.#call = call;
@@ -391,7 +410,8 @@ export class RequestSender {
     this.#gate.open();
     const iterator = this.#iterator;
     this.#iterator = undefined;
-    // A generator that waits inside its own `await` ends when that settles; its outcome no longer matters.
+    // A generator that waits inside its own `await` ends when that settles; its outcome no longer
+    // matters.
     if (iterator) this.#scope.runInAsyncScope(settleQuietly, undefined, () => iterator.return?.());
   }
 }

@@ -29,7 +29,10 @@ export interface ResumableCall<TRequest, TResponse> {
   readonly options: StreamOptions<RequestOrStream<TRequest>, TResponse>;
   /** A pool shares it with the attempts of each call. Default: a new one. */
   readonly policy?: RetryPolicy;
-  /** Makes calls whose upload may go to a second worker while the first one is silent. `second` returns what that one gets. */
+  /**
+   * Makes calls whose upload may go to a second worker while the first one is silent. `second`
+   * returns what that one gets.
+   */
   readonly withSecond?: (second: () => Promise<unknown>) => Channel['stream'];
 }
 
@@ -44,7 +47,8 @@ export function resumes<TRequest, TItem>({ resume, resumeFrom }: StreamOptions<T
 }
 
 /**
- * One stream made of several calls: when a call breaks off, another one brings the rest. The calls share the stream's time limit.
+ * One stream made of several calls: when a call breaks off, another one brings the rest. The calls
+ * share the stream's time limit.
  * @throws RpcError what ended the last call, if it cannot go on
  */
 export function resumedStream<TRequest, TResponse>(
@@ -59,7 +63,10 @@ export function resumedStream<TRequest, TResponse>(
   );
 }
 
-/** The reader's side of a resumed stream. Written by hand, so that an item that has arrived costs no promise, and `return()` waits for none. */
+/**
+ * The reader's side of a resumed stream. Written by hand, so that an item that has arrived costs no
+ * promise, and `return()` waits for none.
+ */
 class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   readonly #stream: Channel['stream'];
   readonly #call: ResumableCall<TRequest, TResponse>;
@@ -72,7 +79,9 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   #calls: StreamCalls<TRequest, TResponse> | undefined;
   /** The items of the current call. */
   #items: AsyncIterableIterator<TResponse> | undefined;
-  /** The last read that has not settled. Reads are serialized, because each may replace the call. */
+  /**
+   * The last read that has not settled. Reads are serialized, because each may replace the call.
+   */
   #lastRead: Promise<unknown> | undefined;
   #pendingReads = 0;
   #isOver = false;
@@ -108,7 +117,10 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
     return DONE;
   }
 
-  /** Waits for the next result, through as many calls as that takes. `begun` is a read of the present call. */
+  /**
+   * Waits for the next result, through as many calls as that takes. `begun` is a read of the
+   * present call.
+   */
   async #read(
     begun: Pulled<TResponse> | undefined,
     before: Promise<unknown> | undefined,
@@ -116,7 +128,8 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
     this.#pendingReads++;
     try {
       if (before !== undefined) await before.catch(() => undefined);
-      // A call is opened after each resumption, even if the reader has just left: only a call closes its stream of requests.
+      // A call is opened after each resumption, even if the reader has just left: only a call
+      // closes its stream of requests.
       for (let step = begun, goesOn = !this.#isOver; goesOn; step = undefined) {
         this.#calls ??= new StreamCalls(this.#stream, this.#call, this.#timing);
         try {
@@ -149,7 +162,10 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   }
 }
 
-/** The calls of a resumed stream: what each one asks for, and whether there is another after a failure. */
+/**
+ * The calls of a resumed stream: what each one asks for, and whether there is another after a
+ * failure.
+ */
 class StreamCalls<TRequest, TResponse> {
   readonly #call: ResumableCall<TRequest, TResponse>;
   readonly #timing: Timing;
@@ -208,7 +224,10 @@ class StreamCalls<TRequest, TResponse> {
     this.#progress.noteItem(item, this.#timing.clock.now());
   }
 
-  /** A call has broken off. Resolves when it is time for the next one. @throws the error of the stream, if it cannot go on */
+  /**
+   * A call has broken off. Resolves when it is time for the next one. @throws the error of the
+   * stream, if it cannot go on
+   */
   async prepareNext(error: RpcError): Promise<void> {
     this.#wasTaken ||= !error.notTaken;
     try {
@@ -267,7 +286,9 @@ function canResend(source: unknown): boolean {
   return isReplayable(toRequests(source as StreamSource<unknown>));
 }
 
-/** Lets `resume` take the source that the caller gave, in place of the iterable that was made of it. */
+/**
+ * Lets `resume` take the source that the caller gave, in place of the iterable that was made of it.
+ */
 export function resumingSource(
   source: unknown,
   options: StreamOptions<unknown, unknown>,
@@ -281,7 +302,8 @@ export function resumingSource(
 }
 
 /**
- * For methods with one parameter: lets `resume` take and return that parameter, in place of the request around it. Used by generated clients.
+ * For methods with one parameter: lets `resume` take and return that parameter, in place of the
+ * request around it. Used by generated clients.
  */
 export function resumingBy<TName extends string, TParameter, TItem>(
   name: TName,

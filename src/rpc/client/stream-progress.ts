@@ -3,8 +3,8 @@ import type { BrokenCall } from '../retry/retry-policy.ts';
 import { compareUploads } from '../streams/request-source.ts';
 
 /**
- * Follows the items of a resumed stream, to tell a stream that continues from one that starts over. Items alone do not show that: a job
- * that fails each time may report "0 %" each time.
+ * Follows the items of a resumed stream, to tell a stream that continues from one that starts over.
+ * Items alone do not show that: a job that fails each time may report "0 %" each time.
  */
 export class StreamProgress<TItem> {
   last: TItem | undefined;

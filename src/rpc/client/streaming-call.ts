@@ -78,8 +78,8 @@ export class StreamingCall extends OutgoingCall {
   }
 
   /**
-   * What the caller of a relayed stream leaves unread keeps its credit for as long as that caller stays. Nothing else limits the memory of
-   * many short streams.
+   * What the caller of a relayed stream leaves unread keeps its credit for as long as that caller
+   * stays. Nothing else limits the memory of many short streams.
    */
   #leaveConnection(): void {
     const { inbound, options, holder } = this;
@@ -91,8 +91,8 @@ export class StreamingCall extends OutgoingCall {
 const RELAY_CHECK_MS = 1_000;
 
 /**
- * The items of a streaming call as its caller reads them. The reader stays the same when the call must be made again because the server
- * went away before it took it.
+ * The items of a streaming call as its caller reads them. The reader stays the same when the call
+ * must be made again because the server went away before it took it.
  *
  * States: under way (a call carries it), between two calls (`#gap` is set), ended.
  */

@@ -1,5 +1,6 @@
-// Tells a request of a newer definition from a bad one, after a worker has failed it with INVALID_ARGUMENT. The rule: if the caller's own
-// definition accepts a request that a worker cannot read, another worker may.
+// Tells a request of a newer definition from a bad one, after a worker has failed it with
+// INVALID_ARGUMENT. The rule: if the caller's own definition accepts a request that a worker cannot
+// read, another worker may.
 import { changedError, isUnreadable, type RpcError, UNREADABLE } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
 import { ByteReader } from '../../base/util/byte-reader.ts';
@@ -24,13 +25,17 @@ export interface SentRequest {
   readonly deadlineAt: number;
 }
 
-/** Resolves with the error of the call if the request should go to another worker, and otherwise with undefined. Never rejects. */
+/**
+ * Resolves with the error of the call if the request should go to another worker, and otherwise
+ * with undefined. Never rejects.
+ */
 export async function findNewerRequest(error: RpcError, sent: SentRequest): Promise<RpcError | undefined> {
   const { method, message, mayRepeat, layout } = sent;
   try {
     const writer = new ByteWriter(256);
     method.request.encode(message, writer);
-    // Workers of 0.2.0 do not say that no handler ran, and a handler could throw the same text. Only their layout proves it.
+    // Workers of 0.2.0 do not say that no handler ran, and a handler could throw the same text.
+    // Only their layout proves it.
     const unknown =
       isUnreadable(error) || layout === undefined ? undefined : describeUnknownValue(layout, writer.view());
     if (!isUnreadable(error) && unknown === undefined && !mayRepeat) return undefined;
@@ -47,7 +52,10 @@ export async function findNewerRequest(error: RpcError, sent: SentRequest): Prom
   }
 }
 
-/** A check may wait for something that only workers have. If it takes long, the other workers decide. */
+/**
+ * A check may wait for something that only workers have. If it takes long, the other workers
+ * decide.
+ */
 async function isRefusedHere(
   reader: ByteReader,
   { method: { request }, clock, deadlineAt }: SentRequest,
@@ -63,8 +71,9 @@ async function isRefusedHere(
 const MAX_CHECK_MS = 1_000;
 
 /**
- * Runs `start`, and marks the promises that it creates as handled. zod starts all checks of a value at once, and drops the promises of the
- * others when one throws. Their rejections would end this process.
+ * Runs `start`, and marks the promises that it creates as handled. zod starts all checks of a value
+ * at once, and drops the promises of the others when one throws. Their rejections would end this
+ * process.
  */
 function withHandledPromises<T>(start: () => T): T {
   // Bun has no promise hooks.
@@ -79,7 +88,10 @@ function withHandledPromises<T>(start: () => T): T {
   }
 }
 
-/** Whether the error says that the worker could not read the request, and the caller has a definition to check it with. */
+/**
+ * Whether the error says that the worker could not read the request, and the caller has a
+ * definition to check it with.
+ */
 export function mayBeNewerRequest(error: RpcError, { name, fingerprint }: AnyMethod): boolean {
   if (error.code !== 'INVALID_ARGUMENT' || fingerprint === '') return false;
   return isUnreadable(error) || error.message.startsWith(malformedText(name, ''));

@@ -1,12 +1,14 @@
 /**
  * Finds out how many calls a service should handle at once, from how long they take.
  *
- * Every now and then it allows only half as many for a while. If calls then take much less time, the others had only waited for each other,
- * and the limit goes down; if not, it goes up. Both are measured alike, so it does not matter how long calls take, how much they differ, or
- * whether they become slower for good. It settles between 1 and 1.6 times as many calls as the service can work on, which keeps it busy for
- * at least nine tenths of the time.
+ * Every now and then it allows only half as many for a while. If calls then take much less time,
+ * the others had only waited for each other, and the limit goes down; if not, it goes up. Both are
+ * measured alike, so it does not matter how long calls take, how much they differ, or whether they
+ * become slower for good. It settles between 1 and 1.6 times as many calls as the service can work
+ * on, which keeps it busy for at least nine tenths of the time.
  *
- * Calls that do not end, such as subscriptions, teach nothing and could take all slots. So while none ends, slots are added.
+ * Calls that do not end, such as subscriptions, teach nothing and could take all slots. So while
+ * none ends, slots are added.
  *
  * Times are monotonic milliseconds.
  */
@@ -43,7 +45,10 @@ export class AdaptiveLimit {
     return Math.max(1, Math.round(this.#phase === 0 ? this.#limit / 2 : this.#limit)) + this.#extra;
   }
 
-  /** How long it may be full without an end before {@link addSlot} is due. Until a call has ended, they may just be long. */
+  /**
+   * How long it may be full without an end before {@link addSlot} is due. Until a call has ended,
+   * they may just be long.
+   */
   get stuckMs(): number {
     return this.#usualLog === undefined
       ? MIN_STUCK_MS * 2 ** this.#extra
@@ -57,7 +62,9 @@ export class AdaptiveLimit {
     this.#extraAt = now;
   }
 
-  /** A call is gone, in whatever way. If it was one of those that were stuck, a slot is taken back. */
+  /**
+   * A call is gone, in whatever way. If it was one of those that were stuck, a slot is taken back.
+   */
   noteGone(startedAt: number): void {
     if (startedAt < this.#extraAt && this.#extra > 0) this.#extra--;
   }
@@ -88,8 +95,9 @@ export class AdaptiveLimit {
   }
 
   /**
-   * Whether the limit was learned from much quicker calls than the present ones. A client can bring it down with those in a minute, and
-   * long calls would need hours to raise it again. Few samples have to differ more.
+   * Whether the limit was learned from much quicker calls than the present ones. A client can bring
+   * it down with those in a minute, and long calls would need hours to raise it again. Few samples
+   * have to differ more.
    */
   get #isOutdated(): boolean {
     const samples = this.#samples;
@@ -100,7 +108,8 @@ export class AdaptiveLimit {
 
   #endPhase(now: number): void {
     const log = this.#logSum / this.#samples;
-    // If all calls time out, they show no slowdown. If only many do, the cause may be elsewhere, and a cut would harm the rest.
+    // If all calls time out, they show no slowdown. If only many do, the cause may be elsewhere,
+    // and a cut would harm the rest.
     const isTimingOut = this.#wasReached && this.#abandoned > 0.9 * this.#samples;
     const waste = this.#wastedMs / this.#totalMs;
     if (this.#phase === 0) [this.#halfLog, this.#halfWaste, this.#halfOf] = [log, waste, this.#limit];

@@ -7,12 +7,19 @@ import { CallLimit } from './call-limit.ts';
 import { MemoryBudget } from './memory-budget.ts';
 
 /**
- * Decides whether a call may start, for all connections of a server. As a {@link CallLimit} it counts the calls against `maxServerCalls`.
+ * Decides whether a call may start, for all connections of a server. As a {@link CallLimit} it
+ * counts the calls against `maxServerCalls`.
  */
 export class Admission extends CallLimit {
-  /** Why the server is read-only and serves only methods that are marked safe; undefined when it serves all. */
+  /**
+   * Why the server is read-only and serves only methods that are marked safe; undefined when it
+   * serves all.
+   */
   readOnlyBecause: string | undefined;
-  /** The name of the cluster that the server joined last. A connection whose client asks for another cluster is closed. */
+  /**
+   * The name of the cluster that the server joined last. A connection whose client asks for another
+   * cluster is closed.
+   */
   clusterName: string | undefined;
   /** Whether a method takes calls from cluster clients; undefined while all do. */
   isServing: ((method: AnyMethod) => boolean) | undefined;
@@ -55,14 +62,18 @@ export class Admission extends CallLimit {
   }
 
   /**
-   * Refuses a cluster client's call to a method that is `NOT_SERVING`. Until gossip brings that news, the client treats the worker as full.
+   * Refuses a cluster client's call to a method that is `NOT_SERVING`. Until gossip brings that
+   * news, the client treats the worker as full.
    */
   refusalOfHealth({ method }: Served): RpcError | undefined {
     if (this.isServing?.(method) !== false) return undefined;
     return this.#refusal('notServing', `This worker is not ready for ${method.name}: its health is NOT_SERVING`);
   }
 
-  /** Why a call that has waited is refused now: the server may have become read-only or full since the call arrived. */
+  /**
+   * Why a call that has waited is refused now: the server may have become read-only or full since
+   * the call arrived.
+   */
   refusalAtStart(call: Applicant): RpcError | undefined {
     return this.#isReadOnlyFor(call) ? this.#readOnly(call.method.name) : this.refusalOfSlot(call);
   }
@@ -102,7 +113,9 @@ export class Admission extends CallLimit {
     );
   }
 
-  /** The error for a call that would add to memory that is overdrawn. `notTaken`: no handler ran. */
+  /**
+   * The error for a call that would add to memory that is overdrawn. `notTaken`: no handler ran.
+   */
   memoryFull(notTaken: boolean): RpcError {
     const { bytes, limitBytes } = this.memory;
     const what = `The server holds ${Math.round(bytes)} bytes for its clients, over twice its limit of ${limitBytes} (maxBufferedBytes)`;
@@ -159,7 +172,10 @@ export interface AdmissionOptions {
   readonly maxServerCalls: number;
   /** See {@link MemoryBudget}. */
   readonly maxBufferedBytes: number;
-  /** How long a refused caller should wait. Called for each refusal, so that callers do not all retry at once. */
+  /**
+   * How long a refused caller should wait. Called for each refusal, so that callers do not all
+   * retry at once.
+   */
   readonly retryAfterMs: () => number;
   readonly clock: Clock;
 }
@@ -167,7 +183,9 @@ export interface AdmissionOptions {
 /** A method, and how it is served. */
 export interface Served {
   readonly method: AnyMethod;
-  /** Served even when the server is full or read-only, because a health check must not fail then. */
+  /**
+   * Served even when the server is full or read-only, because a health check must not fail then.
+   */
   readonly isAlwaysTaken: boolean;
   /** The call limit of the method's service, if the service has a capacity. */
   readonly limit: CallLimit | undefined;

@@ -2,8 +2,9 @@ import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
- * Backpressure of one connection at a server. A complete request waits, undecoded, while the server is busy, while the client has yet to read responses
- * that take an eighth of `maxBufferedBytes`, or while the handlers of cancelled calls take its slot. It waits until the deadline of its call.
+ * Backpressure of one connection at a server. A complete request waits, undecoded, while the server
+ * is busy, while the client has yet to read responses that take an eighth of `maxBufferedBytes`, or
+ * while the handlers of cancelled calls take its slot. It waits until the deadline of its call.
  */
 export class Backpressure {
   readonly #memory: MemoryAccount;

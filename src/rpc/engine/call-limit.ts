@@ -6,8 +6,8 @@ import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { AdaptiveLimit } from './adaptive-limit.ts';
 
 /**
- * Limits how many calls are served at once: all of a server, or those of a service. Clients that were refused can wait for a slot:
- * the highest priority first, and then in order.
+ * Limits how many calls are served at once: all of a server, or those of a service. Clients that
+ * were refused can wait for a slot: the highest priority first, and then in order.
  */
 export class CallLimit {
   /** Calls being served right now, without those that are always taken. */
@@ -20,8 +20,8 @@ export class CallLimit {
   /** Clients for which a slot is reserved. */
   readonly #reserved = new Set<WaitingClient>();
   /**
-   * The threshold for reservations, as a multiple of the limit. It follows the last admitted call, so that one high-priority client cannot
-   * starve the others.
+   * The threshold for reservations, as a multiple of the limit. It follows the last admitted call,
+   * so that one high-priority client cannot starve the others.
    */
   #reservedShare = 1;
 
@@ -68,8 +68,8 @@ export class CallLimit {
   }
 
   /**
-   * Whether a new call of this client must be refused. Slots that are reserved for others count as taken. Important calls may exceed an
-   * adaptive limit a little.
+   * Whether a new call of this client must be refused. Slots that are reserved for others count as
+   * taken. Important calls may exceed an adaptive limit a little.
    */
   isFullFor(peer: object, metadata: Metadata = NO_METADATA): boolean {
     let { inFlight } = this;
@@ -112,8 +112,9 @@ export class CallLimit {
   }
 
   /**
-   * A call is about to end after `ms` milliseconds. If it is more urgent than all that wait, its client may have another such call, and can
-   * send it only after the response. So the slot is reserved for that client, for a small part of the call's time.
+   * A call is about to end after `ms` milliseconds. If it is more urgent than all that wait, its
+   * client may have another such call, and can send it only after the response. So the slot is
+   * reserved for that client, for a small part of the call's time.
    */
   keepIfUrgent(call: { readonly peer: object; readonly metadata: Metadata }, ms: number): void {
     const [next] = this.#waiting;
@@ -128,7 +129,10 @@ export class CallLimit {
     this.#reserved.add(client);
   }
 
-  /** A call has ended. An adaptive limit learns from its times, in monotonic milliseconds, if `endedAt` is given. */
+  /**
+   * A call has ended. An adaptive limit learns from its times, in monotonic milliseconds, if
+   * `endedAt` is given.
+   */
   callEnded(startedAt = 0, endedAt?: number, isAbandoned = false): void {
     this.inFlight--;
     if (typeof this.#max !== 'number') {
@@ -141,8 +145,9 @@ export class CallLimit {
   }
 
   /**
-   * Yields when there is a slot for a call of this client, and reserves it until its call comes, it leaves the stream or a signal aborts.
-   * Without that, a client whose call has just ended would always be faster with its next one, and those that wait would starve.
+   * Yields when there is a slot for a call of this client, and reserves it until its call comes, it
+   * leaves the stream or a signal aborts. Without that, a client whose call has just ended would
+   * always be faster with its next one, and those that wait would starve.
    */
   async *waitForSlot({ peer, signals, priority = 0 }: SlotAsker): AsyncGenerator<undefined, undefined> {
     if (signals.some(({ aborted }) => aborted)) return undefined;

@@ -7,7 +7,10 @@ import { DEFAULT_MAX_METADATA_BYTES } from '../wire/frame.ts';
 export interface CallSettings {
   /** The largest message accepted, in bytes. Default 4 MiB. */
   readonly maxMessageBytes: number;
-  /** The largest encoded metadata sent or accepted with a call or its response, at most 15 KiB. Default 8 KiB. */
+  /**
+   * The largest encoded metadata sent or accepted with a call or its response, at most 15 KiB.
+   * Default 8 KiB.
+   */
   readonly maxMetadataBytes: number;
   /**
    * The flow-control window of a stream: how many unread bytes are accepted, at least 64 KiB. By
@@ -29,8 +32,9 @@ export interface CallSettings {
   /** A client pings an idle connection after this much silence. Default 30,000. */
   readonly keepAliveMs: number;
   /**
-   * A connection is closed when the peer stays silent this long after a ping. Default 20,000. Raise it when handlers or callers block their
-   * event loop for longer; lower it to notice earlier that a machine is gone. That a process ended is noticed at once in any case.
+   * A connection is closed when the peer stays silent this long after a ping. Default 20,000. Raise
+   * it when handlers or callers block their event loop for longer; lower it to notice earlier that
+   * a machine is gone. That a process ended is noticed at once in any case.
    */
   readonly livenessTimeoutMs: number;
   /** How long to wait for the peer's HELLO. Default 5,000. */
@@ -57,8 +61,8 @@ export interface CallEnvironment {
   /** One timer for all connections of the process. */
   readonly deadlines: DeadlineTimer;
   /**
-   * Runs the task after the current callback and before more input is handled (`process.nextTick`), so that the frames of one tick are sent
-   * together.
+   * Runs the task after the current callback and before more input is handled (`process.nextTick`),
+   * so that the frames of one tick are sent together.
    */
   readonly nextTick: (task: () => void) => void;
   /** Resumes the connections of the process that have used up their time slice. */

@@ -14,12 +14,14 @@ export interface TableEntry<T> {
 }
 
 /**
- * The calls in flight of one connection, by id: a hash table whose chains run through the calls themselves, so that adding and removing
- * allocate nothing and take constant time. Fibonacci hashing (Knuth, The Art of Computer Programming, volume 3, section 6.4) spreads the
- * ids: consecutive ones, which clients use, never share a bucket.
+ * The calls in flight of one connection, by id: a hash table whose chains run through the calls
+ * themselves, so that adding and removing allocate nothing and take constant time. Fibonacci
+ * hashing (Knuth, The Art of Computer Programming, volume 3, section 6.4) spreads the ids:
+ * consecutive ones, which clients use, never share a bucket.
  *
- * A `Map` would do, but when entries come and go all the time it rehashes into a new table again and again, and old tables that were
- * promoted keep finished calls alive until a full collection. Measured at 256 calls in flight: a third of the client's time.
+ * A `Map` would do, but when entries come and go all the time it rehashes into a new table again
+ * and again, and old tables that were promoted keep finished calls alive until a full collection.
+ * Measured at 256 calls in flight: a third of the client's time.
  */
 export class CallTable<T extends TableEntry<T>> {
   #places: (T | undefined)[] = emptyPlaces(MIN_PLACES);
@@ -27,7 +29,10 @@ export class CallTable<T extends TableEntry<T>> {
   #size = 0;
   readonly #factor: number;
 
-  /** When a peer chooses the ids, it must not know the seed: it could choose ids that all share one bucket. */
+  /**
+   * When a peer chooses the ids, it must not know the seed: it could choose ids that all share one
+   * bucket.
+   */
   constructor(seed = 0) {
     this.#factor = GOLDEN ^ (seed << 1);
   }
@@ -118,8 +123,9 @@ const LARGE_PLACES = 4_096;
 /**
  * Ends the calls of one connection at their deadlines.
  *
- * Nearly every call ends long before its deadline, so a deadline must cost next to nothing. Only calls whose deadline is near wait in the
- * heap of the process. A sweep over the connection's calls finds the others before they are due, about every quarter of a second at most.
+ * Nearly every call ends long before its deadline, so a deadline must cost next to nothing. Only
+ * calls whose deadline is near wait in the heap of the process. A sweep over the connection's calls
+ * finds the others before they are due, about every quarter of a second at most.
  */
 export class CallDeadlines implements DeadlineEntry {
   /** The time of the next sweep. */
@@ -151,7 +157,9 @@ export class CallDeadlines implements DeadlineEntry {
     this.deadlineAt = Number.POSITIVE_INFINITY;
   }
 
-  /** Sweeps: the timer takes over calls whose deadline is near, and the next sweep finds the others. */
+  /**
+   * Sweeps: the timer takes over calls whose deadline is near, and the next sweep finds the others.
+   */
   onDeadline(now: number): void {
     let earliest = Number.POSITIVE_INFINITY;
     for (const call of this.#calls.values()) {
@@ -172,17 +180,23 @@ export class CallDeadlines implements DeadlineEntry {
 /** A call with less time than this waits in the timer's heap. */
 const NEAR_MS = 512;
 
-/** How long before the first deadline the sweep runs. Half of {@link NEAR_MS}, so that a late timer does no harm. */
+/**
+ * How long before the first deadline the sweep runs. Half of {@link NEAR_MS}, so that a late timer
+ * does no harm.
+ */
 const AHEAD_MS = 256;
 
 /**
- * What client and server keep of a call. What a small unary call does not need is made only when it is needed, but all fields exist from
- * the start, so that all calls have one shape.
+ * What client and server keep of a call. What a small unary call does not need is made only when it
+ * is needed, but all fields exist from the start, so that all calls have one shape.
  */
 export abstract class Call implements DeadlineEntry {
   /** Unique among the calls of the connection that have not ended. */
   id = 0;
-  /** Carries the frames of the call, unless its {@link outbound} has moved; set when the call starts. */
+  /**
+   * Carries the frames of the call, unless its {@link outbound} has moved; set when the call
+   * starts.
+   */
   lane: FrameLane | undefined = undefined;
   deadlineAt: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
@@ -206,7 +220,10 @@ export abstract class Call implements DeadlineEntry {
   /** After `sendMessage` returned false: the next message may be sent. */
   onWritable(): void {}
 
-  /** Prepares a call that is not unary for its streams, seen from this side. It counts as load of its lane until it ends. */
+  /**
+   * Prepares a call that is not unary for its streams, seen from this side. It counts as load of
+   * its lane until it ends.
+   */
   openStreams(connection: CallChannels, streams: { readonly out: boolean; readonly in: boolean }): void {
     const lane = this.lane as FrameLane;
     if (streams.out) this.outbound = new OutboundMessages(connection.sending, lane, this.id, () => this.onWritable());
@@ -218,20 +235,29 @@ export abstract class Call implements DeadlineEntry {
     lane.load++;
   }
 
-  /** Sends the rest of a REQUEST or RESPONSE that was begun at `start` and does not fit one frame. All of it takes the bulk lane, if there is one. */
+  /**
+   * Sends the rest of a REQUEST or RESPONSE that was begun at `start` and does not fit one frame.
+   * All of it takes the bulk lane, if there is one.
+   */
   sendInParts(connection: CallChannels, start: number): void {
     const lane = this.lane as FrameLane;
     this.outbound = new OutboundMessages(connection.sending, lane.bulkLane, this.id);
     this.outbound.sendInParts(lane, start);
   }
 
-  /** Takes the first frame of a request or response whose message, from `start` on, is incomplete or too large. */
+  /**
+   * Takes the first frame of a request or response whose message, from `start` on, is incomplete or
+   * too large.
+   */
   receiveFirst(connection: CallChannels, frame: Frame, start: number): 'complete' | 'partial' | 'tooLarge' {
     this.whole = new InboundWhole(connection.unfinished, this.lane as FrameLane, this.id);
     return this.whole.takeFirst(frame, start);
   }
 
-  /** Takes a MESSAGE frame. After `complete`, the message is in {@link whole}; `unexpected` means that the call takes none. */
+  /**
+   * Takes a MESSAGE frame. After `complete`, the message is in {@link whole}; `unexpected` means
+   * that the call takes none.
+   */
   receive(frame: Frame): 'ok' | 'partial' | 'complete' | 'overdrawn' | 'tooLarge' | 'unexpected' {
     if (this.inbound) return this.inbound.receive(frame);
     return this.whole ? this.whole.takeNext(frame) : 'unexpected';

@@ -19,13 +19,16 @@ import { ServedMethods } from './served-methods.ts';
 /**
  * The client's calls on one connection: starts them and hands each frame to the call it belongs to.
  *
- * A call is in the table from {@link start} until its result, error, END, cancellation or the end of the connection. Frames that come later
- * are dropped; only their credit is returned.
+ * A call is in the table from {@link start} until its result, error, END, cancellation or the end
+ * of the connection. Frames that come later are dropped; only their credit is returned.
  */
 export class ClientCalls implements ConnectionCalls {
   readonly methods: readonly HelloMethod[] = [];
   readonly connection: CallConnection;
-  /** Ids are never used twice, because a call may outlive billions of others. After the last one, calls need a new connection. */
+  /**
+   * Ids are never used twice, because a call may outlive billions of others. After the last one,
+   * calls need a new connection.
+   */
   lastId = 0;
   readonly #events: ClientConnectionEvents;
   readonly #calls = new CallTable<ClientCall>();
@@ -67,21 +70,23 @@ export class ClientCalls implements ConnectionCalls {
     return hello !== undefined && this.#calls.size >= hello.maxCalls;
   }
 
-  /** Whether this call may be started now: before the server's HELLO, only one that can go early. */
+  /**
+   * Whether this call may be started now: before the server's HELLO, only one that can go early.
+   */
   accepts(call: ClientCall): boolean {
     const { hello, closed } = this.connection;
     return hello === undefined ? closed === undefined && call.canGoEarly : this.isUsable;
   }
 
   /**
-   * Whether the server was silent for so long that it should be asked before the next call: it may have been restarted, or this machine was
-   * asleep.
+   * Whether the server was silent for so long that it should be asked before the next call: it may
+   * have been restarted, or this machine was asleep.
    */
   get isStale(): boolean {
     const { liveness } = this.connection;
     if (this.#calls.size === 0) return liveness.isStale;
-    // While calls are open the server is watched, and its silence may mean that it is busy. A call of this tick has looked at the clock
-    // already.
+    // While calls are open the server is watched, and its silence may mean that it is busy. A call
+    // of this tick has looked at the clock already.
     return this.#untimed.length === 0 && liveness.isStale && liveness.wasAway;
   }
 
@@ -93,9 +98,10 @@ export class ClientCalls implements ConnectionCalls {
 
   /**
    * Starts a call.
-   * @throws RpcError before anything was sent (`notTaken`): `UNAVAILABLE` when closed or draining, `RESOURCE_EXHAUSTED` at a limit,
-   * `FAILED_PRECONDITION` or `UNIMPLEMENTED` when the server's method differs, `UNAVAILABLE` while it {@link mustCompare},
-   * `INVALID_ARGUMENT` when the request does not match its type.
+   * @throws RpcError before anything was sent (`notTaken`): `UNAVAILABLE` when closed or draining,
+   * `RESOURCE_EXHAUSTED` at a limit, `FAILED_PRECONDITION` or `UNIMPLEMENTED` when the server's
+   * method differs, `UNAVAILABLE` while it {@link mustCompare}, `INVALID_ARGUMENT` when the request
+   * does not match its type.
    */
   start(call: ClientCall, options: CallStart): void {
     const { connection } = this;
@@ -121,7 +127,10 @@ export class ClientCalls implements ConnectionCalls {
     if (kind === 'unary' && call.lane.unaryBegun(call.isPooled ? MIN_POOLED_HALF : 1)) connection.transport.flush?.();
   }
 
-  /** Reading the clock is a tenth of the cost of a small call, so calls with long timeouts share one reading when they are sent. */
+  /**
+   * Reading the clock is a tenth of the cost of a small call, so calls with long timeouts share one
+   * reading when they are sent.
+   */
   #beginDeadline(call: ClientCall): void {
     if (
       call.timeoutMs >= LONG_TIMEOUT_MS &&
@@ -147,14 +156,17 @@ export class ClientCalls implements ConnectionCalls {
     return this.#served.has(name);
   }
 
-  /** Whether the method's definition must be compared with the server's before it can be called: see {@link learnLayout}. */
+  /**
+   * Whether the method's definition must be compared with the server's before it can be called: see
+   * {@link learnLayout}.
+   */
   mustCompare(method: AnyMethod): boolean {
     return this.connection.hello !== undefined && this.#served.mustCompare(method);
   }
 
   /**
-   * Takes the server's layout of a method; undefined when it could not tell. After that the method can be called, or {@link start} throws
-   * what differs.
+   * Takes the server's layout of a method; undefined when it could not tell. After that the method
+   * can be called, or {@link start} throws what differs.
    */
   learnLayout(method: AnyMethod, served: ServedLayout | undefined): void {
     this.#served.learnLayout(method, served, this.address);
@@ -318,7 +330,10 @@ export class ClientCalls implements ConnectionCalls {
     if (this.#isDraining && this.#calls.size === 0) this.close('drained');
   }
 
-  /** The call of a frame; undefined when it has ended here. An id that was never used is a violation. */
+  /**
+   * The call of a frame; undefined when it has ended here. An id that was never used is a
+   * violation.
+   */
   #callOf(frame: Frame): ClientCall | undefined {
     const call = this.#calls.get(frame.callId);
     if (!call && (frame.callId === 0 || frame.callId > this.lastId))
@@ -326,7 +341,10 @@ export class ClientCalls implements ConnectionCalls {
     return call;
   }
 
-  /** The server's method has another kind, which HELLO could not show because it was registered later. */
+  /**
+   * The server's method has another kind, which HELLO could not show because it was registered
+   * later.
+   */
   #misused(call: ClientCall, answer: string): void {
     const { kind, name } = call.method;
     this.cancel(
@@ -400,8 +418,9 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   /**
-   * Passes the metadata at the beginning of the payload to the call and returns where the rest begins. Metadata that is too large, or that
-   * the caller's listener throws at, ends the call and not the connection.
+   * Passes the metadata at the beginning of the payload to the call and returns where the rest
+   * begins. Metadata that is too large, or that the caller's listener throws at, ends the call and
+   * not the connection.
    */
   #takeMetadata(call: ClientCall, frame: Frame): number {
     const reader = this.connection.reader.reset(frame.bytes, frame.start, frame.end);
@@ -420,10 +439,16 @@ export class ClientCalls implements ConnectionCalls {
   }
 }
 
-/** A call as its client sees it. `rpc/` extends it with the promise or iterator that the caller waits for. */
+/**
+ * A call as its client sees it. `rpc/` extends it with the promise or iterator that the caller
+ * waits for.
+ */
 export abstract class ClientCall extends Call {
   readonly method: AnyMethod;
-  /** The client makes the call for a caller of its own, and passes its streams on, as a gateway does. */
+  /**
+   * The client makes the call for a caller of its own, and passes its streams on, as a gateway
+   * does.
+   */
   isRelayed = false;
   /** The call is one of a pool, which keeps several servers busy. */
   isPooled = false;
@@ -442,22 +467,34 @@ export abstract class ClientCall extends Call {
     if (this.timeoutMs !== 0 && this.deadlineAt === Number.POSITIVE_INFINITY) this.deadlineAt = now + this.timeoutMs;
   }
 
-  /** Whether the call may go together with HELLO, before the server has answered. It may then be made a second time. */
+  /**
+   * Whether the call may go together with HELLO, before the server has answered. It may then be
+   * made a second time.
+   */
   get canGoEarly(): boolean {
     return false;
   }
 
-  /** The result of a unary or client-streaming call. The bytes are valid during this call only, unless they are kept as a view. */
+  /**
+   * The result of a unary or client-streaming call. The bytes are valid during this call only,
+   * unless they are kept as a view.
+   */
   abstract onResponse(bytes: Buffer, start: number, end: number): void;
   /** The call ended without a result: with an error, or with undefined at the end of a stream. */
   abstract onEnded(error: RpcError | undefined): void;
-  /** Waits for an asynchronous schema to check what the server sent. `rpc/` ends the wait at the call's deadline or signal. */
+  /**
+   * Waits for an asynchronous schema to check what the server sent. `rpc/` ends the wait at the
+   * call's deadline or signal.
+   */
   waitForSchema<T>(checked: Promise<T>): Promise<T> {
     return checked;
   }
   /** Metadata from the server: with the result or the end, or before items of a stream. */
   onMetadata(_metadata: Metadata): void {}
-  /** For a call that has other servers to try: finds out whether one could read its request. Returns a promise of the call's error if it does. */
+  /**
+   * For a call that has other servers to try: finds out whether one could read its request. Returns
+   * a promise of the call's error if it does.
+   */
   checkRequest(_error: RpcError, _layout: MethodLayout | undefined): Promise<RpcError> | undefined {
     return undefined;
   }
@@ -465,7 +502,10 @@ export abstract class ClientCall extends Call {
   /** The server has accepted the call: see {@link FrameType.CONFIRM}. */
   onConfirmed(): void {}
 
-  /** Sends a message of the client's stream. False: wait for {@link onWritable}. Dropped when the call has ended. */
+  /**
+   * Sends a message of the client's stream. False: wait for {@link onWritable}. Dropped when the
+   * call has ended.
+   */
   sendMessage(value: unknown): boolean {
     if (this.isEnded || !this.outbound) return true;
     return this.outbound.send(this.method.request, value);
@@ -478,7 +518,10 @@ export abstract class ClientCall extends Call {
     });
   }
 
-  /** Ends the call with an error and tells the server to stop its handler. Does nothing after the end. */
+  /**
+   * Ends the call with an error and tells the server to stop its handler. Does nothing after the
+   * end.
+   */
   cancel(error: RpcError, options?: { readonly keepsItems: boolean }): void {
     this.owner?.cancel(this, error, options?.keepsItems);
   }
@@ -507,7 +550,8 @@ function calledWhileEncoding({ name }: AnyMethod): RpcError {
 }
 
 /**
- * The error of a call that has to be made again when the connection is open. Only idempotent calls go before, so it is safe in any case.
+ * The error of a call that has to be made again when the connection is open. Only idempotent calls
+ * go before, so it is safe in any case.
  */
 function tooEarly(address: string, cause?: RpcError): RpcError {
   const reason = cause === undefined ? 'it is not open yet' : cause.message;
@@ -517,7 +561,10 @@ function tooEarly(address: string, cause?: RpcError): RpcError {
   });
 }
 
-/** Reads the error in an ERROR frame, with its details in the service's own type. @throws MalformedBytesError */
+/**
+ * Reads the error in an ERROR frame, with its details in the service's own type. @throws
+ * MalformedBytesError
+ */
 function readCallError(
   method: AnyMethod,
   frame: Frame,
@@ -536,7 +583,10 @@ function readCallError(
   });
 }
 
-/** Unreadable details must not hide the error: they are passed on as bytes. An asynchronous schema returns a promise. */
+/**
+ * Unreadable details must not hide the error: they are passed on as bytes. An asynchronous schema
+ * returns a promise.
+ */
 function decodeDetails(method: AnyMethod, details: Buffer): unknown {
   if (!method.error) return details;
   try {

@@ -29,13 +29,15 @@ import { UnfinishedMessages } from './unfinished-messages.ts';
 import { MessageAssembler } from './whole-message.ts';
 
 /**
- * What both ends of a connection do: exchange HELLO, open lanes, flush once a tick, answer pings, and close.
+ * What both ends of a connection do: exchange HELLO, open lanes, flush once a tick, answer pings,
+ * and close.
  *
- * The folder `rpc/engine/` is the engine for the calls of one connection. It is synchronous and pure: time, deadlines and the tick come from a
- * {@link CallEnvironment}, bytes through the `Connection` port. It knows no promises, and of codecs only their interface.
+ * The folder `rpc/engine/` is the engine for the calls of one connection. It is synchronous and
+ * pure: time, deadlines and the tick come from a {@link CallEnvironment}, bytes through the
+ * `Connection` port. It knows no promises, and of codecs only their interface.
  *
- * Where the transport has several lanes, one is the bulk lane. Messages of more than one frame travel there, so that small ones of other
- * calls do not wait behind them.
+ * Where the transport has several lanes, one is the bulk lane. Messages of more than one frame
+ * travel there, so that small ones of other calls do not wait behind them.
  *
  * States: opening (the peer's HELLO has not come, and no other frame is allowed), open, closed.
  */
@@ -66,7 +68,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   readonly #dirtyLanes: FrameLane[] = [];
   readonly #flush = (): void => {
     this.#flushLanes();
-    // Not when closing: a handler that starts then may close again, and so on until the stack overflows.
+    // Not when closing: a handler that starts then may close again, and so on until the stack
+    // overflows.
     if (!this.closed) this.#calls.onFlushed?.();
   };
   readonly #batch: ItemBatch;
@@ -133,14 +136,20 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     return this.#calls.inFlight > 0;
   }
 
-  /** The lane for a new call: the least loaded. A streaming call opens another one while every lane has work and the peer allows more. */
+  /**
+   * The lane for a new call: the least loaded. A streaming call opens another one while every lane
+   * has work and the peer allows more.
+   */
   chooseLane(isStreaming: boolean): FrameLane {
     const best = leastLoaded(this.lanes, this.bulkLane);
     if (!isStreaming || best.load === 0) return best;
     return this.#openLane() ?? best;
   }
 
-  /** The lane for a server's frames of a call whose REQUEST came on `lane`. The response to a large request may be small. */
+  /**
+   * The lane for a server's frames of a call whose REQUEST came on `lane`. The response to a large
+   * request may be small.
+   */
   replyLane(lane: FrameLane): FrameLane {
     return lane === this.bulkLane ? (this.lanes[0] as FrameLane) : lane;
   }
@@ -189,7 +198,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.transport.close(code, reason);
   }
 
-  /** Closes the connection if its client wants a worker of another cluster, whose address this server has got. */
+  /**
+   * Closes the connection if its client wants a worker of another cluster, whose address this
+   * server has got.
+   */
   expectCluster(hello: Hello | undefined = this.hello): void {
     const [wanted, own] = [hello?.clusterName, this.#calls.clusterName];
     if (wanted !== undefined && own !== undefined && wanted !== own)
@@ -242,7 +254,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.close(CloseCode.INTERNAL, `internal error at ${frameName(frameType)}: ${message}`);
   }
 
-  /** Takes a frame that {@link ConnectionCalls} does not handle: one for the connection, or one that this peer may not send. */
+  /**
+   * Takes a frame that {@link ConnectionCalls} does not handle: one for the connection, or one that
+   * this peer may not send.
+   */
   onOtherFrame(lane: FrameLane, frame: Frame): void {
     switch (frame.type) {
       case FrameType.CREDIT:
@@ -250,7 +265,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       case FrameType.PULL:
         return this.#onPull(frame);
       case FrameType.PING:
-        // No PONG is needed: the output that waits on this lane shows the peer that this side is alive.
+        // No PONG is needed: the output that waits on this lane shows the peer that this side is
+        // alive.
         if (lane.backlogBytes > 0) return;
         return lane.sendPing(FrameType.PONG, this.reader.reset(frame.bytes, frame.start, frame.end).readUint64());
       case FrameType.BULK:
@@ -306,7 +322,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.#calls.onFlushed?.();
   }
 
-  /** Whether the server confirms streams of requests. It does for cluster clients, which can try another worker until then. */
+  /**
+   * Whether the server confirms streams of requests. It does for cluster clients, which can try
+   * another worker until then.
+   */
   get confirmsStreams(): boolean {
     return this.isServer
       ? this.hello?.clusterName !== undefined
@@ -320,15 +339,19 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     return bytes;
   }
 
-  /** How long a peer may make no progress. One that may block its event loop for longer gets that long. */
+  /**
+   * How long a peer may make no progress. One that may block its event loop for longer gets that
+   * long.
+   */
   get stallTimeoutMs(): number {
     return Math.max(STALL_TIMEOUT_MS, this.settings.livenessTimeoutMs);
   }
 
   /**
-   * Small requests and responses need no credit, so a peer that never reads is noticed here. A server then reads no more either. A client
-   * reads on, or both could wait for each other. The backlog is too large when it has two frames for each call that may be in flight: most
-   * of it is then for calls that have ended.
+   * Small requests and responses need no credit, so a peer that never reads is noticed here. A
+   * server then reads no more either. A client reads on, or both could wait for each other. The
+   * backlog is too large when it has two frames for each call that may be in flight: most of it is
+   * then for calls that have ended.
    */
   onBacklog(): void {
     const { backlogBytes } = this;
@@ -338,7 +361,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     const isTooLarge = backlogBytes > 2 * maxCalls * MAX_FRAME_PAYLOAD_BYTES;
     const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > this.stallTimeoutMs);
     if (!isTooLarge && !isStuck) return this.#calls.onBacklog?.();
-    // This is the middle of a write. Its call may not be in the table yet, and would never learn of the end.
+    // This is the middle of a write. Its call may not be in the table yet, and would never learn of
+    // the end.
     this.#environment.nextTick(() =>
       this.close(CloseCode.NOT_READING, `${backlogBytes} bytes wait to be read at the other side`),
     );
@@ -388,7 +412,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       this.#sendHello();
       if (this.#calls.methods.some(({ kind }) => kind === 'clientStreaming' || kind === 'bidirectional'))
         this.prepareForStreams();
-      // Now, because a call that came with the client's HELLO may compute for longer than the client waits for ours.
+      // Now, because a call that came with the client's HELLO may compute for longer than the
+      // client waits for ours.
       lane.endTick();
     } else if ((hello.features & TAKES_BULK_LANE) !== 0) this.#openBulkLane();
     this.liveness.opened();
@@ -434,7 +459,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.#environment.nextTick(this.#flush);
   }
 
-  /** Sends an item that was written at `now`, together with those of other streams. Resolves when it has left. */
+  /**
+   * Sends an item that was written at `now`, together with those of other streams. Resolves when it
+   * has left.
+   */
   flushBatched(now: number): Promise<void> {
     return this.#batch.add(now);
   }
@@ -486,7 +514,10 @@ export interface ConnectionCalls {
   all(): readonly Call[];
   /** The peer's HELLO came: calls may start. */
   onOpen(hello: Hello): void;
-  /** Takes every frame after HELLO. Those that concern no call go to {@link CallConnection.onOtherFrame}. */
+  /**
+   * Takes every frame after HELLO. Those that concern no call go to
+   * {@link CallConnection.onOtherFrame}.
+   */
   onFrame(lane: FrameLane, frame: Frame): void;
   /** Bytes left, or memory was freed: calls that waited for that may go on. */
   onFlushed?(): void;
@@ -499,7 +530,10 @@ export interface ConnectionCalls {
 const EMPTY = Buffer.alloc(0);
 const NO_SCOPE: AsyncScope = { runInAsyncScope: (task, self, ...args) => task.apply(self, args) };
 
-/** A peer can send its bytes one by one, in packets or TLS records of their own. Each costs about as much as a small frame. */
+/**
+ * A peer can send its bytes one by one, in packets or TLS records of their own. Each costs about as
+ * much as a small frame.
+ */
 const CHUNK_CHARGE = 64;
 
 /** Enough to keep a fast connection busy, and little enough for a slow one to read in a minute. */

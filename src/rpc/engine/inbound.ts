@@ -20,7 +20,8 @@ export interface InboundReader {
  * it. Fragments of an incomplete message are granted again at once when nothing else waits, because
  * they cannot be read yet.
  *
- * States: open, finished (END, ERROR or a lost connection; queued messages can still be read), discarded (the application reads no more).
+ * States: open, finished (END, ERROR or a lost connection; queued messages can still be read),
+ * discarded (the application reads no more).
  */
 export class InboundMessages extends UnfinishedMessage implements Compactable {
   readonly #credit: ReceiveCredit;
@@ -44,7 +45,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #isCompactionDue = false;
   /** The charge of the fragments of an incomplete message, as far as it was not consumed. */
   #partialCharge = 0;
-  /** The part of the first unread message whose credit was granted again while it arrived. It counts as memory all the same. */
+  /**
+   * The part of the first unread message whose credit was granted again while it arrived. It counts
+   * as memory all the same.
+   */
   #grantedBytes = 0;
   /** What the fragments behind unread messages take in memory beyond their charge. */
   #slackBytes = 0;
@@ -68,7 +72,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#owed = 0;
   }
 
-  /** Call it before the first message. If the reader stalls, only the call's credit is received ahead, however large a message is. */
+  /**
+   * Call it before the first message. If the reader stalls, only the call's credit is received
+   * ahead, however large a message is.
+   */
   relay(): void {
     this.#isRelayed = true;
   }
@@ -77,7 +84,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#reader = reader;
   }
 
-  /** Takes a MESSAGE frame. Returns what is wrong with it, if anything: the sender exceeded its credit, or the message is too large. */
+  /**
+   * Takes a MESSAGE frame. Returns what is wrong with it, if anything: the sender exceeded its
+   * credit, or the message is too large.
+   */
   receive(frame: Frame): 'ok' | 'partial' | 'overdrawn' | 'tooLarge' {
     const { charge } = frame;
     this.#window -= charge;
@@ -119,7 +129,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     return this.#error;
   }
 
-  /** Takes the next message out of the {@link queue}, into the queue's fields. False when there is none. */
+  /**
+   * Takes the next message out of the {@link queue}, into the queue's fields. False when there is
+   * none.
+   */
   take(): boolean {
     if (!this.queue.take()) return false;
     this.#compactLater();
@@ -129,7 +142,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     return true;
   }
 
-  /** Calls the reader once, with the next message or the end. Only valid when nothing is queued and the stream is not finished. */
+  /**
+   * Calls the reader once, with the next message or the end. Only valid when nothing is queued and
+   * the stream is not finished.
+   */
   wait(): void {
     this.#isWaiting = true;
     if (this.#isRelayed && this.message.isPartial) this.#releasePartial();
@@ -153,22 +169,27 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     }
   }
 
-  /** The call has ended. Its caller may never read the rest, which therefore stops holding credit of the connection. */
+  /**
+   * The call has ended. Its caller may never read the rest, which therefore stops holding credit of
+   * the connection.
+   */
   leaveConnection(): void {
     this.#giveBack(this.queue.unreadCharge);
     this.#holdsConnectionCredit = false;
   }
 
   /**
-   * Call it before {@link discard} if the reader may go on. A stream that has ended well fails too if messages are unread, or it would seem
-   * complete without them.
+   * Call it before {@link discard} if the reader may go on. A stream that has ended well fails too
+   * if messages are unread, or it would seem complete without them.
    */
   cutOff(error: RpcError): void {
     if (this.queue.length > 0) this.#error ??= error;
     this.finish(error);
   }
 
-  /** The application reads no more: drops what is queued and returns its credit to the connection. */
+  /**
+   * The application reads no more: drops what is queued and returns its credit to the connection.
+   */
   discard(): void {
     if (this.#isDiscarded) return;
     this.#isDiscarded = true;
@@ -222,7 +243,10 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#credit.compactLater(this);
   }
 
-  /** A fast reader has read everything by now. What waits for a slow one is copied out of its chunks. */
+  /**
+   * A fast reader has read everything by now. What waits for a slow one is copied out of its
+   * chunks.
+   */
   compact(): void {
     this.#isCompactionDue = false;
     this.queue.compact();
@@ -257,8 +281,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
 }
 
 /**
- * The unread messages of a stream, in order. Messages from one chunk of input share a segment, a buffer and three numbers for each message,
- * so that an unread message costs no object.
+ * The unread messages of a stream, in order. Messages from one chunk of input share a segment, a
+ * buffer and three numbers for each message, so that an unread message costs no object.
  */
 export class InboundQueue {
   /** The message that {@link take} returned. */
@@ -289,7 +313,8 @@ export class InboundQueue {
   }
 
   /**
-   * Takes the oldest message into the fields bytes, start, end and charge, where it stays until the next call. False when there is none.
+   * Takes the oldest message into the fields bytes, start, end and charge, where it stays until the
+   * next call. False when there is none.
    */
   take(): boolean {
     if (this.#length === 0) return false;
@@ -313,8 +338,9 @@ export class InboundQueue {
   }
 
   /**
-   * Copies unread messages out of their chunks of input, and out of a copy that is mostly read. A message may be much smaller than its
-   * buffer: a slow reader would otherwise keep far more in memory than its credit allows.
+   * Copies unread messages out of their chunks of input, and out of a copy that is mostly read. A
+   * message may be much smaller than its buffer: a slow reader would otherwise keep far more in
+   * memory than its credit allows.
    */
   compact(): void {
     this.bytes = EMPTY;
@@ -325,7 +351,8 @@ export class InboundQueue {
     while (fresh > this.#first && !(segments[fresh - 1] as Segment).isOwn) fresh--;
     for (const segment of segments.splice(fresh)) {
       const last = segments.length > this.#first ? segments[segments.length - 1] : undefined;
-      // Messages that arrive one by one share a buffer: a buffer for each would cost many times their size.
+      // Messages that arrive one by one share a buffer: a buffer for each would cost many times
+      // their size.
       if (isDetached(segment) || fillsItsBuffer(segment)) segments.push({ ...segment, isOwn: true });
       else if (last === undefined || !isSmall(last) || isDetached(last)) segments.push(toOwn([segment]));
       else segments[segments.length - 1] = toOwn([last, segment]);
@@ -377,8 +404,8 @@ function fillsItsBuffer({ bytes, bounds }: Segment): boolean {
 }
 
 /**
- * The application took the memory away with an earlier message. Reading these fails their call; copying them would throw where nothing
- * catches it.
+ * The application took the memory away with an earlier message. Reading these fails their call;
+ * copying them would throw where nothing catches it.
  */
 function isDetached({ bytes, bounds }: Segment): boolean {
   return bytes.length < (bounds[bounds.length - 2] as number);

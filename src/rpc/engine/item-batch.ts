@@ -1,10 +1,12 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 
 /**
- * Decides when the slow items of a connection's streams leave. Each comes from a timer or a socket of its own, so they share a packet only if
- * they wait for the end of the event-loop iteration. In a long iteration, they leave every {@link MAX_BATCH_MS}.
+ * Decides when the slow items of a connection's streams leave. Each comes from a timer or a socket
+ * of its own, so they share a packet only if they wait for the end of the event-loop iteration. In
+ * a long iteration, they leave every {@link MAX_BATCH_MS}.
  *
- * Nothing can leave while code blocks the event loop. Once that has held an item, the next ones leave one by one for a while.
+ * Nothing can leave while code blocks the event loop. Once that has held an item, the next ones
+ * leave one by one for a while.
  */
 export class ItemBatch {
   readonly #clock: Pick<Clock, 'now' | 'afterInput'>;
@@ -19,7 +21,10 @@ export class ItemBatch {
     this.#flush = flush;
   }
 
-  /** An item was written at `now`. Resolves when it has left: for each item in a task of its own, after what other handlers wrote has too. */
+  /**
+   * An item was written at `now`. Resolves when it has left: for each item in a task of its own,
+   * after what other handlers wrote has too.
+   */
   add(now: number): Promise<void> {
     if (this.#since === undefined) {
       this.#since = now;

@@ -9,7 +9,10 @@ import { FrameDecoder } from '../wire/frame-decoder.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 import { type Sender, SendSlots } from './send-scheduler.ts';
 
-/** One lane of a connection: reads bytes as frames, collects outgoing frames, and knows how busy it is. */
+/**
+ * One lane of a connection: reads bytes as frames, collects outgoing frames, and knows how busy it
+ * is.
+ */
 export class FrameLane implements LaneHandler {
   /** Outgoing frames. After writing one, call {@link flushSoon}. */
   readonly out: FrameBuffer = new FrameBuffer();
@@ -17,16 +20,24 @@ export class FrameLane implements LaneHandler {
   readonly index: number;
   /** Streaming calls and large messages on this lane: what "least loaded" means. */
   load = 0;
-  /** Streams and large messages wait, because the transport's buffer is full. Small unary frames are still sent. */
+  /**
+   * Streams and large messages wait, because the transport's buffer is full. Small unary frames are
+   * still sent.
+   */
   isBlocked = false;
   /** Senders that continue when the transport's buffer has drained. */
   readonly awaitingDrain: LinkedList<Sender> = new LinkedList();
-  /** For requests or responses of several frames. Those that leave in one step do not wait for larger ones. */
+  /**
+   * For requests or responses of several frames. Those that leave in one step do not wait for
+   * larger ones.
+   */
   readonly largeSlots: SendSlots = new SendSlots();
   readonly smallSlots: SendSlots = new SendSlots();
   /** When bytes last came on this lane. The {@link Liveness} keeps this and the next three. */
   heardAt: number;
-  /** 0: nothing is asked. 1: a PING is unanswered. Above: how many checks have passed since, plus 1. */
+  /**
+   * 0: nothing is asked. 1: a PING is unanswered. Above: how many checks have passed since, plus 1.
+   */
   missedChecks = 0;
   /** When an unanswered PING is checked next. Other lanes may cause checks before. */
   checkAt = 0;
@@ -42,8 +53,8 @@ export class FrameLane implements LaneHandler {
   /** The size of that write; 0 while there is room. */
   #blockingBytes = 0;
   /**
-   * Writes that wait. If the transport got them, its buffer would never drain under steady load, and a peer that reads would look like one
-   * that does not.
+   * Writes that wait. If the transport got them, its buffer would never drain under steady load,
+   * and a peer that reads would look like one that does not.
    */
   readonly #backlog = new Queue<{ readonly frames: Buffer; readonly lender: MemoryLender | undefined }>();
   /** The part of {@link backlogBytes} that the transport has got all the same. */
@@ -52,7 +63,10 @@ export class FrameLane implements LaneHandler {
   #passedBytes = 0;
   /** Input that waits while the lane is paused. */
   #inputBytes = 0;
-  /** Waiting bytes above this leave before the tick ends. Doubles each time: a write costs the QUIC engine as much as copying 64 KiB. */
+  /**
+   * Waiting bytes above this leave before the tick ends. Doubles each time: a write costs the QUIC
+   * engine as much as copying 64 KiB.
+   */
   #earlyFlushBytes = MIN_EARLY_FLUSH_BYTES;
   /** The connection will end the tick of this lane. */
   #isDirty = false;
@@ -75,7 +89,8 @@ export class FrameLane implements LaneHandler {
   }
 
   /**
-   * Sends what was written to {@link out} when this tick ends, or now when it is much: the peer then works on it while the rest is written.
+   * Sends what was written to {@link out} when this tick ends, or now when it is much: the peer
+   * then works on it while the rest is written.
    */
   flushSoon(): void {
     if (this.out.pendingBytes >= this.#earlyFlushBytes) {
@@ -91,7 +106,10 @@ export class FrameLane implements LaneHandler {
     return this.#owner.bulkLane ?? this;
   }
 
-  /** Leaves what was written to {@link out} for the connection's next flush, which the caller has to ask for. */
+  /**
+   * Leaves what was written to {@link out} for the connection's next flush, which the caller has to
+   * ask for.
+   */
   keepForFlush(): void {
     if (this.out.pendingBytes >= this.#earlyFlushBytes) this.flushSoon();
     else this.#markDirty();
@@ -103,7 +121,10 @@ export class FrameLane implements LaneHandler {
     this.#owner.onDirty(this);
   }
 
-  /** Removes the frame that was begun at `start`. Memory that {@link out} took for it serves further messages until this tick ends. */
+  /**
+   * Removes the frame that was begun at `start`. Memory that {@link out} took for it serves further
+   * messages until this tick ends.
+   */
   dropFrame(start: number): void {
     this.out.writer.position = start;
     if (!this.out.isGrown) return;
@@ -165,9 +186,10 @@ export class FrameLane implements LaneHandler {
   /**
    * A client has begun a unary call. True when waiting frames were sent now.
    *
-   * Requests of one tick are sent together, because a write costs as much as many requests, but in two parts once they are half of those in
-   * flight. Then the server works on one half while the client works on the other. If all were sent together, each side would wait for the
-   * other, however many calls there are. A half of fewer than `minHalf` calls waits for the rest.
+   * Requests of one tick are sent together, because a write costs as much as many requests, but in
+   * two parts once they are half of those in flight. Then the server works on one half while the
+   * client works on the other. If all were sent together, each side would wait for the other,
+   * however many calls there are. A half of fewer than `minHalf` calls waits for the rest.
    */
   unaryBegun(minHalf: number): boolean {
     this.#unaryInFlight++;
@@ -198,7 +220,8 @@ export class FrameLane implements LaneHandler {
     this.#isStopped = true;
     this.#decoder.stop();
     this.#backlog.clear();
-    // A handler that still runs keeps its connection in memory. Later, because a frame may be half written.
+    // A handler that still runs keeps its connection in memory. Later, because a frame may be half
+    // written.
     this.#owner.clock.afterInput(() => this.out.discard());
   }
 
@@ -285,7 +308,10 @@ export class FrameLane implements LaneHandler {
     this.#owner.onBacklog();
   }
 
-  /** Until the transport's buffer is full again. That does not block the lane: streams may have been let in and not have sent yet. */
+  /**
+   * Until the transport's buffer is full again. That does not block the lane: streams may have been
+   * let in and not have sent yet.
+   */
   #sendBacklog(): void {
     for (let next = this.#backlog.shift(); next; next = this.#backlog.shift()) {
       const { frames, lender } = next;
@@ -336,8 +362,8 @@ export interface LaneOwner {
   readonly bulkLane: FrameLane | undefined;
   readonly clock: Clock;
   /**
-   * Frames are handled in here. Without it, calls would inherit the context of whatever woke the lane, which may be another client's
-   * handler.
+   * Frames are handled in here. Without it, calls would inherit the context of whatever woke the
+   * lane, which may be another client's handler.
    */
   readonly scope: AsyncScope;
   /** Counts what waits in the lanes. */
@@ -374,12 +400,15 @@ function toBuffer(bytes: Uint8Array): Buffer {
 }
 
 /**
- * Small calls can keep a backlog going for ever, so the others may add one write after this many bytes. That write has about half as many
- * at most.
+ * Small calls can keep a backlog going for ever, so the others may add one write after this many
+ * bytes. That write has about half as many at most.
  */
 const BYTES_BETWEEN_STREAMS = 262_144;
 
-/** A server's first writes to a full transport skip the backlog. Holding its credit back for one drain makes 1 MB calls over QUIC 15 % slower. */
+/**
+ * A server's first writes to a full transport skip the backlog. Holding its credit back for one
+ * drain makes 1 MB calls over QUIC 15 % slower.
+ */
 const WRITE_THROUGH_BYTES = 262_144;
 
 /** From here on a write of its own costs less than a copy. */
@@ -387,5 +416,8 @@ const DIRECT_BYTES = 16_384;
 
 /** With 64 streams and with one, 6 and 24 KiB gave the same or less. */
 const MIN_EARLY_FLUSH_BYTES = 12_288;
-/** Less than a slab of the buffer, so that one which is written from its beginning need not grow just before it is sent. */
+/**
+ * Less than a slab of the buffer, so that one which is written from its beginning need not grow
+ * just before it is sent.
+ */
 const MAX_EARLY_FLUSH_BYTES = 49_152;

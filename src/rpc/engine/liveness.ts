@@ -18,15 +18,18 @@ export interface WatchedConnection {
 /**
  * Finds out that the peer is gone, without taking a busy one for gone.
  *
- * Every lane is watched by itself. Input on it is a sign of life, and so is room in a buffer that was full. A silent lane is asked with
- * PING. If {@link CHECKS} checks in a row find no sign of life after that, the connection is closed. A lane that is not read cannot answer,
- * so it counts as alive. Checks are counted and not time, because each one runs in its own iteration of the event loop: when this process
- * was blocked or suspended, that counts as one check at most.
+ * Every lane is watched by itself. Input on it is a sign of life, and so is room in a buffer that
+ * was full. A silent lane is asked with PING. If {@link CHECKS} checks in a row find no sign of
+ * life after that, the connection is closed. A lane that is not read cannot answer, so it counts as
+ * alive. Checks are counted and not time, because each one runs in its own iteration of the event
+ * loop: when this process was blocked or suspended, that counts as one check at most.
  *
- * On a slow link, a PING can wait behind data for longer than that, unseen in the buffers of the transport. So a side that keeps receiving
- * on a lane, and has nothing to say there, sends PONG unasked.
+ * On a slow link, a PING can wait behind data for longer than that, unseen in the buffers of the
+ * transport. So a side that keeps receiving on a lane, and has nothing to say there, sends PONG
+ * unasked.
  *
- * An idle connection is asked by its client now and then, which also keeps transport and middleboxes from dropping it.
+ * An idle connection is asked by its client now and then, which also keeps transport and
+ * middleboxes from dropping it.
  *
  * States: opening (HELLO must come in time), open, stopped.
  */
@@ -53,8 +56,8 @@ export class Liveness implements DeadlineEntry {
   #backAt = 0;
   #onAnswer: (() => void) | undefined;
   /**
-   * The difference between wall clock and monotonic clock. It jumps when the machine was suspended, because the monotonic clock of Linux
-   * stands still then.
+   * The difference between wall clock and monotonic clock. It jumps when the machine was suspended,
+   * because the monotonic clock of Linux stands still then.
    */
   #wallOffset: number;
 
@@ -125,22 +128,28 @@ export class Liveness implements DeadlineEntry {
   }
 
   /**
-   * Whether nothing came for so long that the peer may have been restarted, or this machine was asleep: worth a question before the next
-   * call.
+   * Whether nothing came for so long that the peer may have been restarted, or this machine was
+   * asleep: worth a question before the next call.
    */
   get isStale(): boolean {
     // By the wall clock, which goes on during sleep. When it is set, that costs one question.
     return Math.abs(this.#clock.wallNow() - this.#wallOffset - this.lastInputAt) >= STALE_MS;
   }
 
-  /** Whether this process was asleep, frozen or blocked since the last input, and so could not watch the peer. */
+  /**
+   * Whether this process was asleep, frozen or blocked since the last input, and so could not watch
+   * the peer.
+   */
   get wasAway(): boolean {
     const now = this.#clock.now();
     const hasSlept = Math.abs(this.#clock.wallNow() - this.#wallOffset - now) >= STALE_MS;
     return hasSlept || this.#backAt > this.lastInputAt || now - this.deadlineAt >= STALE_MS;
   }
 
-  /** Asks the peer now. `onAnswer` is called at its next sign of life, unless the connection ends first. */
+  /**
+   * Asks the peer now. `onAnswer` is called at its next sign of life, unless the connection ends
+   * first.
+   */
   ask(onAnswer?: () => void): void {
     this.#onAnswer = onAnswer;
     const lane = this.#connection.lanes[0] as FrameLane;
@@ -200,8 +209,8 @@ export class Liveness implements DeadlineEntry {
   }
 
   /**
-   * How long a lane may be silent before it is asked. Clients ask early, because a process that was killed says so only when it is asked,
-   * and servers late, because clients ask.
+   * How long a lane may be silent before it is asked. Clients ask early, because a process that was
+   * killed says so only when it is asked, and servers late, because clients ask.
    */
   #askAfterMs(lane: FrameLane): number {
     const { livenessTimeoutMs, keepAliveMs } = this.#connection.settings;
@@ -242,10 +251,15 @@ export class Liveness implements DeadlineEntry {
   }
 }
 
-/** A lane that was asked is given up after this many checks without a sign of life. It is asked again at each. */
+/**
+ * A lane that was asked is given up after this many checks without a sign of life. It is asked
+ * again at each.
+ */
 const CHECKS = 10;
 
-/** Both must be reached, so that a stream with a small item now and then causes few further packets. */
+/**
+ * Both must be reached, so that a stream with a small item now and then causes few further packets.
+ */
 const UNASKED_AFTER_BYTES = 4_096;
 const UNASKED_AFTER_MS = 1_000;
 

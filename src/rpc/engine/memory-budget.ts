@@ -1,7 +1,8 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 
 /**
- * Bytes buffered for all clients of a server, limited by `maxBufferedBytes`. Above the limit senders wait:
+ * Bytes buffered for all clients of a server, limited by `maxBufferedBytes`. Above the limit
+ * senders wait:
  *
  * | state | when | then |
  * |---|---|---|
@@ -9,22 +10,28 @@ import type { Clock } from '../../base/interfaces/environment.ts';
  * | busy | it is so even without the input that waits | the oldest message waits too, and no handler of a complete request starts |
  * | overdrawn | without responses, it is above twice the limit | calls that would add to it fail |
  *
- * Waiting input is counted apart, because only its progress frees it: it must not keep itself waiting. For the same reason uploads that are under way
- * go on before others begin.
+ * Waiting input is counted apart, because only its progress frees it: it must not keep itself
+ * waiting. For the same reason uploads that are under way go on before others begin.
  */
 export class MemoryBudget {
   /** Everything that is counted. */
   bytes = 0;
   /** The part of that which waits for more input or for its handler. */
   inputBytes = 0;
-  /** The part of the input that handlers of streams keep while they wait for more: their last messages. */
+  /**
+   * The part of the input that handlers of streams keep while they wait for more: their last
+   * messages.
+   */
   keptBytes = 0;
   /** Responses and items that were not sent yet. */
   outputBytes = 0;
   /** By how much the windows of streams have grown. Only data that fills them counts in `bytes`. */
   lentBytes = 0;
   readonly limitBytes: number;
-  /** The unfinished messages of all connections, oldest first: of streams that keep a large message already, and all others. */
+  /**
+   * The unfinished messages of all connections, oldest first: of streams that keep a large message
+   * already, and all others.
+   */
   readonly continuing: Set<object> = new Set();
   readonly beginning: Set<object> = new Set();
   readonly #clock: Pick<Clock, 'afterInput'> | undefined;
@@ -54,7 +61,10 @@ export class MemoryBudget {
     return this.outputBytes > maxOutputBytes(this.limitBytes);
   }
 
-  /** Whether connections get no credit. That would free nothing unless an unfinished message can complete meanwhile, or handlers end. */
+  /**
+   * Whether connections get no credit. That would free nothing unless an unfinished message can
+   * complete meanwhile, or handlers end.
+   */
   get withholdsCredit(): boolean {
     return this.isFull && (this.isBusy || this.continuing.size > 0 || (this.beginning.size > 0 && this.#mayBegin));
   }
@@ -65,7 +75,10 @@ export class MemoryBudget {
     return firstOf(this.continuing) === message || (firstOf(this.beginning) === message && this.#mayBegin);
   }
 
-  /** A quarter, because the messages that have begun keep their memory while they wait, with the credit that they had. */
+  /**
+   * A quarter, because the messages that have begun keep their memory while they wait, with the
+   * credit that they had.
+   */
   get #mayBegin(): boolean {
     return this.keptBytes <= this.limitBytes / 4;
   }
@@ -94,7 +107,10 @@ export class MemoryBudget {
     this.add(bytes);
   }
 
-  /** Calls `onRelief` of the account once: soon, or, when this is called from there, after memory was given back. */
+  /**
+   * Calls `onRelief` of the account once: soon, or, when this is called from there, after memory
+   * was given back.
+   */
   wait(account: MemoryAccount): void {
     if (this.#waiting.has(account)) return;
     this.#waiting.add(account);
@@ -117,8 +133,8 @@ export class MemoryBudget {
 }
 
 /**
- * How much finished work may wait to be read. Handlers that run cannot be held back, so this is far above the limit, and only keeps a client that reads
- * nothing from taking all memory.
+ * How much finished work may wait to be read. Handlers that run cannot be held back, so this is far
+ * above the limit, and only keeps a client that reads nothing from taking all memory.
  */
 export function maxOutputBytes(limitBytes: number): number {
   return Math.max(2 * limitBytes, 2 ** 30);
@@ -133,9 +149,15 @@ export class MemoryAccount {
   bytes = 0;
   /** See {@link MemoryBudget.lentBytes}. */
   lentBytes = 0;
-  /** A new one without a limit once the connection has ended, when what is left of it counts no more. */
+  /**
+   * A new one without a limit once the connection has ended, when what is left of it counts no
+   * more.
+   */
   budget: MemoryBudget;
-  /** Requests that needed credit wait for their handlers, so further ones had better wait at the client. */
+  /**
+   * Requests that needed credit wait for their handlers, so further ones had better wait at the
+   * client.
+   */
   hasLargePendingRequests = false;
   isWaking = false;
   #inputBytes = 0;
@@ -172,7 +194,10 @@ export class MemoryAccount {
     this.budget.lentBytes += bytes;
   }
 
-  /** Whether the connection gets no credit now. If so, `onRelief` follows when that may have changed. */
+  /**
+   * Whether the connection gets no credit now. If so, `onRelief` follows when that may have
+   * changed.
+   */
   withholdsCredit(): boolean {
     return this.isShort() && (this.hasLargePendingRequests || this.budget.withholdsCredit);
   }

@@ -3,7 +3,10 @@ import type { Served } from './admission.ts';
 import type { CallLimit } from './call-limit.ts';
 import type { IncomingCall, ServerCall } from './server-call.ts';
 
-/** A method and its handler. Registering the method again changes the slot in place, so that open connections use the new handler too. */
+/**
+ * A method and its handler. Registering the method again changes the slot in place, so that open
+ * connections use the new handler too.
+ */
 export interface MethodSlot extends Served {
   readonly open: (incoming: IncomingCall) => ServerCall;
 }
@@ -14,7 +17,10 @@ export class MethodTable {
   /** Found by name, but not announced. */
   readonly #hidden = new Map<string, MethodSlot>();
 
-  /** Adds a method, or replaces its handler. It is served `always`, or up to the limit of its service. */
+  /**
+   * Adds a method, or replaces its handler. It is served `always`, or up to the limit of its
+   * service.
+   */
   set(method: AnyMethod, open: MethodSlot['open'], upTo?: CallLimit | 'always'): void {
     const slot: MethodSlot = {
       method,

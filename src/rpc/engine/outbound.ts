@@ -16,11 +16,15 @@ import type { Sender, SendScheduler, SendSlots } from './send-scheduler.ts';
 /**
  * The sending side of one call: messages that need credit, cut into fragments.
  *
- * A message is encoded straight into the lane's buffer. If it fits a frame, has credit and nothing waits before it, it leaves with this
- * tick. Otherwise it waits here as fragments, and {@link SendScheduler} serves the waiting calls round-robin.
+ * A message is encoded straight into the lane's buffer. If it fits a frame, has credit and nothing
+ * waits before it, it leaves with this tick. Otherwise it waits here as fragments, and
+ * {@link SendScheduler} serves the waiting calls round-robin.
  */
 export class OutboundMessages implements Sender {
-  /** Carries the messages and the end of this direction. Becomes the bulk lane at a stream's first large message. */
+  /**
+   * Carries the messages and the end of this direction. Becomes the bulk lane at a stream's first
+   * large message.
+   */
   lane: FrameLane;
   isScheduled = false;
   list: LinkedList<Sender> | undefined;
@@ -35,17 +39,25 @@ export class OutboundMessages implements Sender {
   stepBytes = 0;
   /** See {@link countUnreadCheck}. */
   #unreadChecks = 0;
-  /** The last grant was empty: the peer's reader waits, but there is no memory for the message yet. */
+  /**
+   * The last grant was empty: the peer's reader waits, but there is no memory for the message yet.
+   */
   #isAwaited = false;
   /** How many messages have left. */
   #sentCount = 0;
-  /** The peer's reader waits for the next message, which therefore needs no credit of the connection. */
+  /**
+   * The peer's reader waits for the next message, which therefore needs no credit of the
+   * connection.
+   */
   #isPulled = false;
   /** How much may follow that message without such credit. */
   #bonusBytes = 0;
   #onDrained: (() => void) | undefined;
   #isStopped = false;
-  /** MOVE was sent and not answered. Until then, frames on the bulk lane could overtake earlier ones. */
+  /**
+   * MOVE was sent and not answered. Until then, frames on the bulk lane could overtake earlier
+   * ones.
+   */
   #isMoving = false;
   /** The semaphore whose slot this sender holds. */
   #slots: SendSlots | undefined;
@@ -68,7 +80,8 @@ export class OutboundMessages implements Sender {
   }
 
   /**
-   * Returns how many of these checks in a row have found that a message of a stream waits because the peer's reader does not ask for it.
+   * Returns how many of these checks in a row have found that a message of a stream waits because
+   * the peer's reader does not ask for it.
    */
   countUnreadCheck(): number {
     const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || this.#scheduler.isExhausted;
@@ -79,9 +92,10 @@ export class OutboundMessages implements Sender {
   }
 
   /**
-   * Sends a message of a stream. Returns false when it waits for credit or its lane: send the next one after `onWritable`. If
-   * `isBatched`, the caller asks for the flush.
-   * @throws RpcError when the value does not match its type (`INVALID_ARGUMENT`) or exceeds the peer's limit (`RESOURCE_EXHAUSTED`). Nothing was sent then.
+   * Sends a message of a stream. Returns false when it waits for credit or its lane: send the next
+   * one after `onWritable`. If `isBatched`, the caller asks for the flush.
+   * @throws RpcError when the value does not match its type (`INVALID_ARGUMENT`) or exceeds the
+   * peer's limit (`RESOURCE_EXHAUSTED`). Nothing was sent then.
    */
   send<T>(codec: Codec<T>, value: T, isBatched = false): boolean {
     const { out } = this.lane;
@@ -123,9 +137,10 @@ export class OutboundMessages implements Sender {
   }
 
   /**
-   * Ends a REQUEST or RESPONSE that does not fit one frame. It was begun at `start` in the buffer of `from`, and all of its message was written. The first 16 KiB
-   * leave in it, the rest as credit allows. Behind many others only its head leaves, or the receiver would have to keep the beginnings of
-   * them all.
+   * Ends a REQUEST or RESPONSE that does not fit one frame. It was begun at `start` in the buffer
+   * of `from`, and all of its message was written. The first 16 KiB leave in it, the rest as credit
+   * allows. Behind many others only its head leaves, or the receiver would have to keep the
+   * beginnings of them all.
    */
   sendInParts(from: FrameLane, start: number): void {
     const { out } = from;
@@ -164,7 +179,10 @@ export class OutboundMessages implements Sender {
     return true;
   }
 
-  /** The peer's reader waits for the message that has `index` others before it. If that has left, the reader will ask again. */
+  /**
+   * The peer's reader waits for the message that has `index` others before it. If that has left,
+   * the reader will ask again.
+   */
   onPull(index: number, bonusBytes: number): void {
     if (index !== this.#sentCount) return;
     this.#isPulled = true;
@@ -232,7 +250,9 @@ export class OutboundMessages implements Sender {
     this.#scheduler.unaryQueuedCount += Math.sign(bytes);
   }
 
-  /** Sends a fragment that has its credit, and those after it that credit allows, up to a full step. */
+  /**
+   * Sends a fragment that has its credit, and those after it that credit allows, up to a full step.
+   */
   #sendFragments(head: Fragments, firstBytes: number): void {
     let length = FRAME_HEADER_BYTES + firstBytes;
     for (let index = 1; length < STEP_BYTES; index++) {
@@ -278,7 +298,10 @@ export class OutboundMessages implements Sender {
   }
 }
 
-/** Encodes a message into the frame that was begun at `start`. Returns the size of its payload. On failure the frame is dropped. */
+/**
+ * Encodes a message into the frame that was begun at `start`. Returns the size of its payload. On
+ * failure the frame is dropped.
+ */
 export function encodeInto<T>(
   lane: FrameLane,
   start: number,
@@ -311,16 +334,19 @@ export function encodeInto<T>(
   return writer.position - start - FRAME_HEADER_BYTES;
 }
 
-/** How much a call may send in one step. With half of it, 1 MB messages on QUIC are 5 to 8 % slower; twice as much gains nothing. */
+/**
+ * How much a call may send in one step. With half of it, 1 MB messages on QUIC are 5 to 8 % slower;
+ * twice as much gains nothing.
+ */
 const STEP_BYTES = 131_072;
 
 /** The first frames of so many requests or responses take 1 MiB. */
 const MANY_QUEUED = 64;
 
 /**
- * A message, or the rest of one, that waits to be sent as MESSAGE frames. All frames but the last are full. They are made just before they
- * are sent, so that the transport finds them in the processor's cache. When the last one was made, the memory is reused for the next
- * message.
+ * A message, or the rest of one, that waits to be sent as MESSAGE frames. All frames but the last
+ * are full. They are made just before they are sent, so that the transport finds them in the
+ * processor's cache. When the last one was made, the memory is reused for the next message.
  */
 export class Fragments {
   /** The memory of the message. All of it stays in use until the last fragment was made. */
@@ -349,7 +375,10 @@ export class Fragments {
     return Math.max(0, Math.min(this.restBytes - index * MAX_FRAME_PAYLOAD_BYTES, MAX_FRAME_PAYLOAD_BYTES));
   }
 
-  /** Writes the next frames to `target`, from `start` to `end`. That must be the size of whole frames. */
+  /**
+   * Writes the next frames to `target`, from `start` to `end`. That must be the size of whole
+   * frames.
+   */
   write(target: Buffer, start: number, end: number): void {
     const payload = this.#payload;
     for (let at = start; at < end; ) {

@@ -2,9 +2,9 @@ import { type Scheduler, type Task, TIME_SLICE_MS } from '../../base/util/schedu
 import type { FrameLane } from './lane.ts';
 
 /**
- * Decides when the input of a connection is handled. After {@link TIME_SLICE_MS} in one event-loop iteration its lanes are paused until the
- * scheduler resumes them, so that a peer which sends much does not starve the others. They are also paused until the peer has drained our
- * output.
+ * Decides when the input of a connection is handled. After {@link TIME_SLICE_MS} in one event-loop
+ * iteration its lanes are paused until the scheduler resumes them, so that a peer which sends much
+ * does not starve the others. They are also paused until the peer has drained our output.
  */
 export class ReadSlice implements Task {
   /** Whether it has yielded, and waits for the scheduler. */
@@ -75,7 +75,10 @@ export class ReadSlice implements Task {
     } else if (now - this.#since >= TIME_SLICE_MS) this.#yield();
   }
 
-  /** A handler has returned. A slow one ends the slice by itself: many in a row would keep pings unanswered until the peer gives up. */
+  /**
+   * A handler has returned. A slow one ends the slice by itself: many in a row would keep pings
+   * unanswered until the peer gives up.
+   */
   noteHandler(inputAt: number): void {
     if (inputAt > this.checkedAt) this.#handlers = 0;
     if (this.#handlers++ % HANDLERS_PER_CHECK !== 0) return;
@@ -112,5 +115,8 @@ const BYTES_PER_CHECK = 1_024;
 /** Reading the clock takes a tenth as long as a whole call. */
 const HANDLERS_PER_CHECK = 4;
 
-/** Learning when an iteration ends costs as much as several calls, and most are much shorter than this. */
+/**
+ * Learning when an iteration ends costs as much as several calls, and most are much shorter than
+ * this.
+ */
 const WATCH_EVERY_MS = 10;

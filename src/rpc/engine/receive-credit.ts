@@ -4,11 +4,12 @@ import type { CallSettings } from './call-settings.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
- * What the calls of a connection share to receive messages: this side's limits, and the credit of the peer for all calls together. Bytes
- * that were consumed or dropped are granted again in batches of a quarter, so that a small message does not cost a CREDIT frame.
+ * What the calls of a connection share to receive messages: this side's limits, and the credit of
+ * the peer for all calls together. Bytes that were consumed or dropped are granted again in batches
+ * of a quarter, so that a small message does not cost a CREDIT frame.
  *
- * Unread messages can hold all of the credit. Then readers that wait pull their messages one by one, so that a stalled stream holds up no
- * other call.
+ * Unread messages can hold all of the credit. Then readers that wait pull their messages one by
+ * one, so that a stalled stream holds up no other call.
  */
 export class ReceiveCredit {
   readonly settings: CallSettings;
@@ -39,8 +40,9 @@ export class ReceiveCredit {
   }
 
   /**
-   * What the peer may send once it knows of everything that was consumed: the whole window when nothing is unread, and below 0 when pulled
-   * messages exceed it. What streams have borrowed is left out, because they repay it.
+   * What the peer may send once it knows of everything that was consumed: the whole window when
+   * nothing is unread, and below 0 when pulled messages exceed it. What streams have borrowed is
+   * left out, because they repay it.
    */
   get availableBytes(): number {
     return this.#windowBytes + this.#owedBytes - this.memory.lentBytes;
@@ -57,14 +59,17 @@ export class ReceiveCredit {
     this.#pullLater();
   }
 
-  /** Whether messages have to be pulled, because what is unread leaves too little credit for a frame. */
+  /**
+   * Whether messages have to be pulled, because what is unread leaves too little credit for a
+   * frame.
+   */
   get isExhausted(): boolean {
     return this.isUsedUp && !this.memory.withholdsCredit();
   }
 
   /**
-   * What may follow a pulled message, so that small ones do not take a round trip each. It may stay unread, so it shrinks with the number
-   * of calls and with what is borrowed.
+   * What may follow a pulled message, so that small ones do not take a round trip each. It may stay
+   * unread, so it shrinks with the number of calls and with what is borrowed.
    */
   get bonusBytes(): number {
     const { connectionCreditBytes } = this.settings;
@@ -141,7 +146,10 @@ export class ReceiveCredit {
     this.#owner.grant(bytes);
   }
 
-  /** Compacts unread messages when this event-loop iteration ends. Call it once an iteration for each stream. */
+  /**
+   * Compacts unread messages when this event-loop iteration ends. Call it once an iteration for
+   * each stream.
+   */
   compactLater(messages: Compactable): void {
     if (this.#unread.push(messages) === 1) this.#clock.afterInput(this.#compact);
   }

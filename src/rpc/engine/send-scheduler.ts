@@ -3,10 +3,12 @@ import type { Hello } from '../wire/hello.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
- * What the calls of a connection share to send messages: the credit for all of them together, the peer's limits, and a round-robin queue.
+ * What the calls of a connection share to send messages: the credit for all of them together, the
+ * peer's limits, and a round-robin queue.
  *
- * A sender with waiting messages is in exactly one place: in that queue, in the list that waits for connection credit, in one of its lane,
- * or nowhere, until its own call gets credit or a new message, or has moved to the bulk lane.
+ * A sender with waiting messages is in exactly one place: in that queue, in the list that waits for
+ * connection credit, in one of its lane, or nowhere, until its own call gets credit or a new
+ * message, or has moved to the bulk lane.
  */
 export class SendScheduler {
   /** How much may still be sent on the connection. */
@@ -23,9 +25,14 @@ export class SendScheduler {
   sentBytes = 0;
   /** The size of the message that was encoded last. */
   encodedBytes = 0;
-  /** The last grant was empty: unread messages hold all credit. Otherwise a lack of it means a slow network. */
+  /**
+   * The last grant was empty: unread messages hold all credit. Otherwise a lack of it means a slow
+   * network.
+   */
   isExhausted = false;
-  /** A frame is open, and getters of the application may run. Another frame would end up inside it. */
+  /**
+   * A frame is open, and getters of the application may run. Another frame would end up inside it.
+   */
   isEncoding = false;
   /** Counts all that waits. */
   readonly memory: MemoryAccount;
@@ -34,7 +41,10 @@ export class SendScheduler {
   readonly #ready = new Queue<Sender>();
   readonly #awaitingCredit = new LinkedList<Sender>();
 
-  /** `onReady` asks for a flush. `burstBytes` is how much the waiting senders may add to one flush, so that input is handled in between. */
+  /**
+   * `onReady` asks for a flush. `burstBytes` is how much the waiting senders may add to one flush,
+   * so that input is handled in between.
+   */
   constructor(memory: MemoryAccount, onReady: () => void, burstBytes: number = DEFAULT_BURST_BYTES) {
     this.memory = memory;
     this.#onReady = onReady;
@@ -112,7 +122,10 @@ export class SendScheduler {
     this.#ready.clear();
   }
 
-  /** Senders whose calls are over cost no budget: otherwise a peer that cancels as fast as it calls could fill this queue without end. */
+  /**
+   * Senders whose calls are over cost no budget: otherwise a peer that cancels as fast as it calls
+   * could fill this queue without end.
+   */
   #nextReady(): Sender | undefined {
     let sender = this.#ready.shift();
     while (sender?.isStopped) {
@@ -137,14 +150,16 @@ export interface Sender extends Linked<Sender> {
   /** How much the last {@link step} sent. */
   readonly stepBytes: number;
   /**
-   * Sends some fragments. Returns what to do next: queue it again, or wait for credit of the call, credit of the connection, or the lane.
+   * Sends some fragments. Returns what to do next: queue it again, or wait for credit of the call,
+   * credit of the connection, or the lane.
    */
   step(): 'again' | 'callCredit' | 'connectionCredit' | 'lane' | 'done';
 }
 
 /**
- * A semaphore for requests and responses of several frames. A receiver keeps all that has come of a message until it is complete, so only a
- * few are under way at a time. They go in the order of their lane, because the receiver may give credit only to the oldest.
+ * A semaphore for requests and responses of several frames. A receiver keeps all that has come of a
+ * message until it is complete, so only a few are under way at a time. They go in the order of
+ * their lane, because the receiver may give credit only to the oldest.
  */
 export class SendSlots {
   #taken = 0;

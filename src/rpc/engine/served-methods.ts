@@ -10,8 +10,9 @@ import { LayoutSyntaxError, type LayoutType, type MethodSchema, readLayoutType }
 /**
  * The methods that the server's HELLO announced.
  *
- * A method whose fingerprint differs from the client's, or that was registered after HELLO, must be compared before it is called: the client asks the server
- * for its layout and passes that to {@link learnLayout}. With equal fingerprints none of this is needed.
+ * A method whose fingerprint differs from the client's, or that was registered after HELLO, must be
+ * compared before it is called: the client asks the server for its layout and passes that to
+ * {@link learnLayout}. With equal fingerprints none of this is needed.
  */
 export class ServedMethods {
   readonly #byName = new Map<string, { readonly index: number; readonly method: HelloMethod }>();
@@ -28,9 +29,10 @@ export class ServedMethods {
   }
 
   /**
-   * Returns the method's index on the server, or its description when the server did not announce it.
-   * @throws RpcError `UNIMPLEMENTED` when its kind differs, `FAILED_PRECONDITION` when its definition does, `UNAVAILABLE` (`notTaken`) when they must be
-   * compared first.
+   * Returns the method's index on the server, or its description when the server did not announce
+   * it.
+   * @throws RpcError `UNIMPLEMENTED` when its kind differs, `FAILED_PRECONDITION` when its
+   * definition does, `UNAVAILABLE` (`notTaken`) when they must be compared first.
    */
   place(method: AnyMethod, address: string): number | HelloMethod {
     if (method !== this.#lastMethod) {
@@ -53,12 +55,16 @@ export class ServedMethods {
     return isUnsure && method.schema !== undefined;
   }
 
-  /** Takes the server's layout of the method; undefined when it has no such method, or has no layout of it. */
+  /**
+   * Takes the server's layout of the method; undefined when it has no such method, or has no layout
+   * of it.
+   */
   learnLayout(method: AnyMethod, served: ServedLayout | undefined, address: string): void {
     const announced = this.#byName.get(method.name);
     this.#lastMethod = undefined;
     if (served === undefined) {
-      // A method that HELLO did not announce is called by name: the server may have it by then, or refuses the call.
+      // A method that HELLO did not announce is called by name: the server may have it by then, or
+      // refuses the call.
       this.#places.set(
         method,
         announced === undefined
@@ -135,7 +141,10 @@ function isOther(one: HelloMethod, other: HelloMethod): boolean {
   return one.fingerprint !== '' && other.fingerprint !== '' && one.fingerprint !== other.fingerprint;
 }
 
-/** Compares a method with the server's layout of it. Returns the error that names what differs; undefined when calls are possible. */
+/**
+ * Compares a method with the server's layout of it. Returns the error that names what differs;
+ * undefined when calls are possible.
+ */
 function judgeLayouts(called: AnyMethod, served: ServedLayout, where: string): RpcError | undefined {
   if (called.schema === undefined || served.layout === undefined)
     return definitionsDiffer(called.name, where, NOTHING_TO_COMPARE);

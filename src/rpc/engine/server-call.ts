@@ -55,7 +55,9 @@ export abstract class ServerCall extends Call {
   messageBytes = 0;
   /** Whether the call's handler, or an interceptor, has begun. */
   isStarted = false;
-  /** The bytes counted for the call in the server's memory, and whether they count as waiting input. */
+  /**
+   * The bytes counted for the call in the server's memory, and whether they count as waiting input.
+   */
   #heldBytes = 0;
   #isHeldAsInput = false;
   #keptBytes = 0;
@@ -69,7 +71,10 @@ export abstract class ServerCall extends Call {
   isHandled = true;
   /** Metadata that the handler has set and that was not sent yet. */
   responseMetadata: Metadata | undefined = undefined;
-  /** The call was cancelled, or ended by an interceptor, while its handler ran: it counts against `maxCalls` until {@link handlerEnded}. */
+  /**
+   * The call was cancelled, or ended by an interceptor, while its handler ran: it counts against
+   * `maxCalls` until {@link handlerEnded}.
+   */
   #isAbandoned = false;
   #keepsServerSlot = false;
 
@@ -84,11 +89,17 @@ export abstract class ServerCall extends Call {
     return this.owner.connection.transport.peer;
   }
 
-  /** The complete request of a unary or server-streaming call: run the handler. The bytes stay valid. */
+  /**
+   * The complete request of a unary or server-streaming call: run the handler. The bytes stay
+   * valid.
+   */
   abstract onRequest(bytes: Buffer, start: number, end: number): void;
   /** A call with a client's stream began: run the handler. */
   abstract onStarted(): void;
-  /** The caller gave up, the deadline passed, or the connection ended: stop the handler. Nothing can be sent any more. */
+  /**
+   * The caller gave up, the deadline passed, or the connection ended: stop the handler. Nothing can
+   * be sent any more.
+   */
   abstract onCancelled(error: RpcError): void;
   /** The handler's result cannot be sent: fail the call with an error that can. */
   abstract onUnsendable(thrown: unknown): void;
@@ -103,7 +114,10 @@ export abstract class ServerCall extends Call {
   /** The call has ended with an error of the server's own: stop what its handler has begun. */
   onFailed(): void {}
 
-  /** Lets a cluster client send more than the first item of its stream. From then on, it cannot take the call to another worker. */
+  /**
+   * Lets a cluster client send more than the first item of its stream. From then on, it cannot take
+   * the call to another worker.
+   */
   confirm(): void {
     if (this.inbound && !this.isEnded && this.owner.connection.confirmsStreams)
       this.lane?.sendEmpty(FrameType.CONFIRM, this.id);
@@ -136,8 +150,9 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * Sends a message of the server's stream, after metadata that was set. Returns false when the next one must wait for {@link onWritable}.
-   * If `isBatched`, the caller asks the connection for the flush.
+   * Sends a message of the server's stream, after metadata that was set. Returns false when the
+   * next one must wait for {@link onWritable}. If `isBatched`, the caller asks the connection for
+   * the flush.
    * @throws RpcError when the message does not match its type or exceeds the limit.
    */
   sendMessage(value: unknown, isBatched = false): boolean {
@@ -174,7 +189,10 @@ export abstract class ServerCall extends Call {
     });
   }
 
-  /** Ends the call with an error, after the messages that wait. A handler's `notTaken` may be about another call, so only `isRefusal` counts. */
+  /**
+   * Ends the call with an error, after the messages that wait. A handler's `notTaken` may be about
+   * another call, so only `isRefusal` counts.
+   */
   fail(error: RpcError, isRefusal: boolean = isRelayRefusal(error)): void {
     if (this.isEnded) return;
     const details = encodeDetails(this.method.error, error.details);
@@ -209,14 +227,18 @@ export abstract class ServerCall extends Call {
   /** Ends the call without a word to the caller, and stops the handler. */
   cancel(error: RpcError): void {
     if (this.isEnded) return;
-    // Before the queue is dropped: a handler that waits for the next message must learn why none will come.
+    // Before the queue is dropped: a handler that waits for the next message must learn why none
+    // will come.
     this.inbound?.cutOff(error);
     if (this.isRunning) this.abandon();
     this.#finish(error);
     this.onCancelled(error);
   }
 
-  /** The handler outlives its call, and keeps its slot at the server, at the connection and in its service until it ends. */
+  /**
+   * The handler outlives its call, and keeps its slot at the server, at the connection and in its
+   * service until it ends.
+   */
   protected abandon(): void {
     if (this.#isAbandoned) return;
     this.#isAbandoned = true;
@@ -235,8 +257,8 @@ export abstract class ServerCall extends Call {
   #leaveLimit(hasFailed = false): void {
     if (!this.limit) return;
     const now = this.owner.connection.clock.now();
-    // A client can choose how long a refused, failed or cancelled call takes. But if callers give up after a long time, the service may be
-    // overloaded.
+    // A client can choose how long a refused, failed or cancelled call takes. But if callers give
+    // up after a long time, the service may be overloaded.
     const isTimed = this.isHandled && !hasFailed && (!this.#isAbandoned || now - this.startedAt >= LONG_CALL_MS);
     const isStream = this.method.kind !== 'unary';
     if (this.isCounted && isStream) this.limit.streams--;
@@ -247,8 +269,10 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * A message of the client was decoded. It counts as memory until the next one, or until the handler has ended.
-   * @throws RpcError with which the call ended, if a stream grows while the server's memory is overdrawn
+   * A message of the client was decoded. It counts as memory until the next one, or until the
+   * handler has ended.
+   * @throws RpcError with which the call ended, if a stream grows while the server's memory is
+   * overdrawn
    */
   messageDecoded(bytes: number): void {
     const hasGrown = bytes > this.messageBytes + CALL_BYTES;
@@ -263,9 +287,10 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * Updates what the call counts of the server's memory. That outlasts the connection if the handler does. A call that `maxServerCalls`
-   * does not limit counts itself too. The handler of a stream keeps its last message while it waits for the next, so that is input, like a
-   * request that waits.
+   * Updates what the call counts of the server's memory. That outlasts the connection if the
+   * handler does. A call that `maxServerCalls` does not limit counts itself too. The handler of a
+   * stream keeps its last message while it waits for the next, so that is input, like a request
+   * that waits.
    */
   recount(): void {
     const { memory } = this.owner.admission;
@@ -325,7 +350,10 @@ export abstract class ServerCall extends Call {
     lane.flushSoon();
   }
 
-  /** Appends the metadata to the frame that was begun at `start`. It was checked when the handler set it. */
+  /**
+   * Appends the metadata to the frame that was begun at `start`. It was checked when the handler
+   * set it.
+   */
   #appendMetadata(start: number): void {
     const { out } = this.sendLane;
     writeMetadata(this.responseMetadata as Metadata, out.writer, this.owner.connection.settings.maxMetadataBytes);
@@ -358,7 +386,8 @@ function withMetadata(error: RpcError, metadata: Metadata): RpcError {
 }
 
 /**
- * A response that does not match its type is the handler's mistake, not the caller's. The text may quote the value, so it is only logged.
+ * A response that does not match its type is the handler's mistake, not the caller's. The text may
+ * quote the value, so it is only logged.
  */
 export function responseError(method: AnyMethod, error: unknown): unknown {
   if (!(error instanceof RpcError)) return error;
@@ -372,7 +401,10 @@ export function responseError(method: AnyMethod, error: unknown): unknown {
     : error;
 }
 
-/** Encodes details of the service's own error type, or raw bytes. Other details are not sent. A promise never rejects. */
+/**
+ * Encodes details of the service's own error type, or raw bytes. Other details are not sent. A
+ * promise never rejects.
+ */
 function encodeDetails(
   codec: Codec<unknown> | undefined,
   details: unknown,
@@ -388,12 +420,15 @@ function encodeDetails(
     const prepared = codec.prepare === undefined ? details : codec.prepare(details);
     return prepared instanceof Promise ? prepared.then(encode).catch(() => undefined) : encode(prepared);
   } catch {
-    // The details do not fit this service's error type, for example because the handler passed on an error of another call.
+    // The details do not fit this service's error type, for example because the handler passed on
+    // an error of another call.
     return undefined;
   }
 }
 
 const LONG_CALL_MS = 1_000;
 
-/** What a call takes with its signal and a simple handler that listens to it (3.7 KB on Node 20). */
+/**
+ * What a call takes with its signal and a simple handler that listens to it (3.7 KB on Node 20).
+ */
 const CALL_BYTES = 4_096;

@@ -20,32 +20,45 @@ import { type CallOwner, refuse, type ServerCall } from './server-call.ts';
 import { type StallingCalls, StallTimer } from './stall-timer.ts';
 
 /**
- * The server's calls on one connection: accepts or refuses them, finds their handlers, and hands each frame to the call it belongs to.
+ * The server's calls on one connection: accepts or refuses them, finds their handlers, and hands
+ * each frame to the call it belongs to.
  *
- * A call is in the table from its REQUEST until its RESPONSE, END or ERROR was written, its cancellation, its deadline or the end of the
- * connection.
+ * A call is in the table from its REQUEST until its RESPONSE, END or ERROR was written, its
+ * cancellation, its deadline or the end of the connection.
  */
 export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   readonly connection: CallConnection;
   readonly admission: Admission;
   readonly #backpressure: Backpressure;
   readonly items: YieldCounter;
-  /** Whether the client has called a method of the application, as opposed to the library's own, which are `isAlwaysTaken`. */
+  /**
+   * Whether the client has called a method of the application, as opposed to the library's own,
+   * which are `isAlwaysTaken`.
+   */
   hasServed = false;
-  /** Whether the connection carries the membership's calls or an outside caller's view. No call of the application comes over those. */
+  /**
+   * Whether the connection carries the membership's calls or an outside caller's view. No call of
+   * the application comes over those.
+   */
   isNodeLink = false;
   /** Handlers that still run although their calls have ended. */
   abandoned = 0;
   readonly #events: ServerConnectionEvents;
   readonly #table: MethodTable;
-  /** The methods as this connection's HELLO announced them. A slot also finds a handler that was registered again since then. */
+  /**
+   * The methods as this connection's HELLO announced them. A slot also finds a handler that was
+   * registered again since then.
+   */
   #announced: readonly MethodSlot[] = [];
   readonly #calls: CallTable<ServerCall>;
   readonly #deadlines: CallDeadlines;
   readonly #stallTimer: StallTimer;
   #lastTaken = 0;
   #isDraining = false;
-  /** Whether the client is a `ClusterClient`, which counts slots itself and can go to another worker. */
+  /**
+   * Whether the client is a `ClusterClient`, which counts slots itself and can go to another
+   * worker.
+   */
   #isClusterClient = false;
   #closing: AbortController | undefined;
 
@@ -55,7 +68,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.#table = options.table;
     this.admission = admission;
     this.items = new YieldCounter(environment.scheduler.clock);
-    // Seeds the table's hash with a value that clients cannot guess, because they choose the call ids.
+    // Seeds the table's hash with a value that clients cannot guess, because they choose the call
+    // ids.
     this.#calls = new CallTable(environment.clock.now() * 1_000_000);
     this.#deadlines = new CallDeadlines(environment.deadlines, this.#calls);
     this.connection = new CallConnection(transport, this, { ...options, budget: admission.memory, isServer: true });
@@ -88,8 +102,9 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Accepts no new calls: the client can safely send those after the last accepted one elsewhere. It closes the connection when the rest is
-   * done. A connection that is not open yet is closed at once.
+   * Accepts no new calls: the client can safely send those after the last accepted one elsewhere.
+   * It closes the connection when the rest is done. A connection that is not open yet is closed at
+   * once.
    */
   drain(reason: string): void {
     const lane = this.connection.lanes[0];
@@ -219,7 +234,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     if (!call.isEnded && !call.isStarted) call.recount();
   }
 
-  /** Counts a handler that outlives its call, or its end. Such a handler keeps a closed connection in memory, which is counted too. */
+  /**
+   * Counts a handler that outlives its call, or its end. Such a handler keeps a closed connection
+   * in memory, which is counted too.
+   */
   countAbandoned(change: 1 | -1): void {
     const before = Math.sign(this.abandoned);
     this.abandoned += change;
@@ -230,8 +248,9 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * How many more handlers this connection may start under `maxCalls`. A handler that still runs after its call was cancelled keeps its
-   * slot. The client cannot know that, so its next request may have to wait for the slot.
+   * How many more handlers this connection may start under `maxCalls`. A handler that still runs
+   * after its call was cancelled keeps its slot. The client cannot know that, so its next request
+   * may have to wait for the slot.
    */
   get #freeSlots(): number {
     return this.connection.settings.maxCalls - (this.#calls.size - this.#backpressure.pendingRequests) - this.abandoned;
@@ -270,8 +289,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * The call counts at once, or other clients would get its slot while a large request arrives. Slots are reserved only for nodes and
-   * verified outside callers.
+   * The call counts at once, or other clients would get its slot while a large request arrives.
+   * Slots are reserved only for nodes and verified outside callers.
    */
   #takeReservedSlot(call: ServerCall): void {
     if (call.isAlwaysTaken) return;
@@ -294,7 +313,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     else this.#onKept(call);
   }
 
-  /** Runs the handler, now or when backpressure allows it. A stream of requests waits only for a slot: credit holds its messages back. */
+  /**
+   * Runs the handler, now or when backpressure allows it. A stream of requests waits only for a
+   * slot: credit holds its messages back.
+   */
   #serve(call: ServerCall, bytes: Buffer, start: number, end: number): void {
     const hasSlot = this.abandoned === 0 || this.#freeSlots >= 0;
     if (call.isAlwaysTaken || (hasSlot && (call.inbound || this.#backpressure.hasCapacity())))
@@ -332,11 +354,12 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Runs the handler: the request is complete, or the client's stream began. Only now does the call count as load, or clients could fill
-   * the server with requests that never end.
+   * Runs the handler: the request is complete, or the client's stream began. Only now does the call
+   * count as load, or clients could fill the server with requests that never end.
    */
   #run(call: ServerCall, bytes: Buffer, start: number, end: number): void {
-    // The timer of a busy process may fire after its input was handled. Reading the clock is expensive, so only near deadlines are checked.
+    // The timer of a busy process may fire after its input was handled. Reading the clock is
+    // expensive, so only near deadlines are checked.
     const { clock, readSlice, liveness } = this.connection;
     const isNear = call.deadlineAt - Math.max(readSlice.checkedAt, liveness.lastInputAt) < NEAR_MS;
     if (isNear && call.deadlineAt <= clock.now()) {
@@ -354,8 +377,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Gives a call its slot once the interceptors have let it through, or fails it if none is free. If calls took slots earlier, callers
-   * could fill a service while their tokens are checked.
+   * Gives a call its slot once the interceptors have let it through, or fails it if none is free.
+   * If calls took slots earlier, callers could fill a service while their tokens are checked.
    */
   admit(call: ServerCall): void {
     if (call.isCounted || call.isAlwaysTaken || call.isEnded) return;
@@ -373,8 +396,9 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Called when a call holds input that the connection's credit does not limit: a part of a message, or a pulled message that is unread.
-   * Fails the call if memory is overdrawn, and otherwise watches it for a stall.
+   * Called when a call holds input that the connection's credit does not limit: a part of a
+   * message, or a pulled message that is unread. Fails the call if memory is overdrawn, and
+   * otherwise watches it for a stall.
    */
   #onKept(call: ServerCall): void {
     if (this.admission.memory.isOverdrawn) call.failNow(this.admission.memoryFull(!call.isStarted));
@@ -399,7 +423,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.#failStalled(callIds, describe);
   }
 
-  /** Fails the stalled calls. Also closes the connection if only requests that wait for their handlers are left on it. */
+  /**
+   * Fails the stalled calls. Also closes the connection if only requests that wait for their
+   * handlers are left on it.
+   */
   #failStalled(callIds: readonly number[], describe: (method: string, ms: number) => string): void {
     const stalled = callIds.flatMap((callId) => this.#calls.get(callId) ?? []);
     const reasonOf = ({ method }: ServerCall): string => describe(method.name, this.#stallTimer.timeoutMs);
@@ -452,7 +479,9 @@ function mismatchOf({ method }: MethodSlot, head: RequestHead, flags: number): R
   });
 }
 
-/** What a handler throws when it ends because of `closing`: its caller goes on at another server. */
+/**
+ * What a handler throws when it ends because of `closing`: its caller goes on at another server.
+ */
 export function closingError(): RpcError {
   return new RpcError('UNAVAILABLE', 'The server is closing');
 }

@@ -3,8 +3,9 @@ import type { Call } from './call.ts';
 import type { CallConnection } from './connection.ts';
 
 /**
- * Finds the calls whose client has not continued its request, or read its response, for {@link timeoutMs}. A stream may stay unread for
- * longer, unless the server needs its memory. The timer runs only while the client owes something.
+ * Finds the calls whose client has not continued its request, or read its response, for
+ * {@link timeoutMs}. A stream may stay unread for longer, unless the server needs its memory. The
+ * timer runs only while the client owes something.
  */
 export class StallTimer implements DeadlineEntry {
   deadlineAt: number = Number.POSITIVE_INFINITY;

@@ -23,7 +23,10 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
   /** How many messages of the call have arrived. */
   #index = 0;
   #isPulled = false;
-  /** How many bytes the sender may send after a pulled message without using the connection's credit. */
+  /**
+   * How many bytes the sender may send after a pulled message without using the connection's
+   * credit.
+   */
   #bonusBytes = 0;
 
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number, message: MessageAssembler) {
@@ -43,12 +46,16 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
   sendPull(bonusBytes: number): void {
     if (this.#isPulled) return;
     this.#isPulled = true;
-    // The sender ignores a PULL for a message that it has already sent, and may still use the bonus of an earlier PULL.
+    // The sender ignores a PULL for a message that it has already sent, and may still use the bonus
+    // of an earlier PULL.
     this.#bonusBytes = Math.max(this.#bonusBytes, bonusBytes);
     this.lane.sendPull(this.callId, this.#index, bonusBytes);
   }
 
-  /** Call it for each MESSAGE frame. Returns false if the frame is flagged `PULLED`, but no PULL or bonus covers it. */
+  /**
+   * Call it for each MESSAGE frame. Returns false if the frame is flagged `PULLED`, but no PULL or
+   * bonus covers it.
+   */
   protected admit({ flags, charge }: Frame): boolean {
     if ((flags & FrameFlag.PULLED) !== 0 && !this.#isPulled) this.#bonusBytes -= charge;
     if ((flags & FrameFlag.MORE) === 0) {
@@ -66,13 +73,17 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
 }
 
 /**
- * The receiving side of a request or response that takes several frames. It cannot be read before it is complete, so its credit is granted
- * again at once, or when {@link UnfinishedMessages} allows it.
+ * The receiving side of a request or response that takes several frames. It cannot be read before
+ * it is complete, so its credit is granted again at once, or when {@link UnfinishedMessages} allows
+ * it.
  */
 export class InboundWhole extends UnfinishedMessage {
   #window: number;
   #owed = 0;
-  /** Credit beyond the usual window, so that a large message does not wait for credit again and again. */
+  /**
+   * Credit beyond the usual window, so that a large message does not wait for credit again and
+   * again.
+   */
   #advance = 0;
 
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number) {
@@ -140,12 +151,12 @@ export class InboundWhole extends UnfinishedMessage {
 const ADVANCE_SHARE = 4;
 
 /**
- * Decides which incomplete messages of a connection get more credit. While they use more than the budget together, only the oldest does: it
- * completes, and the next one continues. So all of them arrive, and their memory stays within the budget plus the credit that each began
- * with.
+ * Decides which incomplete messages of a connection get more credit. While they use more than the
+ * budget together, only the oldest does: it completes, and the next one continues. So all of them
+ * arrive, and their memory stays within the budget plus the credit that each began with.
  *
- * While the server's memory is full, only the oldest message of all its connections goes on. That message is pulled, because the sender
- * could spend the connection's credit on any other.
+ * While the server's memory is full, only the oldest message of all its connections goes on. That
+ * message is pulled, because the sender could spend the connection's credit on any other.
  */
 export class UnfinishedMessages {
   readonly credit: ReceiveCredit;
@@ -155,11 +166,15 @@ export class UnfinishedMessages {
   /** The size of the last message that was completed. */
   #lastBytes = 0;
   /**
-   * How many bytes may be allocated in advance for messages of a predicted size. Only completed messages add to it. Otherwise a peer could
-   * send the first few bytes of a message again and again, and cause an allocation of megabytes each time.
+   * How many bytes may be allocated in advance for messages of a predicted size. Only completed
+   * messages add to it. Otherwise a peer could send the first few bytes of a message again and
+   * again, and cause an allocation of megabytes each time.
    */
   #earnedBytes = 0;
-  /** Whether any message may be waiting for credit. Without this flag, ending thousands of messages would scan all others each time. */
+  /**
+   * Whether any message may be waiting for credit. Without this flag, ending thousands of messages
+   * would scan all others each time.
+   */
   #hasWaiting = false;
   /** Whether the oldest message was completed since the last `findStalled`. */
   #hasCompleted = false;
@@ -178,7 +193,10 @@ export class UnfinishedMessages {
     return this.#messages.first;
   }
 
-  /** Predicts that a new message is as large as the last one. Returns 0 for unknown if too little was earned, or memory is short. */
+  /**
+   * Predicts that a new message is as large as the last one. Returns 0 for unknown if too little
+   * was earned, or memory is short.
+   */
   readonly foresee = (): number => {
     const bytes = this.#lastBytes;
     if (bytes > this.#earnedBytes || this.#bytes + bytes > this.#budgetBytes || !this.credit.memory.budget.isRoomy)
@@ -194,7 +212,9 @@ export class UnfinishedMessages {
     if (whole === this.oldest) this.#hasCompleted = true;
   }
 
-  /** A message has begun or grown. `ahead` is how much its sender may send beyond the usual window. */
+  /**
+   * A message has begun or grown. `ahead` is how much its sender may send beyond the usual window.
+   */
   count(message: UnfinishedMessage, ahead = 0): void {
     if (message.list === undefined) {
       this.#messages.push(message);
@@ -205,8 +225,8 @@ export class UnfinishedMessages {
   }
 
   /**
-   * Pulls the oldest messages, so that they complete while the connection has no credit. It pulls only a few at a time, because the server
-   * may have no memory for more once those have arrived.
+   * Pulls the oldest messages, so that they complete while the connection has no credit. It pulls
+   * only a few at a time, because the server may have no memory for more once those have arrived.
    */
   pullOldest(): void {
     let message = this.#messages.first;
@@ -216,7 +236,10 @@ export class UnfinishedMessages {
     for (let i = 0; message && i < MAX_PULLED; i++, message = message.next) message.pull();
   }
 
-  /** Whether a message may get so much credit in advance: only while half of the budget is free, and most of the server's memory. */
+  /**
+   * Whether a message may get so much credit in advance: only while half of the budget is free, and
+   * most of the server's memory.
+   */
   hasRoomFor(bytes: number): boolean {
     return this.#bytes + bytes <= this.#budgetBytes / 2 && this.credit.memory.budget.isRoomy;
   }
@@ -253,8 +276,9 @@ export class UnfinishedMessages {
   }
 
   /**
-   * Returns the ids of the calls whose messages have not grown in more than `checks` calls of this method, although their senders had
-   * credit. A message does not count as stalled while an older one grows, because a sender may finish that one first.
+   * Returns the ids of the calls whose messages have not grown in more than `checks` calls of this
+   * method, although their senders had credit. A message does not count as stalled while an older
+   * one grows, because a sender may finish that one first.
    */
   findStalled(checks: number): number[] {
     const stalled: number[] = [];
@@ -268,13 +292,15 @@ export class UnfinishedMessages {
       const hasGrown = length - message.seenLength >= MIN_GROWTH_BYTES;
       if (hasGrown) message.seenLength = length;
       isMoving ||= hasGrown;
-      // The sender of the later messages may be waiting to finish this one, for which it gets no credit.
+      // The sender of the later messages may be waiting to finish this one, for which it gets no
+      // credit.
       isMoving ||= message.isHeldBack && credit.memory.isShort();
       const isExcused = exempt.includes(message) ? hasGrown || hasCompleted : isMoving || message.isHeldBack;
       message.missedChecks = isExcused ? 0 : message.missedChecks + 1;
       if (message.missedChecks > checks) stalled.push(message.callId);
     }
-    // An exempt message that stalls blocks all connections. So all messages of this one fail, or each would block them for another timeout.
+    // An exempt message that stalls blocks all connections. So all messages of this one fail, or
+    // each would block them for another timeout.
     return exempt.some(({ missedChecks }) => missedChecks > checks) ? this.#callIds() : stalled;
   }
 

@@ -43,7 +43,10 @@ export class MessageAssembler {
     return this.#total;
   }
 
-  /** How much memory the fragments of an incomplete message use once `ahead` more bytes have arrived. */
+  /**
+   * How much memory the fragments of an incomplete message use once `ahead` more bytes have
+   * arrived.
+   */
   partialBytes(ahead = 0): number {
     return Math.max(this.#total + ahead, this.#heldBytes);
   }
@@ -59,8 +62,8 @@ export class MessageAssembler {
   }
 
   /**
-   * Takes a frame whose data begins at `start` (a REQUEST has a head before it). @throws MalformedBytesError for an empty fragment in the
-   * middle.
+   * Takes a frame whose data begins at `start` (a REQUEST has a head before it). @throws
+   * MalformedBytesError for an empty fragment in the middle.
    */
   add(frame: Frame, start: number = frame.start): 'complete' | 'partial' | 'tooLarge' {
     const total = this.#total + frame.end - start;
@@ -143,7 +146,8 @@ export class MessageAssembler {
     if (this.#fragments.length === 0 && this.#blocks === undefined && this.#memory.length >= total) {
       frame.bytes.copy(this.#memory, this.#filled, start, frame.end);
       const isTight = this.#memory.length - total <= total >> 3;
-      // The unused end is uninitialized memory, which the application could read through the `buffer` of a decoded value.
+      // The unused end is uninitialized memory, which the application could read through the
+      // `buffer` of a decoded value.
       this.bytes = isTight ? this.#memory.fill(0, total) : join([this.#memory.subarray(0, total)], total);
     } else {
       this.#leaveMemory();
@@ -181,7 +185,9 @@ export class MessageAssembler {
   }
 }
 
-/** Unlike `Buffer.concat`, never uses the pool of Node.js, which the application could not transfer. */
+/**
+ * Unlike `Buffer.concat`, never uses the pool of Node.js, which the application could not transfer.
+ */
 function join(fragments: readonly Buffer[], total: number): Buffer {
   const joined = Buffer.allocUnsafeSlow(total);
   let position = 0;
@@ -195,8 +201,8 @@ function unknownSize(): number {
 }
 
 /**
- * Whether a fragment is kept as it came. A view keeps its whole chunk of input in memory, so one that is a small part of its chunk is
- * copied. So is one in borrowed memory.
+ * Whether a fragment is kept as it came. A view keeps its whole chunk of input in memory, so one
+ * that is a small part of its chunk is copied. So is one in borrowed memory.
  */
 function isWorthKeeping(frame: Frame, size: number): boolean {
   return size >= MIN_PIECE_BYTES && !frame.isBorrowed && size * MAX_CHUNK_PER_FRAGMENT >= frame.bytes.buffer.byteLength;

@@ -4,9 +4,11 @@ import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts'
 import type { Connection } from '../../base/interfaces/transport.ts';
 
 /**
- * Counts the calls and connections of one side: those of a server, or those of all clients of a process.
+ * Counts the calls and connections of one side: those of a server, or those of all clients of a
+ * process.
  *
- * Connections are always counted. Calls are counted while {@link isOn}, in classes of their own, so that the others pay nothing for it.
+ * Connections are always counted. Calls are counted while {@link isOn}, in classes of their own, so
+ * that the others pay nothing for it.
  */
 export class CallMeter {
   readonly connections: ConnectionMeter = new ConnectionMeter();
@@ -30,7 +32,10 @@ export class CallMeter {
     };
   }
 
-  /** Counts calls for so long, or longer when it is called again: while something asks for the numbers. */
+  /**
+   * Counts calls for so long, or longer when it is called again: while something asks for the
+   * numbers.
+   */
   turnOnFor(ms: number, clock: Clock): void {
     this.#timer?.cancel();
     this.#turnOff ??= this.turnOn();
@@ -41,7 +46,10 @@ export class CallMeter {
     this.#timer = clock.schedule(ms, end, { unref: true });
   }
 
-  /** The calls to a destination: the host of a client, the filter of a cluster client, or nothing for those of a server. */
+  /**
+   * The calls to a destination: the host of a client, the filter of a cluster client, or nothing
+   * for those of a server.
+   */
   to(destination = ''): MethodMeters {
     return entryOf(this.#destinations, destination, () => new MethodMeters());
   }
@@ -78,7 +86,10 @@ export class MethodMeters {
   }
 }
 
-/** Names that come without end must not fill the memory: from some number on, the others share one entry. */
+/**
+ * Names that come without end must not fill the memory: from some number on, the others share one
+ * entry.
+ */
 export function entryOf<T>(entries: Map<string, T>, name: string, create: () => T): T {
   const key = entries.size < MAX_NAMES || entries.has(name) ? name : OTHER;
   const entry = entries.get(key) ?? create();
@@ -93,7 +104,10 @@ const OTHER = '_OTHER';
 export class MethodMeter {
   /** Calls that have begun and not ended. */
   active = 0;
-  /** Calls that ended because their server was full, before a handler ran. They are among the {@link outcomes} too. */
+  /**
+   * Calls that ended because their server was full, before a handler ran. They are among the
+   * {@link outcomes} too.
+   */
   refusedAsFull = 0;
   /**
    * Calls that were refused because the worker does not own their key. They are among the
@@ -145,12 +159,17 @@ export function countedError<T extends CallError | undefined>(
   return kind !== 'unary' && error?.metadata?.[KEY_MOVED_KEY] !== undefined ? { code: 'CANCELLED' } : error;
 }
 
-/** Whether a call failed. One that was cancelled did not: leaving a stream is a usual way to end it. */
+/**
+ * Whether a call failed. One that was cancelled did not: leaving a stream is a usual way to end it.
+ */
 export function isFailure(status: CallStatus): boolean {
   return status !== 'OK' && status !== 'CANCELLED';
 }
 
-/** The failures of a server that are not its callers' fault, as OpenTelemetry's conventions for gRPC have it. */
+/**
+ * The failures of a server that are not its callers' fault, as OpenTelemetry's conventions for gRPC
+ * have it.
+ */
 export const SERVER_FAULTS: ReadonlySet<CallStatus> = new Set([
   'UNKNOWN',
   'DEADLINE_EXCEEDED',
@@ -170,7 +189,9 @@ export interface DurationBucket {
   readonly sumMs?: number;
 }
 
-/** A histogram of durations in milliseconds. Noting one takes a table lookup and allocates nothing. */
+/**
+ * A histogram of durations in milliseconds. Noting one takes a table lookup and allocates nothing.
+ */
 export class Durations {
   count = 0;
   sumMs = 0;
@@ -186,7 +207,10 @@ export class Durations {
     this.sumMs += ms;
   }
 
-  /** How many there are below each bound and above the one before it, for the bounds that have any. Those above an hour count as an hour. */
+  /**
+   * How many there are below each bound and above the one before it, for the bounds that have any.
+   * Those above an hour count as an hour.
+   */
   buckets(): readonly DurationBucket[] {
     const last = BOUNDS_MS.at(-1) as number;
     return [...this.#counts].flatMap((count, place) =>
@@ -203,7 +227,10 @@ export class Durations {
   }
 }
 
-/** Ten bounds a decade, from 10 µs, and fewer from ten minutes to an hour. Those that OpenTelemetry advises for calls are among them. */
+/**
+ * Ten bounds a decade, from 10 µs, and fewer from ten minutes to an hour. Those that OpenTelemetry
+ * advises for calls are among them.
+ */
 const BOUNDS_MS = Float64Array.from([
   ...[1, 10, 100, 1_000, 10_000, 100_000, 1_000_000].flatMap((scale) =>
     [1, 1.25, 1.6, 2, 2.5, 3.2, 4, 5, 6.3, 7.5].map((step) => (step * scale) / 100),
@@ -218,7 +245,8 @@ export function isBucketBound(ms: number): boolean {
 
 function placeOf(ms: number): number {
   FLOAT[0] = ms;
-  // Sign, exponent and the highest five bits of the mantissa: steps of 3 %, with one bound at most in each.
+  // Sign, exponent and the highest five bits of the mantissa: steps of 3 %, with one bound at most
+  // in each.
   const first = FIRST_PLACES[(BITS[0] as number) >>> 18] as number;
   return ms > (BOUNDS_MS[first] as number) ? first + 1 : first;
 }
@@ -276,6 +304,7 @@ export class ClientMeter extends CallMeter {
 }
 
 /**
- * Why attempts were made: `first` of a call, `failover` because the call had reached no handler, `retry` because it had failed, `hedge` because it took long.
+ * Why attempts were made: `first` of a call, `failover` because the call had reached no handler,
+ * `retry` because it had failed, `hedge` because it took long.
  */
 export type AttemptCounts = Record<'first' | 'failover' | 'retry' | 'hedge', number>;

@@ -31,8 +31,8 @@ export interface TapPage {
 }
 
 /**
- * Remembers the latest calls of a server for as long as operators keep asking for them. Readers keep their own position, so a slow one
- * costs nothing.
+ * Remembers the latest calls of a server for as long as operators keep asking for them. Readers
+ * keep their own position, so a slow one costs nothing.
  */
 export class CallTap {
   #calls: TappedCall[] = [];

@@ -2,7 +2,10 @@ import { entryOf } from './call-meter.ts';
 
 /** What a gateway has counted for one model, or for one other path. */
 export class ModelUsage {
-  /** Requests of clients that have ended, by HTTP status. A stream that broke off counts with the status of its error. */
+  /**
+   * Requests of clients that have ended, by HTTP status. A stream that broke off counts with the
+   * status of its error.
+   */
   readonly requests: Map<number, number> = new Map();
   /** By the name of a server: the requests that it ran, by outcome. */
   readonly runs: Map<string, Map<RunOutcome, number>> = new Map();
@@ -39,7 +42,10 @@ export class ModelUsage {
   }
 }
 
-/** The requests of clients, and their runs at servers. A request that moves to another server has several runs. */
+/**
+ * The requests of clients, and their runs at servers. A request that moves to another server has
+ * several runs.
+ */
 export interface UsageTotals {
   readonly requests: number;
   readonly failedRequests: number;
@@ -52,7 +58,10 @@ export function isFailedStatus(status: number): boolean {
   return status >= 500 || status === 429;
 }
 
-/** How a request ended at one server: `ok` unless the server failed, else the server's HTTP status or the form of its failure. */
+/**
+ * How a request ended at one server: `ok` unless the server failed, else the server's HTTP status
+ * or the form of its failure.
+ */
 export type RunOutcome = 'ok' | `${number}` | 'aborted' | 'broke_off' | 'stalled' | 'invalid';
 
 export interface TokenCounts {

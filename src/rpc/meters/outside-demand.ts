@@ -10,7 +10,10 @@ export interface Demand {
   readonly avoided?: readonly string[];
 }
 
-/** What the outside callers that follow this node have reported. The node shows it as its own, because Prometheus scrapes no script. */
+/**
+ * What the outside callers that follow this node have reported. The node shows it as its own,
+ * because Prometheus scrapes no script.
+ */
 export class OutsideDemand {
   readonly #clock: Clock;
   readonly #reports = new Map<object, { readonly demand: readonly Demand[]; readonly atMs: number }>();
@@ -36,7 +39,10 @@ export class OutsideDemand {
     this.#reports.delete(caller);
   }
 
-  /** The sum for each service. The calls of a caller that has stopped reporting count as 0. Rows with calls are kept before the others. */
+  /**
+   * The sum for each service. The calls of a caller that has stopped reporting count as 0. Rows
+   * with calls are kept before the others.
+   */
   totals(): readonly Demand[] {
     const now = this.#clock.now();
     const rows = [...this.#reports.values()].flatMap(({ demand, atMs }) =>

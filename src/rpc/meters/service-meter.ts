@@ -4,16 +4,23 @@ import type { ModelUsage } from './model-usage.ts';
 import { addDemand, type Demand, OutsideDemand } from './outside-demand.ts';
 
 /**
- * What one node knows of how full its services are: as their server, and as a caller that waits for their workers.
+ * What one node knows of how full its services are: as their server, and as a caller that waits for
+ * their workers.
  *
- * A row is keyed by a plain name. The server and the cluster clients of the node use the names of services. Anything else that has slots or
- * a queue gets a row in the metrics, on the page and in `rpcnet cluster stat` by counting in {@link of}, or by adding to {@link slots}.
+ * A row is keyed by a plain name. The server and the cluster clients of the node use the names of
+ * services. Anything else that has slots or a queue gets a row in the metrics, on the page and in
+ * `rpcnet cluster stat` by counting in {@link of}, or by adding to {@link slots}.
  */
 export class ServiceMeters {
   readonly byName: Map<string, ServiceMeter> = new Map();
-  /** Each returns slots that this node offers, besides those of its registered services. Called only when figures are read. */
+  /**
+   * Each returns slots that this node offers, besides those of its registered services. Called only
+   * when figures are read.
+   */
   readonly slots: Set<() => readonly Slots[]> = new Set();
-  /** Each returns the calls that a cluster client has at workers. Called only when figures are read. */
+  /**
+   * Each returns the calls that a cluster client has at workers. Called only when figures are read.
+   */
   readonly callers: Set<() => readonly CallsAtWorker[]> = new Set();
   /** Each returns the workers that a cluster client avoids. Called only when figures are read. */
   readonly avoided: Set<() => readonly AvoidedWorkers[]> = new Set();
@@ -23,10 +30,16 @@ export class ServiceMeters {
    * running.
    */
   readonly keyWaits: Map<string, () => WaitingFigures> = new Map();
-  /** The model servers that this node calls without a sidecar, by name. Their slots count in its metrics, but not in its own report. */
+  /**
+   * The model servers that this node calls without a sidecar, by name. Their slots count in its
+   * metrics, but not in its own report.
+   */
   readonly directServers: Map<string, { readonly tags: Readonly<Record<string, string>>; slots(): readonly Slots[] }> =
     new Map();
-  /** Whether this node routes requests to model servers. Its metrics then have the state of each server. */
+  /**
+   * Whether this node routes requests to model servers. Its metrics then have the state of each
+   * server.
+   */
   isModelGateway = false;
   readonly outside: OutsideDemand;
   readonly #clock: Clock;
@@ -36,7 +49,10 @@ export class ServiceMeters {
     this.outside = new OutsideDemand(clock);
   }
 
-  /** The calls of each row that wait for a worker or run at one, those of outside callers included. The library's own are left out. */
+  /**
+   * The calls of each row that wait for a worker or run at one, those of outside callers included.
+   * The library's own are left out.
+   */
   demand(): readonly Demand[] {
     const rows = new Map<string, Demand>();
     const add = (row: Demand): void => {
@@ -82,7 +98,9 @@ export type AvoidedWorkers = Required<Pick<Demand, 'name' | 'avoided'>>;
 
 /** The queue and the streams of one row. */
 export class ServiceMeter {
-  /** Stream items that handlers have sent. For a model: the tokens that this gateway has passed on. */
+  /**
+   * Stream items that handlers have sent. For a model: the tokens that this gateway has passed on.
+   */
   items = 0;
   /** Only at a gateway, in the rows `model:NAME` and `path:PATH`. */
   usage: ModelUsage | undefined;
@@ -113,7 +131,10 @@ export class ServiceMeter {
     return now - oldest;
   }
 
-  /** A call enters the queue. It has been without a worker `since` then, by default now. Returns what to call once when it leaves. */
+  /**
+   * A call enters the queue. It has been without a worker `since` then, by default now. Returns
+   * what to call once when it leaves.
+   */
   beginWait(since?: number): () => void {
     const enteredAt = this.#clock.now();
     const wait = { since: since ?? enteredAt };
@@ -125,7 +146,10 @@ export class ServiceMeter {
   }
 }
 
-/** Times to the first item of streams. The latest are kept as they are, because long streams begin too seldom for a rate over seconds. */
+/**
+ * Times to the first item of streams. The latest are kept as they are, because long streams begin
+ * too seldom for a rate over seconds.
+ */
 export class FirstItems {
   readonly all: Durations = new Durations();
   readonly #latest: { readonly at: number; readonly ms: number }[] = [];
@@ -142,7 +166,10 @@ export class FirstItems {
     this.all.note(at - startedAt);
   }
 
-  /** The times to the first item of the last {@link MAX_RECENT} streams, without those older than five minutes, in no order. */
+  /**
+   * The times to the first item of the last {@link MAX_RECENT} streams, without those older than
+   * five minutes, in no order.
+   */
   recentMs(): readonly number[] {
     const now = this.#clock.now();
     return this.#latest.filter(({ at }) => now - at <= RECENT_MS).map(({ ms }) => ms);

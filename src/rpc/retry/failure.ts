@@ -2,7 +2,8 @@ import type { ErrorCode } from '../../base/errors/codes.ts';
 import { isUnreadable, type RpcError } from '../../base/errors/rpc-error.ts';
 
 /**
- * Why an attempt failed. The kind is decided once; outlier detection, capacity and retries each act on it.
+ * Why an attempt failed. The kind is decided once; outlier detection, capacity and retries each act
+ * on it.
  *
  * | kind | reached a handler | meaning |
  * |---|---|---|
@@ -36,7 +37,10 @@ export interface Failure {
   readonly kind: FailureKind;
   readonly error: RpcError;
   readonly nodeId: string;
-  /** The worker, or the thread of its service, crashed while it had the call. A graceful shutdown is no crash. */
+  /**
+   * The worker, or the thread of its service, crashed while it had the call. A graceful shutdown is
+   * no crash.
+   */
   readonly hasCrashed: boolean;
 }
 

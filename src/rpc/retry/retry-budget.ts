@@ -6,11 +6,16 @@ export interface RetryBudgetOptions {
   readonly reserve?: number;
 }
 
-/** Keeps retries from overloading a cluster that is already failing: they are limited to a share of the calls. */
+/**
+ * Keeps retries from overloading a cluster that is already failing: they are limited to a share of
+ * the calls.
+ */
 export class RetryBudget {
   readonly #callsPerRetry: number;
   readonly #reserve: number;
-  /** What happened in each of the last ten seconds; the slot of a second is its number modulo 10. */
+  /**
+   * What happened in each of the last ten seconds; the slot of a second is its number modulo 10.
+   */
   readonly #seconds: readonly Second[] = Array.from({ length: WINDOW_SECONDS }, () => ({
     second: 0,
     calls: 0,

@@ -1,4 +1,7 @@
-/** This folder decides why a call has failed, and whether and when it goes on. Pools use it, and so do the resumed streams of a `Client`. */
+/**
+ * This folder decides why a call has failed, and whether and when it goes on. Pools use it, and so
+ * do the resumed streams of a `Client`.
+ */
 
 import type { ErrorCode } from '../../base/errors/codes.ts';
 import { changedError, INNER_TIMEOUT_KEY, isFromShutdown, type RpcError } from '../../base/errors/rpc-error.ts';
@@ -8,11 +11,15 @@ import { askedPauseMs, type BackoffSettings, backoffMs } from '../../base/util/w
 import type { Failure } from './failure.ts';
 import type { RetryBudget } from './retry-budget.ts';
 
-/** All that differs between a call, a stream with `resume`, and a request that the model gateway relays. */
+/**
+ * All that differs between a call, a stream with `resume`, and a request that the model gateway
+ * relays.
+ */
 export interface RetryRules {
   /**
-   * Whether the call is a request that the model gateway relays. It moves after any failure of a worker, without retry budget, and goes
-   * back to one that has failed it only if there is no other. `maxRuns` limits it in place of `maxAttempts`.
+   * Whether the call is a request that the model gateway relays. It moves after any failure of a
+   * worker, without retry budget, and goes back to one that has failed it only if there is no
+   * other. `maxRuns` limits it in place of `maxAttempts`.
    */
   readonly isRelayed: boolean;
   /** How many workers may run the call in all. */
@@ -50,7 +57,10 @@ export interface RetryFacts {
   readonly now: number;
   readonly isIdempotent: boolean;
   readonly maxAttempts: number;
-  /** Whether another worker may take the call, none ever will, or only those that have refused or failed it are left. */
+  /**
+   * Whether another worker may take the call, none ever will, or only those that have refused or
+   * failed it are left.
+   */
   readonly outlook: 'otherWorker' | 'noWorker' | 'sameWorkers';
   /** With `sameWorkers`: whether they have refused it for `waitForWorkerMs`. */
   readonly isStuck: () => boolean;
@@ -58,7 +68,10 @@ export interface RetryFacts {
   readonly random: Random;
 }
 
-/** What the policy needs to know about a call of a resumed stream that has broken off. Times are monotonic milliseconds. */
+/**
+ * What the policy needs to know about a call of a resumed stream that has broken off. Times are
+ * monotonic milliseconds.
+ */
 export interface BrokenCall {
   readonly error: RpcError;
   readonly startedAt: number;
@@ -73,15 +86,21 @@ export interface BrokenCall {
 }
 
 /**
- * Decides whether a call goes on after a failure, and when. One policy lasts for all attempts and resumptions of what the caller asked for.
+ * Decides whether a call goes on after a failure, and when. One policy lasts for all attempts and
+ * resumptions of what the caller asked for.
  *
- * - No handler received the call: it goes to the next worker at once. It goes back to one that refused it only after a pause.
- * - A handler may have received it: only an idempotent call is retried, with backoff, up to `maxAttempts` and within the retry budget. It
- *   avoids the workers that have failed it.
- * - Its worker shut down gracefully: an idempotent call goes on at once, and spends neither an attempt nor retry budget.
- * - Its worker crashed: the retry costs no budget, because one crash can hit any number of calls. At the second crash, the call fails.
- * - A stream with `resume` goes on, with backoff, until it has failed {@link MAX_SETBACKS} times without progress in between.
- * - A relayed request that is idempotent moves at once after any failure of a worker, until `maxRuns` have run it.
+ * - No handler received the call: it goes to the next worker at once. It goes back to one that
+ *   refused it only after a pause.
+ * - A handler may have received it: only an idempotent call is retried, with backoff, up to
+ *   `maxAttempts` and within the retry budget. It avoids the workers that have failed it.
+ * - Its worker shut down gracefully: an idempotent call goes on at once, and spends neither an
+ *   attempt nor retry budget.
+ * - Its worker crashed: the retry costs no budget, because one crash can hit any number of calls.
+ *   At the second crash, the call fails.
+ * - A stream with `resume` goes on, with backoff, until it has failed {@link MAX_SETBACKS} times
+ *   without progress in between.
+ * - A relayed request that is idempotent moves at once after any failure of a worker, until
+ *   `maxRuns` have run it.
  */
 export class RetryPolicy {
   readonly rules: RetryRules;
@@ -102,7 +121,10 @@ export class RetryPolicy {
   /** How often a resumed stream has failed since it last made progress. */
   #setbacks = 0;
 
-  /** The first run avoids the workers in `failedBefore`, which have failed an earlier call with the same request. */
+  /**
+   * The first run avoids the workers in `failedBefore`, which have failed an earlier call with the
+   * same request.
+   */
   constructor(rules: RetryRules, failedBefore?: readonly string[]) {
     this.rules = rules;
     if (failedBefore?.length)
@@ -114,27 +136,40 @@ export class RetryPolicy {
     return this.#avoided ?? this.#failedBefore;
   }
 
-  /** The node ids of the workers that lack what the call asks for, although they have its method. The call never goes back to them. */
+  /**
+   * The node ids of the workers that lack what the call asks for, although they have its method.
+   * The call never goes back to them.
+   */
   get unfit(): ReadonlySet<string> | undefined {
     return this.#unfit;
   }
 
-  /** Whether a worker could not read the request. If no other can, the call fails with that error. */
+  /**
+   * Whether a worker could not read the request. If no other can, the call fails with that error.
+   */
   get isTooNew(): boolean {
     return this.#unread !== undefined;
   }
 
-  /** Whether a worker has sent a response or a first item. Later calls go to the front of the queue. */
+  /**
+   * Whether a worker has sent a response or a first item. Later calls go to the front of the queue.
+   */
   get wasServed(): boolean {
     return this.#wasServed;
   }
 
-  /** Whether further attempts go on from another one, which sent items or whose worker shut down. They may have nothing to say for long. */
+  /**
+   * Whether further attempts go on from another one, which sent items or whose worker shut down.
+   * They may have nothing to say for long.
+   */
   get isResumed(): boolean {
     return this.#isResumed;
   }
 
-  /** Whether no further call may follow: two workers have crashed, `maxRuns` have run it, or none came in time. */
+  /**
+   * Whether no further call may follow: two workers have crashed, `maxRuns` have run it, or none
+   * came in time.
+   */
   get isOver(): boolean {
     return this.#isOver;
   }
@@ -215,13 +250,19 @@ export class RetryPolicy {
     return !this.#hasRecentCrash(now) && this.#countedAttempts + 1 < Math.max(maxAttempts, 2);
   }
 
-  /** Whether the call can risk an attempt at a worker that has failed it, and still have one left for another worker. */
+  /**
+   * Whether the call can risk an attempt at a worker that has failed it, and still have one left
+   * for another worker.
+   */
   hasSpareAttempt(maxAttempts: number, now: number): boolean {
     if (this.#hasRecentCrash(now)) return false;
     return this.#countedAttempts + 1 < maxAttempts && this.#setbacks + this.#countedAttempts + 2 < MAX_SETBACKS;
   }
 
-  /** Returns the milliseconds until the next call of a resumed stream. @throws RpcError the error of the stream, if there is none. */
+  /**
+   * Returns the milliseconds until the next call of a resumed stream. @throws RpcError the error of
+   * the stream, if there is none.
+   */
   resumeDelayMs(call: BrokenCall, random: Random): number {
     const { error, now, startedAt } = call;
     if (this.#isOver || !isResumable(error)) throw error;
@@ -244,7 +285,10 @@ export class RetryPolicy {
     if (this.#lastFailure && this.rules.avoidsAfter(this.#lastFailure)) this.#avoid(this.#lastFailure.nodeId);
   }
 
-  /** Returns the milliseconds until the next attempt. @throws RpcError the error of the call, if there is none. */
+  /**
+   * Returns the milliseconds until the next attempt. @throws RpcError the error of the call, if
+   * there is none.
+   */
   delayMs(failure: Failure, facts: RetryFacts): number {
     const { kind, error } = failure;
     if (kind === 'unfit' && facts.outlook === 'otherWorker') return 0;
@@ -260,14 +304,17 @@ export class RetryPolicy {
     return this.#backOff(failure, facts);
   }
 
-  /** Adds to the error of a call that a worker had taken that two workers have crashed, if they have. */
+  /**
+   * Adds to the error of a call that a worker had taken that two workers have crashed, if they
+   * have.
+   */
   explain(error: RpcError): RpcError {
     return this.#hasCrashedTwice ? gaveUp(error, '2 workers broke down while they handled it') : error;
   }
 
   /**
-   * Returns the error of a call that has ended without a response. If a worker could not read its request, and none has answered it
-   * otherwise, the error says what that worker has refused.
+   * Returns the error of a call that has ended without a response. If a worker could not read its
+   * request, and none has answered it otherwise, the error says what that worker has refused.
    */
   explainUnread(error: RpcError): RpcError {
     const unread = this.#unread;
@@ -319,7 +366,10 @@ export class RetryPolicy {
   }
 }
 
-/** A handler whose own call has timed out has failed. Another run would repeat that call, which may still do its work. */
+/**
+ * A handler whose own call has timed out has failed. Another run would repeat that call, which may
+ * still do its work.
+ */
 function isResumable({ retryable, code, metadata }: RpcError): boolean {
   return retryable || (code === 'DEADLINE_EXCEEDED' && metadata[INNER_TIMEOUT_KEY] === undefined);
 }
@@ -328,7 +378,10 @@ function isWorkerError({ kind }: Failure): boolean {
   return kind === 'workerError';
 }
 
-/** A subscription repeats its request, and may be silent for days. Only time tells it from a job that starts over. */
+/**
+ * A subscription repeats its request, and may be silent for days. Only time tells it from a job
+ * that starts over.
+ */
 function hasProgressed(
   { error, now, lastItemAt, hasNewItem, itemCount, repeated }: BrokenCall,
   startedAt: number,

@@ -16,13 +16,15 @@ export interface BatchOptions {
   readonly maxItems: number;
   /** How long the first call of a batch waits for others, in milliseconds. */
   readonly maxWaitMs: number;
-  /** How many batches run at the same time. Calls that arrive meanwhile fill the next one. Default 1. */
+  /**
+   * How many batches run at the same time. Calls that arrive meanwhile fill the next one. Default 1.
+   */
   readonly concurrency?: number;
 }
 
 /**
- * Handles a batch. Returns a response for each request, in the same order: an `RpcError` fails that call only. If it throws, all calls of
- * the batch fail.
+ * Handles a batch. Returns a response for each request, in the same order: an `RpcError` fails that
+ * call only. If it throws, all calls of the batch fail.
  */
 export type BatchHandler<TRequest, TResponse> = (
   requests: readonly TRequest[],
@@ -30,9 +32,10 @@ export type BatchHandler<TRequest, TResponse> = (
 ) => Promise<readonly (TResponse | RpcError)[]> | readonly (TResponse | RpcError)[];
 
 /**
- * Makes the handler of a unary method from one that takes several requests at once, as models do. One batch runs at a time, and the next
- * one fills meanwhile. A call that is cancelled while it waits is left out of its batch; after that, only the `signal` of its context aborts.
- * A batch that still runs 10 s after its last caller has left is logged, and the next one starts beside it.
+ * Makes the handler of a unary method from one that takes several requests at once, as models do.
+ * One batch runs at a time, and the next one fills meanwhile. A call that is cancelled while it
+ * waits is left out of its batch; after that, only the `signal` of its context aborts. A batch that
+ * still runs 10 s after its last caller has left is logged, and the next one starts beside it.
  * @throws RpcError `INVALID_ARGUMENT` for a wrong option.
  *
  * @example
@@ -81,7 +84,10 @@ class Batches<TRequest, TResponse> {
     return response.promise;
   }
 
-  /** Begins the batches that may run: those that are full, or whose oldest call was due at `now`. Sets the timer for the rest. */
+  /**
+   * Begins the batches that may run: those that are full, or whose oldest call was due at `now`.
+   * Sets the timer for the rest.
+   */
   #advance(clock: Clock, now: number = Number.NEGATIVE_INFINITY): void {
     const { maxItems, concurrency } = this.#options;
     while (this.#running < concurrency) {
@@ -123,7 +129,8 @@ class Batches<TRequest, TResponse> {
     });
     await Promise.race([this.#respond(batch), givenUp.promise]);
     stopWatching();
-    // The next batch may block the event loop. Before that, these responses leave, and calls that are still unread join it.
+    // The next batch may block the event loop. Before that, these responses leave, and calls that
+    // are still unread join it.
     clock.afterInput(() => {
       this.#running--;
       this.#advance(clock);
@@ -151,7 +158,10 @@ class Batches<TRequest, TResponse> {
 
 type Batch = readonly { readonly context: CallContext }[];
 
-/** Runs `task` {@link STUCK_MS} after the last caller of the batch has left. Returns what calls that off. */
+/**
+ * Runs `task` {@link STUCK_MS} after the last caller of the batch has left. Returns what calls that
+ * off.
+ */
 function whenAbandoned(batch: Batch, clock: Clock, task: () => void): () => void {
   const signals = new Set(batch.map(({ context }) => context.signal));
   let callers = signals.size;

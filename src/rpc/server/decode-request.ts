@@ -40,7 +40,10 @@ function malformedRequest(method: AnyMethod, cause: unknown): RpcError {
   return unreadRequest(malformedText(method.name, RpcError.from(cause).message));
 }
 
-/** Whether the caller gets the error as `notTaken` is decided when it is sent: an interceptor may catch it and run the handler. */
+/**
+ * Whether the caller gets the error as `notTaken` is decided when it is sent: an interceptor may
+ * catch it and run the handler.
+ */
 export function unreadRequest(message: string): RpcError {
   const error = peerError('INVALID_ARGUMENT', message);
   UNREAD_REQUESTS.add(error);

@@ -13,7 +13,9 @@ import type { HandlerCall } from './handler-call.ts';
 
 /** The context of one call. The abort signal is made only when a handler asks for it. */
 export class HandlerContext implements CallContext {
-  /** False when tracing has refused the caller's trace. Other calls then do not inherit it either. */
+  /**
+   * False when tracing has refused the caller's trace. Other calls then do not inherit it either.
+   */
   isTraceTrusted = true;
   readonly #call: HandlerCall;
   #lazySignal: LazySignal | undefined;
@@ -61,7 +63,10 @@ export class HandlerContext implements CallContext {
     return this.#lazySignal;
   }
 
-  /** Each call has its own: before Node.js 24, `AbortSignal.any` would leave something at that of the connection for each call. */
+  /**
+   * Each call has its own: before Node.js 24, `AbortSignal.any` would leave something at that of
+   * the connection for each call.
+   */
   get closing(): AbortSignal {
     if (!this.#closing) {
       const { closing } = this.#call;
@@ -103,7 +108,8 @@ export class HandlerContext implements CallContext {
     const call = this.#call;
     const metadata = this.#inheritedMetadata(extra.metadata);
     const timeoutMs = this.#inheritedTimeoutMs(extra.timeoutMs);
-    // Servers read the priority from the metadata, but the queue of a cluster client reads the option.
+    // Servers read the priority from the metadata, but the queue of a cluster client reads the
+    // option.
     const priority = extra.priority ?? priorityOf(metadata ?? NO_METADATA);
     const other = signalOf(extra);
     const options: Record<string, unknown> = {};
@@ -128,8 +134,8 @@ export class HandlerContext implements CallContext {
   /** The smaller of both, where 0 of the caller's is no deadline. */
   #inheritedTimeoutMs(timeoutMs: number | undefined): number | undefined {
     const { deadlineAt, method } = this.#call;
-    // A unary call has no deadline only if its caller wants none. A stream has none by default, and its inner calls must keep their
-    // defaults.
+    // A unary call has no deadline only if its caller wants none. A stream has none by default, and
+    // its inner calls must keep their defaults.
     if (deadlineAt === Number.POSITIVE_INFINITY && method.kind !== 'unary') return timeoutMs;
     // 0 would mean no deadline; the signal has aborted by then.
     const remainingMs = Math.max(1, this.remainingMs());
@@ -158,7 +164,10 @@ export class HandlerContext implements CallContext {
     this.#cleanUps.push(task);
   }
 
-  /** Runs the task when the signal aborts, which it has not yet. That spares making the signal, which costs more than a small call. */
+  /**
+   * Runs the task when the signal aborts, which it has not yet. That spares making the signal,
+   * which costs more than a small call.
+   */
   whenAborted(task: (error: RpcError) => void): void {
     this.lazySignal.add(() => task(this.ended as RpcError));
   }
@@ -176,8 +185,8 @@ export class HandlerContext implements CallContext {
 }
 
 /**
- * Listeners run in the async context in which the signal was first asked for. On newer Node.js, that of the call does not see what the
- * handler has stored.
+ * Listeners run in the async context in which the signal was first asked for. On newer Node.js,
+ * that of the call does not see what the handler has stored.
  */
 const SIGNAL_HOOKS: LazySignalHooks = { createScope: () => new AsyncResource('RpcSignal') };
 
@@ -185,8 +194,9 @@ const SIGNAL_HOOKS: LazySignalHooks = { createScope: () => new AsyncResource('Rp
 export const MAX_BAGGAGE_BYTES = 4_096;
 
 /**
- * The priority, and what a trace needs from one service to the next: W3C Trace Context and Baggage. Each has a size limit: otherwise a
- * caller could leave no room for a handler's own metadata, and so make it fail.
+ * The priority, and what a trace needs from one service to the next: W3C Trace Context and Baggage.
+ * Each has a size limit: otherwise a caller could leave no room for a handler's own metadata, and
+ * so make it fail.
  */
 const INHERITED_KEYS: ReadonlyMap<string, number> = new Map([
   [PRIORITY_KEY, 128],

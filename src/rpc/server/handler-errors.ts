@@ -24,7 +24,9 @@ export function codeForCaller(reason: unknown): ErrorCode {
   return hasWaitedForSlot(thrown) ? 'DEADLINE_EXCEEDED' : 'INTERNAL';
 }
 
-/** A call that a full worker has refused waits until its timeout, and then fails with that refusal. */
+/**
+ * A call that a full worker has refused waits until its timeout, and then fails with that refusal.
+ */
 function hasWaitedForSlot(error: RpcError): boolean {
   const { code, retryAfterMs, attempts } = error;
   return (
@@ -39,8 +41,8 @@ function hasWaitedForSlot(error: RpcError): boolean {
 const PASSED_ON: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'DEADLINE_EXCEEDED']);
 
 /**
- * What waits with the signal `closing` fails with an `AbortError`. The reason of the signal is behind it, and tells the caller to go
- * elsewhere.
+ * What waits with the signal `closing` fails with an `AbortError`. The reason of the signal is
+ * behind it, and tells the caller to go elsewhere.
  */
 export function behindAbort(thrown: unknown): unknown {
   try {
@@ -51,7 +53,10 @@ export function behindAbort(thrown: unknown): unknown {
   }
 }
 
-/** The error for the caller of a handler that has failed. The text and metadata of a call that the handler made are not meant for its caller, who may be anonymous. */
+/**
+ * The error for the caller of a handler that has failed. The text and metadata of a call that the
+ * handler made are not meant for its caller, who may be anonymous.
+ */
 export function hiddenError({ name }: AnyMethod, cause: unknown): RpcError {
   const code = codeForCaller(cause);
   if (code !== 'DEADLINE_EXCEEDED')

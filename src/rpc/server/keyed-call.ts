@@ -1,4 +1,6 @@
-/** The server's side of `@ownerOf`: a call passes a gate between its interceptors and its handler. */
+/**
+ * The server's side of `@ownerOf`: a call passes a gate between its interceptors and its handler.
+ */
 import { KEY_HASH_KEY, KEY_MOVED_KEY, peerError, RpcError } from '../../base/errors/rpc-error.ts';
 import { hashText } from '../../base/util/hash-text.ts';
 import type { Linked, LinkedList } from '../../base/util/lists.ts';
@@ -28,7 +30,10 @@ export class KeyedCall implements Linked<KeyedCall> {
     this.handle = handle;
   }
 
-  /** Has the caller look for the owner again. At `UNAVAILABLE`, a released client would resend the call to this worker. */
+  /**
+   * Has the caller look for the owner again. At `UNAVAILABLE`, a released client would resend the
+   * call to this worker.
+   */
   refuse(reason: string): never {
     const options = { notTaken: true, retryable: false, metadata: { [KEY_HASH_KEY]: String(this.hash) } };
     return this.refuseWith(
@@ -40,7 +45,10 @@ export class KeyedCall implements Linked<KeyedCall> {
     );
   }
 
-  /** Ends the call itself, because an interceptor might change the error. One that has retried the call may have run its handler before. */
+  /**
+   * Ends the call itself, because an interceptor might change the error. One that has retried the
+   * call may have run its handler before.
+   */
   refuseWith(refusal: RpcError): never {
     this.call.failNow(this.call.begunRuns > 1 ? KEY_MOVED : refusal);
     throw refusal;

@@ -8,9 +8,10 @@ import type { HandlerContext } from './handler-context.ts';
 /**
  * Logs which method has blocked the event loop of the process for more than a second.
  *
- * While handlers run, a timer ticks. When a handler returns, yields or ends and the tick is a second overdue, its method is named. When the
- * timer or a new call notices first, all methods with running handlers are. Reading the clock would slow small calls down, so each method
- * does it only {@link CHECKS_PER_TICK} times between ticks.
+ * While handlers run, a timer ticks. When a handler returns, yields or ends and the tick is a
+ * second overdue, its method is named. When the timer or a new call notices first, all methods with
+ * running handlers are. Reading the clock would slow small calls down, so each method does it only
+ * {@link CHECKS_PER_TICK} times between ticks.
  */
 export class LoopWatch {
   /** Those that were called since the last tick, or have handlers that run. */

@@ -21,7 +21,10 @@ interface ServerParts {
   readonly log: ThrottledLog;
 }
 
-/** The connections of a server's clients: accepts them within its limits, logs why they end, and drains them when it closes. */
+/**
+ * The connections of a server's clients: accepts them within its limits, logs why they end, and
+ * drains them when it closes.
+ */
 export class ServerConnections {
   readonly #parts: ServerParts;
   /** The connections that are open, and what resolves when each has ended. */
@@ -105,8 +108,8 @@ export class ServerConnections {
   }
 
   /**
-   * Tells clients to go, gives their calls `graceMs`, and ends those that are left with `UNAVAILABLE`. Most connections are closed then, by
-   * their clients.
+   * Tells clients to go, gives their calls `graceMs`, and ends those that are left with
+   * `UNAVAILABLE`. Most connections are closed then, by their clients.
    */
   async drain(graceMs: number): Promise<void> {
     const { clock } = this.#parts.runtime;
@@ -122,10 +125,14 @@ export class ServerConnections {
     await waitFor(ended, { clock, ms: FAREWELL_MS });
   }
 
-  /** A node that was killed never closes its connection. One that has made only the library's own calls has no response to lose. */
+  /**
+   * A node that was killed never closes its connection. One that has made only the library's own
+   * calls has no response to lose.
+   */
   async #closeWhenIdle(connection: ServerCalls, ended: Promise<void>): Promise<void> {
     const { clock } = this.#parts.runtime;
-    // Its first call may be on its way, and a lost GOAWAY must have time to be sent again. A live client closes as soon as that arrives.
+    // Its first call may be on its way, and a lost GOAWAY must have time to be sent again. A live
+    // client closes as soon as that arrives.
     if (!connection.isNodeLink && (await waitFor(ended, { clock, ms: GOAWAY_MS })) === 'done') return;
     do {
       if ((await waitFor(ended, { clock, ms: FAREWELL_MS })) === 'done') return;
@@ -142,7 +149,8 @@ const HELD_UP = {
 };
 
 /**
- * After the last calls were ended, their clients get this long to read why and to close; closing a QUIC connection drops what was not read.
+ * After the last calls were ended, their clients get this long to read why and to close; closing a
+ * QUIC connection drops what was not read.
  */
 const FAREWELL_MS = 200;
 const GOAWAY_MS = 2_000;

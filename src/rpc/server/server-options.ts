@@ -15,46 +15,71 @@ import type { Interceptor } from '../interceptors.ts';
 import type { Runtime, TransportChoice } from '../runtime.ts';
 import { isBytes } from '../wire/values/built-ins.ts';
 
-/** The options of a server. Only certificate and key are required; what few programs need to change is under `tuning`. */
+/**
+ * The options of a server. Only certificate and key are required; what few programs need to change
+ * is under `tuning`.
+ */
 export interface ServerOptions {
-  /** PEM certificate chain, leaf first. Over QUIC it may have up to four intermediate certificates. */
+  /**
+   * PEM certificate chain, leaf first. Over QUIC it may have up to four intermediate certificates.
+   */
   readonly cert: Pem;
   /**
-   * PEM private key of the leaf. Give each server its own: with the same key and listening address, one can be made to reset the QUIC
-   * connections of the other.
+   * PEM private key of the leaf. Give each server its own: with the same key and listening address,
+   * one can be made to reset the QUIC connections of the other.
    */
   readonly key: Pem;
-  /** PEM of the authority that signs client certificates. Needed for `request` and `require`, unless `cert` is self-signed. */
+  /**
+   * PEM of the authority that signs client certificates. Needed for `request` and `require`, unless
+   * `cert` is self-signed.
+   */
   readonly ca?: Pem;
-  /** Whether clients are asked for a certificate. Default: `request` when `ca` is given or `cert` is self-signed, else `none`. */
+  /**
+   * Whether clients are asked for a certificate. Default: `request` when `ca` is given or `cert` is
+   * self-signed, else `none`.
+   */
   readonly clientAuth?: ClientAuth;
   /** Connections above this are refused. Default 10,000. */
   readonly maxConnections?: number;
-  /** Calls served at once on one connection; further ones wait at the client. A stream counts for as long as it lasts. Default 16,384. */
+  /**
+   * Calls served at once on one connection; further ones wait at the client. A stream counts for as
+   * long as it lasts. Default 16,384.
+   */
   readonly maxCalls?: number;
   /**
-   * Calls served at once on all connections together. In a cluster, callers hold back calls above it until there is capacity. Default
-   * 65,536.
+   * Calls served at once on all connections together. In a cluster, callers hold back calls above
+   * it until there is capacity. Default 65,536.
    */
   readonly maxServerCalls?: number;
   /** The largest request or stream item that is accepted, in bytes. Default 4 MiB. */
   readonly maxMessageBytes?: number;
   /** Whether clients can ask for the server's health, with `HealthClient`. Default false. */
   readonly health?: boolean;
-  /** Whether clients can list the services with their methods and types, with `ReflectionClient`. Default false. */
+  /**
+   * Whether clients can list the services with their methods and types, with `ReflectionClient`.
+   * Default false.
+   */
   readonly reflection?: boolean;
-  /** Whether the calls of this server are counted, for `metricsText` of `rpcnet/admin`. Default: while it has an admin port. */
+  /**
+   * Whether the calls of this server are counted, for `metricsText` of `rpcnet/admin`. Default:
+   * while it has an admin port.
+   */
   readonly metrics?: boolean;
-  /** Every call passes through these before its handler; the first is the outermost. Default: none. */
+  /**
+   * Every call passes through these before its handler; the first is the outermost. Default: none.
+   */
   readonly interceptors?: readonly (Interceptor | Deprecated<'serverInterceptor'>)[];
   /**
-   * Whether other processes and worker threads may listen on the same port, to use all cores. Default: only in workers of `node:cluster`.
-   * Needs Linux, and for TLS Node.js 22.12 or 23.1.
+   * Whether other processes and worker threads may listen on the same port, to use all cores.
+   * Default: only in workers of `node:cluster`. Needs Linux, and for TLS Node.js 22.12 or 23.1.
    */
   readonly reusePort?: boolean;
   /** `auto` (default): QUIC on a UDP port, and TLS on the TCP port of the same number. */
   readonly transport?: TransportChoice;
-  /** Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`) up. */
+  /**
+   * Where log lines go. Default: standard error, from the level in `RPCNET_LOG` (default `warn`)
+   * up.
+   */
   readonly logger?: Logger;
   /** Clock, randomness and network, for tests: see `rpcnet/testing`. */
   readonly runtime?: Runtime;
@@ -65,30 +90,37 @@ export interface ServerOptions {
 /** What few servers need to change. */
 export interface ServerTuning extends ConnectionTuning, Partial<Pick<CallSettings, 'helloTimeoutMs'>> {
   /**
-   * Connections from one IPv4 address, or from one IPv6 network (/64), above this are refused. Default: half of `maxConnections`. Raise it
-   * when all clients come through one proxy.
+   * Connections from one IPv4 address, or from one IPv6 network (/64), above this are refused.
+   * Default: half of `maxConnections`. Raise it when all clients come through one proxy.
    */
   readonly maxConnectionsPerAddress?: number;
-  /** When callers above `maxCalls` or `maxServerCalls` are told to come back, in milliseconds, give or take half. Default 200. */
+  /**
+   * When callers above `maxCalls` or `maxServerCalls` are told to come back, in milliseconds, give
+   * or take half. Default 200.
+   */
   readonly overloadRetryAfterMs?: number;
   /**
-   * How much memory the requests, unread messages and unsent responses of all connections may take together, in bytes. Above it, senders
-   * wait. Default 512 MiB, at least 64 MiB.
+   * How much memory the requests, unread messages and unsent responses of all connections may take
+   * together, in bytes. Above it, senders wait. Default 512 MiB, at least 64 MiB.
    *
-   * A request counts with its metadata from its first byte until its handler ends, also after a cancel. So does the last message of a
-   * stream that each handler has read. What handlers allocate does not count, and QUIC's own buffers have a second total of the same size.
+   * A request counts with its metadata from its first byte until its handler ends, also after a
+   * cancel. So does the last message of a stream that each handler has read. What handlers allocate
+   * does not count, and QUIC's own buffers have a second total of the same size.
    *
-   * Above the limit, the oldest unfinished message completes, and uploads that are under way go on before others begin. No further request
-   * starts while handlers and unsent responses alone exceed it. The requests of a connection also wait while its client has yet to read
-   * responses that take an eighth of it.
+   * Above the limit, the oldest unfinished message completes, and uploads that are under way go on
+   * before others begin. No further request starts while handlers and unsent responses alone exceed
+   * it. The requests of a connection also wait while its client has yet to read responses that take
+   * an eighth of it.
    *
    * Calls fail with `RESOURCE_EXHAUSTED` in two cases:
-   * - At twice the limit, new calls and those whose messages are still arriving. With the defaults, that takes over 1,000 large uploads at
-   *   once.
-   * - When unread responses take twice the limit, and at least 1 GiB: a large response whose client has yet to read an earlier one.
+   * - At twice the limit, new calls and those whose messages are still arriving. With the defaults,
+   *   that takes over 1,000 large uploads at once.
+   * - When unread responses take twice the limit, and at least 1 GiB: a large response whose client
+   *   has yet to read an earlier one.
    *
-   * A client that makes no progress for a minute, or for `livenessTimeoutMs` if that is longer, loses its call. Its connection is closed
-   * too if it has no other call at work, or reads nothing at all.
+   * A client that makes no progress for a minute, or for `livenessTimeoutMs` if that is longer,
+   * loses its call. Its connection is closed too if it has no other call at work, or reads nothing
+   * at all.
    */
   readonly maxBufferedBytes?: number;
 }
@@ -110,7 +142,10 @@ export interface ServerSettings extends CallSettings {
   readonly idleTimeoutMs: number;
 }
 
-/** Fills in defaults and checks. @throws RpcError `INVALID_ARGUMENT` naming the option, what was expected and what came. */
+/**
+ * Fills in defaults and checks. @throws RpcError `INVALID_ARGUMENT` naming the option, what was
+ * expected and what came.
+ */
 export function resolveServerOptions(options: ServerOptions): ServerSettings {
   expectNames('', options, SERVER_OPTIONS);
   const { cert, key, reusePort = false, tuning = {} } = options;
@@ -143,7 +178,8 @@ function expectPem(name: string, value: unknown): void {
 }
 
 /**
- * Certificate and key of the server that a gateway makes for a service of its own process. Nothing leaves the process, so there is no TLS.
+ * Certificate and key of the server that a gateway makes for a service of its own process. Nothing
+ * leaves the process, so there is no TLS.
  */
 export const IN_PROCESS = 'in process';
 

@@ -2,7 +2,10 @@ import type { Clock } from '../../base/interfaces/environment.ts';
 import type { Pem } from '../../base/interfaces/transport.ts';
 import { parseCertificates } from '../../transports/certs/pem.ts';
 
-/** The certificate of a server, and for a minute those that it replaced: handshakes may have been under way. */
+/**
+ * The certificate of a server, and for a minute those that it replaced: handshakes may have been
+ * under way.
+ */
 export class ShownCertificates {
   readonly #clock: Pick<Clock, 'now'>;
   /** The newest first. */

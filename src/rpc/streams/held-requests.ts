@@ -1,5 +1,6 @@
-// Decides when a stream of requests is closed. A call may pass several layers (interceptors, resumption, a pool, a client), and an outer
-// one may send the stream again after an inner one has failed. So each layer holds the stream, and the last to let go closes it.
+// Decides when a stream of requests is closed. A call may pass several layers (interceptors,
+// resumption, a pool, a client), and an outer one may send the stream again after an inner one has
+// failed. So each layer holds the stream, and the last to let go closes it.
 import { type AnySignal, LazySignal } from '../../base/util/abort.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { DONE, keepErrors, streamsRequests } from './iteration.ts';
@@ -28,7 +29,10 @@ export function isHeld(requests: object): boolean {
 
 const HOLDERS = new WeakMap<object, number>();
 
-/** Makes a call with a single response, and holds its stream of requests until it ends. `run` gets the source as an iterable. */
+/**
+ * Makes a call with a single response, and holds its stream of requests until it ends. `run` gets
+ * the source as an iterable.
+ */
 export async function holdDuringCall<T>(source: unknown, run: (requests: never) => Promise<T>): Promise<T> {
   const requests = toRequests(source as StreamSource<unknown>);
   const release = holdRequests(requests);
@@ -39,7 +43,10 @@ export async function holdDuringCall<T>(source: unknown, run: (requests: never) 
   }
 }
 
-/** Like {@link holdDuringCall}, for a call with a stream of responses, of either kind. `run` must use the signal that it gets. */
+/**
+ * Like {@link holdDuringCall}, for a call with a stream of responses, of either kind. `run` must
+ * use the signal that it gets.
+ */
 export function holdDuringStream<T>(
   {
     method,

@@ -6,7 +6,10 @@ import type { AnyMethod } from '../wire/method.ts';
 
 export const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
 
-/** An iterator that can hand over an item that has arrived without a promise. So each layer around it costs a function call only. */
+/**
+ * An iterator that can hand over an item that has arrived without a promise. So each layer around
+ * it costs a function call only.
+ */
 export abstract class PullIterator<T> implements AsyncIterableIterator<T> {
   abstract pull(): Pulled<T>;
 
@@ -21,7 +24,10 @@ export abstract class PullIterator<T> implements AsyncIterableIterator<T> {
   }
 }
 
-/** An item that was ready, or else what `next()` would return. The end of a stream is always a promise. */
+/**
+ * An item that was ready, or else what `next()` would return. The end of a stream is always a
+ * promise.
+ */
 export type Pulled<T> = IteratorYieldResult<T> | Promise<IteratorResult<T>>;
 
 /** Reads from any asynchronous iterator, without a promise if it allows that. */
@@ -58,9 +64,10 @@ export function iteratorOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncItera
 }
 
 /**
- * The same for what a handler returns. Here `return()` ends an unfinished stream of Node.js or the web at once: their own iterators would
- * wait for a pending `next()`, and that of Node.js does nothing before the first. Not for requests, whose stream may be a socket that still
- * gets the responses.
+ * The same for what a handler returns. Here `return()` ends an unfinished stream of Node.js or the
+ * web at once: their own iterators would wait for a pending `next()`, and that of Node.js does
+ * nothing before the first. Not for requests, whose stream may be a socket that still gets the
+ * responses.
  */
 export function responsesOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
   if ('getReader' in items && items.constructor === ReadableStream) return webIterator(items as ReadableStream<T>);
@@ -89,7 +96,10 @@ function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
   };
 }
 
-/** A stream of Node.js that fails before it is read would end the process. After this, its reader gets the error. Ignores other values. */
+/**
+ * A stream of Node.js that fails before it is read would end the process. After this, its reader
+ * gets the error. Ignores other values.
+ */
 export function keepErrors(items: unknown): void {
   if (isNodeStream(items)) items.off('error', keepError).on('error', keepError);
 }
@@ -106,7 +116,10 @@ export function isNodeStream(items: unknown): items is Readable {
   return typeof pipe === 'function' && typeof destroy === 'function' && typeof off === 'function';
 }
 
-/** Runs a task without waiting for it. If it throws or rejects, that goes to `onFailure`, which by default ignores it. */
+/**
+ * Runs a task without waiting for it. If it throws or rejects, that goes to `onFailure`, which by
+ * default ignores it.
+ */
 export function settleQuietly(task: () => unknown, onFailure: (thrown: unknown) => void = () => undefined): void {
   try {
     const outcome = task();
@@ -138,8 +151,9 @@ export class Gate {
 const SIGNAL_HOOKS: LazySignalHooks = { hasListeners: (signal) => getEventListeners(signal, 'abort').length > 0 };
 
 /**
- * A stream whose items come from something that has yet to open. Opening begins at once, with a signal that aborts when the caller leaves
- * the stream or its own `signal` aborts, so that whatever waits for an item or for the opening ends.
+ * A stream whose items come from something that has yet to open. Opening begins at once, with a
+ * signal that aborts when the caller leaves the stream or its own `signal` aborts, so that whatever
+ * waits for an item or for the opening ends.
  */
 export class DeferredStream<T> implements AsyncIterableIterator<T> {
   readonly #method: AnyMethod;
@@ -147,7 +161,10 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
   readonly #opening: Promise<AsyncIterator<T>>;
   #items: AsyncIterator<T> | undefined;
   #isOver = false;
-  /** Whether the caller has left the stream or got its error. With several readers, the end can overtake the error. */
+  /**
+   * Whether the caller has left the stream or got its error. With several readers, the end can
+   * overtake the error.
+   */
   #callerKnows = false;
 
   constructor(method: AnyMethod, open: (abandoned: LazySignal) => Promise<AsyncIterable<T>>, signal?: AnySignal) {

@@ -21,8 +21,9 @@ export interface MessageReaderEvents {
 }
 
 /**
- * The messages of a stream as an async iterator: written by hand, so that an item that has arrived costs one resolved promise and nothing
- * else. Items are decoded when they are asked for. Leaving early (`break`, `return()`, `throw()`) abandons the stream.
+ * The messages of a stream as an async iterator: written by hand, so that an item that has arrived
+ * costs one resolved promise and nothing else. Items are decoded when they are asked for. Leaving
+ * early (`break`, `return()`, `throw()`) abandons the stream.
  */
 export class MessageReader<T> extends PullIterator<T> implements InboundReader {
   #inbound: InboundMessages;
@@ -185,12 +186,16 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
 
 type Decoded<T> = IteratorResult<T> | Promise<IteratorResult<T>>;
 
-/** Decoding is synchronous: one cursor serves every stream, and an idle one keeps no input in memory. */
+/**
+ * Decoding is synchronous: one cursor serves every stream, and an idle one keeps no input in
+ * memory.
+ */
 const scratch = forApplication(new ByteReader(Buffer.alloc(0)));
 
 /**
- * Notices that a reader of a stream has waited too long for one item. It stands in the process-wide heap of deadlines and is moved there
- * only when it comes up, so that an item costs a look at the clock and nothing else.
+ * Notices that a reader of a stream has waited too long for one item. It stands in the process-wide
+ * heap of deadlines and is moved there only when it comes up, so that an item costs a look at the
+ * clock and nothing else.
  */
 export class ItemTimer implements DeadlineEntry {
   deadlineAt: number = Number.POSITIVE_INFINITY;
@@ -236,11 +241,13 @@ export class ItemTimer implements DeadlineEntry {
 }
 
 /**
- * `{ value, done: false }`: what `next()` of a stream returns for an item, an ordinary object to its caller.
+ * `{ value, done: false }`: what `next()` of a stream returns for an item, an ordinary object to
+ * its caller.
  *
- * Made by a constructor and not by a literal, because V8 watches how long the objects of a literal live ("allocation-site pretenuring").
- * When all that it found at one moment had outlived a collection, it makes every later one in the old generation, where only a full
- * collection frees it and its item.
+ * Made by a constructor and not by a literal, because V8 watches how long the objects of a literal
+ * live ("allocation-site pretenuring"). When all that it found at one moment had outlived a
+ * collection, it makes every later one in the old generation, where only a full collection frees it
+ * and its item.
  */
 export const ItemResult = Result as unknown as new <T>(value: T) => IteratorYieldResult<T>;
 

@@ -1,4 +1,5 @@
-// What a caller may give as a stream of requests, whether it can be sent again, and how it is released.
+// What a caller may give as a stream of requests, whether it can be sent again, and how it is
+// released.
 
 import { isDeepStrictEqual } from 'node:util';
 import { invalidArgument } from '../../base/errors/expect.ts';
@@ -6,8 +7,9 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import { DONE, isNodeStream, iteratorOf, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
 
 /**
- * The items that a client streams. An array, a `Blob` (for bytes) and a function that opens the stream can be sent again, so an idempotent
- * call with one of them is retried. Any other iterable is read once. When the call ends, its stream is closed, even if it was never read.
+ * The items that a client streams. An array, a `Blob` (for bytes) and a function that opens the
+ * stream can be sent again, so an idempotent call with one of them is retried. Any other iterable
+ * is read once. When the call ends, its stream is closed, even if it was never read.
  *
  * @example
  * await files.store(await openAsBlob('film.mp4'));
@@ -53,7 +55,10 @@ export function markUsed(requests: object): void {
   if (isIterable(requests) && !isReplayable(requests)) USED.add(Object(sourceOf(requests)));
 }
 
-/** Whether a call has taken these requests, and they cannot be sent again. What is left of them would arrive as if it were all. */
+/**
+ * Whether a call has taken these requests, and they cannot be sent again. What is left of them
+ * would arrive as if it were all.
+ */
 export function isUsedUp(requests: unknown): boolean {
   return USED.has(Object(sourceOf(requests)));
 }
@@ -73,7 +78,10 @@ function sourceOf(requests: unknown): unknown {
   return requests instanceof SourcedRequests ? sourceOf(requests.source) : requests;
 }
 
-/** Begins to read requests. @throws RpcError `INVALID_ARGUMENT` for what is no stream, or was closed unread by an earlier call */
+/**
+ * Begins to read requests. @throws RpcError `INVALID_ARGUMENT` for what is no stream, or was closed
+ * unread by an earlier call
+ */
 export function openRequests<T>(requests: Items<T>): AsyncIterator<T> | Iterator<T> {
   if (!isIterable(requests))
     throw invalidArgument(
@@ -113,7 +121,10 @@ const USED = new WeakSet<object>();
 const OPENED = new WeakSet<object>();
 const CLOSED_UNREAD = new WeakSet<object>();
 
-/** A socket or an HTTP request: destroying it would cut off what the application still has to send there. */
+/**
+ * A socket or an HTTP request: destroying it would cut off what the application still has to send
+ * there.
+ */
 function carriesResponse(stream: object): boolean {
   return 'httpVersion' in stream || ('write' in stream && !('_transform' in stream));
 }

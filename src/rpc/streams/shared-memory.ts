@@ -1,6 +1,7 @@
 /**
- * Received bytes are often views of memory that other messages use too. If the application transferred it to a worker thread, those messages would become empty. So
- * it is marked as Node.js marks its own pool. The codecs are pure and cannot do that themselves.
+ * Received bytes are often views of memory that other messages use too. If the application
+ * transferred it to a worker thread, those messages would become empty. So it is marked as Node.js
+ * marks its own pool. The codecs are pure and cannot do that themselves.
  */
 
 import Module from 'node:module';
@@ -15,7 +16,8 @@ export function forApplication(reader: ByteReader): ByteReader {
 }
 
 function protect(memory: Buffer, viewBytes: number): boolean {
-  // Such a value was joined from several frames, in memory that no later message uses. Transferring it saves a large copy.
+  // Such a value was joined from several frames, in memory that no later message uses. Transferring
+  // it saves a large copy.
   if (viewBytes > MAX_FRAME_PAYLOAD_BYTES) return false;
   workerThreads ??= Module.createRequire(OWN_FILE)('node:worker_threads') as WorkerThreads;
   workerThreads.markAsUntransferable(memory.buffer);

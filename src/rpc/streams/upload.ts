@@ -1,5 +1,5 @@
-// Methods that take a stream beside other parameters. On the wire they stream requests like any other method: the first message has
-// `$parameters`, and each later one has `$item`.
+// Methods that take a stream beside other parameters. On the wire they stream requests like any
+// other method: the first message has `$parameters`, and each later one has `$item`.
 import { peerError, RpcError } from '../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import type { CallOptions, StreamOptions } from '../channel.ts';
@@ -19,7 +19,10 @@ export interface UploadMessage<TParameters, TItem> {
   readonly $item?: TItem;
 }
 
-/** The request that a `Channel` takes for a method with `upload`. It can be sent again if `source` can. */
+/**
+ * The request that a `Channel` takes for a method with `upload`. It can be sent again if `source`
+ * can.
+ */
 export function withParameters<TParameters, TItem>(
   parameters: TParameters,
   source: StreamSource<TItem>,
@@ -66,8 +69,9 @@ class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TParamete
 }
 
 /**
- * Waits for the parameters, and calls `handle` with them and the items. Used by generated servers. A server accepts a promise in place of
- * any result of a handler, so the promise has the type of that result.
+ * Waits for the parameters, and calls `handle` with them and the items. Used by generated servers.
+ * A server accepts a promise in place of any result of a handler, so the promise has the type of
+ * that result.
  */
 export function splitParameters<TParameters, TItem, TResult>(
   messages: AsyncIterator<UploadMessage<TParameters, TItem>>,
@@ -93,7 +97,10 @@ function parametersIn<TParameters>({ done, value }: IteratorResult<UploadMessage
   throw peerError('INVALID_ARGUMENT', 'Expected the first request to have $parameters and no $item');
 }
 
-/** The messages that a server receives. Interceptors can look at the parameters without taking them from the handler. @internal */
+/**
+ * The messages that a server receives. Interceptors can look at the parameters without taking them
+ * from the handler. @internal
+ */
 export class ReceivedUpload implements AsyncIterableIterator<unknown> {
   readonly #messages: AsyncIterator<unknown>;
   #first: Promise<IteratorResult<unknown>> | undefined;
@@ -106,7 +113,10 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
   readonly readParameters = async (): Promise<unknown> =>
     parametersIn((await this.#readFirst()) as IteratorResult<UploadMessage<unknown, unknown>>);
 
-  /** Waits for the first message, and leaves it to the handler. @throws RpcError if it cannot be read */
+  /**
+   * Waits for the first message, and leaves it to the handler. @throws RpcError if it cannot be
+   * read
+   */
   async expectFirst(): Promise<void> {
     await this.#readFirst();
   }
@@ -132,8 +142,9 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
 }
 
 /**
- * Lets `resume` take and return the arguments of a call as one object, whose field `name` is the source. Used by generated clients.
- * `toParameters` makes `$parameters` of the other fields. Default: they are sent as one object.
+ * Lets `resume` take and return the arguments of a call as one object, whose field `name` is the
+ * source. Used by generated clients. `toParameters` makes `$parameters` of the other fields.
+ * Default: they are sent as one object.
  */
 export function resumingUpload<TArguments extends object, TItem>(
   { name, given, toParameters = (fields) => fields }: UploadCall<TArguments>,

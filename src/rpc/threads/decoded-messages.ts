@@ -1,6 +1,7 @@
 /**
- * Interceptors run on the server's thread, where the messages of a threaded service are still bytes. This file decodes the messages for
- * them, so that they see values as with any other service.
+ * Interceptors run on the server's thread, where the messages of a threaded service are still
+ * bytes. This file decodes the messages for them, so that they see values as with any other
+ * service.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { changedError, isCallOutcome, RpcError } from '../../base/errors/rpc-error.ts';
@@ -14,8 +15,9 @@ import { ReceivedUpload } from '../streams/upload.ts';
 import type { AnyMethod, Codec } from '../wire/method.ts';
 
 /**
- * Wraps `interceptors` so that they see the messages of `method` as values. An added outermost interceptor decodes requests and encodes
- * responses. An added innermost one encodes requests for the thread and decodes its responses.
+ * Wraps `interceptors` so that they see the messages of `method` as values. An added outermost
+ * interceptor decodes requests and encodes responses. An added innermost one encodes requests for
+ * the thread and decodes its responses.
  */
 export function withDecodedMessages(method: AnyMethod, interceptors: readonly Interceptor[]): readonly Interceptor[] {
   const outermost: Interceptor = (next) => (call) => {
@@ -87,7 +89,8 @@ class CallMessages {
     return this.#mapOutcome(
       outcome,
       (value) => this.#responses.toBytes(value).catch((error) => Promise.reject(responseError(this.#method, error))),
-      // Error details that do not fit this method's error type, such as those of another service, are dropped.
+      // Error details that do not fit this method's error type, such as those of another service,
+      // are dropped.
       (value) => this.#details?.toBytes(value).catch(() => undefined),
     );
   }
@@ -119,7 +122,10 @@ class CallMessages {
   }
 }
 
-/** Decodes messages and encodes them again. One that is unchanged keeps its bytes, so that no schema transforms it twice. */
+/**
+ * Decodes messages and encodes them again. One that is unchanged keeps its bytes, so that no schema
+ * transforms it twice.
+ */
 class Transcoder {
   readonly #codec: Codec<unknown>;
   readonly #decode: (reader: ByteReader) => unknown;
@@ -146,7 +152,10 @@ class Transcoder {
   }
 }
 
-/** Maps each item, and an error with `fail`. Unlike with a generator, `return()` reaches the source while a `next()` is pending. */
+/**
+ * Maps each item, and an error with `fail`. Unlike with a generator, `return()` reaches the source
+ * while a `next()` is pending.
+ */
 export function mapItems(
   items: Items,
   map: Mapping,

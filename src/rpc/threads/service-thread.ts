@@ -66,9 +66,14 @@ interface Relay extends StartMark {
   readonly context: HandlerContext;
   /** The limit in which the call holds a slot. */
   readonly limit: CallLimit | undefined;
-  /** Resolved when the handler has begun. Only a call with a stream of requests has this promise. */
+  /**
+   * Resolved when the handler has begun. Only a call with a stream of requests has this promise.
+   */
   readonly requestsWanted: Deferred<void> | undefined;
-  /** Resolved when the thread has read the parameters of an upload. Until then, the caller can take it to another worker. */
+  /**
+   * Resolved when the thread has read the parameters of an upload. Until then, the caller can take
+   * it to another worker.
+   */
   readonly itemsWanted: Deferred<void> | undefined;
   /** Set when this side has cancelled the call, and resolved when its handler has ended. */
   cancelled: Deferred<void> | undefined;
@@ -80,8 +85,9 @@ interface Relay extends StartMark {
 /**
  * One thread of a service as the server's thread sees it: the client of the link.
  *
- * States: loading (until the thread's HELLO), ready, blocked (stuck, and its event loop does not run; until it answers), ending (it was
- * told to), ended. It keeps the process alive only while it loads or has calls.
+ * States: loading (until the thread's HELLO), ready, blocked (stuck, and its event loop does not
+ * run; until it answers), ending (it was told to), ended. It keeps the process alive only while it
+ * loads or has calls.
  */
 export class ServiceThread {
   readonly #options: ThreadOptions;
@@ -177,8 +183,8 @@ export class ServiceThread {
   }
 
   /**
-   * Relays a call. Returns a promise of the response or the stream of responses, as bytes. If the thread ends or is blocked before the call
-   * has begun, these come from `elsewhere`.
+   * Relays a call. Returns a promise of the response or the stream of responses, as bytes. If the
+   * thread ends or is blocked before the call has begun, these come from `elsewhere`.
    */
   call({ method, request, context }: ThreadRequest, elsewhere: () => unknown): unknown {
     const { ended, metadata, call: served } = context;
@@ -239,7 +245,10 @@ export class ServiceThread {
     }
   }
 
-  /** Lets the thread exit, so that its `exit` listeners run, and terminates it after `graceMs`. Resolves when it has ended. */
+  /**
+   * Lets the thread exit, so that its `exit` listeners run, and terminates it after `graceMs`.
+   * Resolves when it has ended.
+   */
   async end(graceMs: number): Promise<void> {
     const clock = systemClock;
     this.#isEnding = true;
@@ -338,7 +347,9 @@ export class ServiceThread {
     this.#events.onChange();
   }
 
-  /** Takes away the calls that have not begun. They look for another thread in a later microtask. */
+  /**
+   * Takes away the calls that have not begun. They look for another thread in a later microtask.
+   */
   #handBackWaiting(): void {
     for (const relay of this.#relays.values()) {
       if (!this.#marks.withdraw(relay)) continue;
@@ -361,7 +372,10 @@ export class ServiceThread {
     return callerId;
   }
 
-  /** If this side has cancelled the call, it keeps its slot until its handler in the thread has ended. */
+  /**
+   * If this side has cancelled the call, it keeps its slot until its handler in the thread has
+   * ended.
+   */
   #onCallEnded(relay: Relay, error: RpcError | undefined): void {
     const { callId, call, context } = relay;
     if (error === undefined) this.#hasAnswered = true;
@@ -381,7 +395,10 @@ export class ServiceThread {
     this.#watch.noteCallerLeft(hasBegun);
   }
 
-  /** The server hides the outcome of a handler's own calls from the caller. This one is the handler's error, so it is made anew. */
+  /**
+   * The server hides the outcome of a handler's own calls from the caller. This one is the
+   * handler's error, so it is made anew.
+   */
   #toHandlerError(error: RpcError): RpcError {
     // Each call has its own copy of the connection's error.
     if (error.message === this.#calls.connection.closed?.message)
@@ -397,7 +414,10 @@ export class ServiceThread {
   }
 }
 
-/** The option `onResponseMetadata` would bind an async context for each call, which costs more than the rest of the relay. */
+/**
+ * The option `onResponseMetadata` would bind an async context for each call, which costs more than
+ * the rest of the relay.
+ */
 class RelayedUnaryCall extends UnaryCall {
   context: HandlerContext | undefined;
 
@@ -415,8 +435,8 @@ class RelayedStreamingCall extends StreamingCall {
 }
 
 /**
- * The same requests, but neither read nor closed before `wanted` resolves: until then, another thread may get all of them. Those after the
- * first also wait for `restWanted`.
+ * The same requests, but neither read nor closed before `wanted` resolves: until then, another
+ * thread may get all of them. Those after the first also wait for `restWanted`.
  */
 function untouchedUntil(wanted: Promise<void>, requests: Items, restWanted?: Promise<void>): AsyncIterable<unknown> {
   let source: AsyncIterator<unknown> | Iterator<unknown> | undefined;
@@ -437,7 +457,10 @@ function untouchedUntil(wanted: Promise<void>, requests: Items, restWanted?: Pro
   return { [Symbol.asyncIterator]: () => iterator };
 }
 
-/** The same items. After an error, they come from the stream that `recover` returns or promises, unless that throws. */
+/**
+ * The same items. After an error, they come from the stream that `recover` returns or promises,
+ * unless that throws.
+ */
 function recovering(
   items: AsyncIterator<unknown>,
   recover: (error: unknown) => unknown,
@@ -466,7 +489,10 @@ function recovering(
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
-/** A thread inherits the flags of the process, and with `--input-type` it could not start from a file. */
+/**
+ * A thread inherits the flags of the process, and with `--input-type` it could not start from a
+ * file.
+ */
 function toEntry(main: URL): URL {
   return new URL(`data:text/javascript,${encodeURIComponent(`import ${JSON.stringify(main.href)};`)}`);
 }

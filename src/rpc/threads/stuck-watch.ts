@@ -6,16 +6,21 @@ export interface WatchedThread {
   isAbandoned(): boolean;
   /** Asks for a sign of life of the event loop, which comes back as {@link StuckWatch.notePong}. */
   ping(): void;
-  /** Called at every check while the thread is stuck. `isBlocked`: its event loop does not run either. */
+  /**
+   * Called at every check while the thread is stuck. `isBlocked`: its event loop does not run
+   * either.
+   */
   onStuck(state: { readonly silentMs: number; readonly isBlocked: boolean }): void;
   /** A thread that was stuck has answered, or has begun another call. */
   onRecovered(): void;
 }
 
 /**
- * Notices a thread that is stuck: its callers have all left, and it has answered no call for `stuckMs` since.
+ * Notices a thread that is stuck: its callers have all left, and it has answered no call for
+ * `stuckMs` since.
  *
- * States: idle (until a caller leaves), checking (until {@link stop}). While it checks, the thread is either well or stuck.
+ * States: idle (until a caller leaves), checking (until {@link stop}). While it checks, the thread
+ * is either well or stuck.
  */
 export class StuckWatch {
   readonly #thread: WatchedThread;

@@ -29,8 +29,8 @@ import {
 /**
  * The calls in the thread of a service: the server of the link.
  *
- * Any handler may block this thread. So an event-loop iteration starts one handler, and takes each stream one item further. In between,
- * results leave and cancellations arrive.
+ * Any handler may block this thread. So an event-loop iteration starts one handler, and takes each
+ * stream one item further. In between, results leave and cancellations arrive.
  */
 export class ThreadCalls {
   readonly log: ThrottledLog;

@@ -1,4 +1,7 @@
-/** What the server's thread and the thread of a service share: their connection, its settings, and the notes that travel beside its frames. */
+/**
+ * What the server's thread and the thread of a service share: their connection, its settings, and
+ * the notes that travel beside its frames.
+ */
 import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
 import type { ErrorCode } from '../../base/errors/codes.ts';
@@ -36,11 +39,17 @@ export interface ServiceSource {
   readonly methods: readonly HelloMethod[];
 }
 
-/** What frames do not say, because on a network one connection has one caller. A caller is a connection of the server. */
+/**
+ * What frames do not say, because on a network one connection has one caller. A caller is a
+ * connection of the server.
+ */
 export type NoteToThread =
   | { readonly kind: 'callerAdded'; readonly callerId: number; readonly peer: Peer }
   | { readonly kind: 'callerClosing' | 'callerRemoved'; readonly callerId: number }
-  /** Precedes the request. `deadlineAt` is a {@link processNow}, because the request may wait long in the port of a blocked thread. */
+  /**
+   * Precedes the request. `deadlineAt` is a {@link processNow}, because the request may wait long
+   * in the port of a blocked thread.
+   */
   | {
       readonly kind: 'call';
       readonly callId: number;
@@ -80,10 +89,16 @@ export function isNote<TNote>(part: Frames | TNote): part is TNote {
   return typeof part !== 'string' && !ArrayBuffer.isView(part);
 }
 
-/** Bytes of the lane. A few travel as Latin-1 text, which is cheaper to copy between threads than an `ArrayBuffer`. */
+/**
+ * Bytes of the lane. A few travel as Latin-1 text, which is cheaper to copy between threads than an
+ * `ArrayBuffer`.
+ */
 type Frames = Uint8Array | string;
 
-/** A connection with one lane on a `MessagePort`. It is never full: credit limits streams, and the server counts the requests that wait. */
+/**
+ * A connection with one lane on a `MessagePort`. It is never full: credit limits streams, and the
+ * server counts the requests that wait.
+ */
 export class PortConnection<TNote> implements Connection {
   readonly peer: Peer = { address: 'thread' };
   readonly usefulLanes = 1;
@@ -125,7 +140,10 @@ export class PortConnection<TNote> implements Connection {
     this.#parcel = [];
   }
 
-  /** Sends a note ahead of the next bytes or note. Waking the other thread is most of the cost of a message. */
+  /**
+   * Sends a note ahead of the next bytes or note. Waking the other thread is most of the cost of a
+   * message.
+   */
   postWithNext(note: TNote): void {
     this.#parcel.push(note);
   }
@@ -148,7 +166,8 @@ export class PortConnection<TNote> implements Connection {
   }
 
   #write(bytes: Uint8Array, lender: MemoryLender | undefined): boolean {
-    // A view would take all of its memory along. The copy is not transferred, because that slows down every typed array of the thread.
+    // A view would take all of its memory along. The copy is not transferred, because that slows
+    // down every typed array of the thread.
     this.post(
       bytes.length <= MAX_TEXT_BYTES && Buffer.isBuffer(bytes) ? bytes.toString('latin1') : new Uint8Array(bytes),
     );
@@ -169,7 +188,10 @@ export function linkSettings(maxMetadataBytes: number): CallSettings {
   };
 }
 
-/** No timeout of the engine ever runs: a thread may load or compute for any time, its end is an event, and the server keeps the deadlines. */
+/**
+ * No timeout of the engine ever runs: a thread may load or compute for any time, its end is an
+ * event, and the server keeps the deadlines.
+ */
 export function createLinkEnvironment(): CallEnvironment {
   const deadlines = new DeadlineTimer({ ...systemClock, schedule: () => ({ cancel: () => undefined }) });
   return {

@@ -1,4 +1,7 @@
-/** The entry point of a thread: loads the module of the service, and serves the calls that the server's thread relays. */
+/**
+ * The entry point of a thread: loads the module of the service, and serves the calls that the
+ * server's thread relays.
+ */
 import { createRequire } from 'node:module';
 import { isAbsolute, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -27,7 +30,9 @@ function receiveWhileLoading(parcel: Parcel<NoteToThread>): void {
   early.push(parcel);
 }
 
-/** @throws Error when the module does, or does not export the service that the server has announced */
+/**
+ * @throws Error when the module does, or does not export the service that the server has announced
+ */
 async function loadMethods({ name, url, data, methods }: ServiceSource): Promise<MethodRegistration[]> {
   const { default: outer } = await import(url);
   // A module that was compiled to CommonJS has its default export one level down.
@@ -50,7 +55,10 @@ async function loadMethods({ name, url, data, methods }: ServiceSource): Promise
   });
 }
 
-/** Threads inherit the loaders of the process, but before Node.js 22.14 tsx registers itself only in the main thread. */
+/**
+ * Threads inherit the loaders of the process, but before Node.js 22.14 tsx registers itself only in
+ * the main thread.
+ */
 async function registerTsx(): Promise<void> {
   const flags = [...process.execArgv, ...(process.env.NODE_OPTIONS ?? '').split(' ')];
   const loader = flags

@@ -1,6 +1,7 @@
 /**
- * Passes what a thread prints to the streams of the process. Node.js does so too, but holds each write back until the thread's event loop
- * has heard that the previous one arrived, so a thread that computes would seem silent.
+ * Passes what a thread prints to the streams of the process. Node.js does so too, but holds each
+ * write back until the thread's event loop has heard that the previous one arrived, so a thread
+ * that computes would seem silent.
  */
 import type { Writable } from 'node:stream';
 
@@ -11,12 +12,17 @@ export interface OutputNote {
   readonly bytes: Uint8Array;
 }
 
-/** Returns shared memory that counts what a thread has printed and the process has not yet written. */
+/**
+ * Returns shared memory that counts what a thread has printed and the process has not yet written.
+ */
 export function createBacklog(): Int32Array {
   return new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
 }
 
-/** In the thread: sends every write at once. Like a process with a full pipe, the thread blocks while the backlog is large. */
+/**
+ * In the thread: sends every write at once. Like a process with a full pipe, the thread blocks
+ * while the backlog is large.
+ */
 export function redirectOutput(backlog: Int32Array, post: (note: OutputNote) => void): void {
   for (const stream of ['stdout', 'stderr'] as const) {
     const send = (chunk: string | Uint8Array, encoding: BufferEncoding): void => {
@@ -47,7 +53,8 @@ export function writeOutput({ stream, bytes }: OutputNote, backlog: Int32Array):
     Atomics.notify(backlog, 0);
   };
   const writable = process[stream];
-  // No callback is passed, because programs that capture their output replace `write` with a function that may never call it.
+  // No callback is passed, because programs that capture their output replace `write` with a
+  // function that may never call it.
   writable.write(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
   if (!writable.writableNeedDrain) return onWritten();
   DRAINS.set(writable, DRAINS.get(writable) ?? nextDrain(writable));

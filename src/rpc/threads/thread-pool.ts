@@ -19,9 +19,10 @@ export interface PoolOptions {
 }
 
 /**
- * The threads of one service. Restarts those that end, and gives each call to the ready thread with the fewest calls. While none is ready,
- * calls wait; if the module has failed to load since a thread was last ready, they are refused. A call that a thread has not begun
- * when it ends or is found blocked starts over here.
+ * The threads of one service. Restarts those that end, and gives each call to the ready thread with
+ * the fewest calls. While none is ready, calls wait; if the module has failed to load since a
+ * thread was last ready, they are refused. A call that a thread has not begun when it ends or is
+ * found blocked starts over here.
  *
  * Threads run on real time, also under a server with a fake clock.
  */
@@ -67,8 +68,9 @@ export class ThreadPool {
   }
 
   /**
-   * Gives calls and their handlers `graceMs`, then ends the threads. The `exit` listeners of an idle thread get the rest of `exitMs`, from
-   * 1 to 30 s. A thread that loads or still runs a handler may be blocked, and gets 1 s.
+   * Gives calls and their handlers `graceMs`, then ends the threads. The `exit` listeners of an
+   * idle thread get the rest of `exitMs`, from 1 to 30 s. A thread that loads or still runs a
+   * handler may be blocked, and gets 1 s.
    */
   async close(graceMs: number, exitMs: number = graceMs): Promise<void> {
     const clock = systemClock;
@@ -185,7 +187,9 @@ interface Restart {
   readonly hasLoaded: boolean;
 }
 
-/** A thread that was ready for this long, or has answered a call, did not fail because of its start. */
+/**
+ * A thread that was ready for this long, or has answered a call, did not fail because of its start.
+ */
 const STABLE_MS = 1_000;
 const RESTART_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 30_000, jitter: 0.2 };
 const IDLE_CHECK_MS = 20;

@@ -1,6 +1,7 @@
 /**
- * This folder runs services in worker threads. The server's thread admits each call as usual, and relays its bytes to a thread over a
- * second connection of the call engine, on a `MessagePort`. `thread-main.ts` is what runs there.
+ * This folder runs services in worker threads. The server's thread admits each call as usual, and
+ * relays its bytes to a thread over a second connection of the call engine, on a `MessagePort`.
+ * `thread-main.ts` is what runs there.
  */
 
 import { isAbsolute } from 'node:path';
@@ -19,36 +20,47 @@ import { type PoolOptions, ThreadPool } from './thread-pool.ts';
 export interface ThreadedOptions extends RegisterOptions {
   /** How many threads run the service. Each loads the module. Default 1. */
   readonly threads?: number;
-  /** Passed to the module's default export, if that is a function. Each thread gets a copy, as from `structuredClone`. */
+  /**
+   * Passed to the module's default export, if that is a function. Each thread gets a copy, as from
+   * `structuredClone`.
+   */
   readonly data?: unknown;
   /**
-   * Replaces a thread whose callers have all left and which has not answered for this many milliseconds since. Default: never, because
-   * honest work can be long, and a native addon can abort the process when its thread is terminated.
+   * Replaces a thread whose callers have all left and which has not answered for this many
+   * milliseconds since. Default: never, because honest work can be long, and a native addon can
+   * abort the process when its thread is terminated.
    */
   readonly replaceStuckAfterMs?: number;
 }
 
-/** What names a service and its methods: a generated `xService` function, the result of `defineService`, or a service with any handler. */
+/**
+ * What names a service and its methods: a generated `xService` function, the result of
+ * `defineService`, or a service with any handler.
+ */
 export type ServiceDefinition =
   | ((handler: never) => ServiceRegistration)
   | { implement(handler: never): ServiceRegistration }
   | ServiceRegistration;
 
 /**
- * Runs a service in worker threads, so that handlers which compute do not block the server's event loop. The threads start when the service
- * is registered, and end when the server closes.
+ * Runs a service in worker threads, so that handlers which compute do not block the server's event
+ * loop. The threads start when the service is registered, and end when the server closes.
  *
- * While no thread has loaded the module, or all are stuck, the health of the service is `NOT_SERVING` and calls wait. A thread that crashes
- * is restarted: the calls that it had begun fail with `UNAVAILABLE`, and the others go to the next thread.
+ * While no thread has loaded the module, or all are stuck, the health of the service is
+ * `NOT_SERVING` and calls wait. A thread that crashes is restarted: the calls that it had begun
+ * fail with `UNAVAILABLE`, and the others go to the next thread.
  *
- * While the module fails to load, calls fail with `UNAVAILABLE`. A call goes to the thread with the fewest calls. A context that an
- * interceptor replaces does not reach the handler. After the last call of a closed server, each thread runs its `exit` listeners and ends.
+ * While the module fails to load, calls fail with `UNAVAILABLE`. A call goes to the thread with the
+ * fewest calls. A context that an interceptor replaces does not reach the handler. After the last
+ * call of a closed server, each thread runs its `exit` listeners and ends.
  *
- * The definition is a generated function such as `chatService`, the result of `defineService`, or a service with any handler. TypeScript
- * modules run through tsx or type stripping, and `./model.js` also finds `./model.ts`.
+ * The definition is a generated function such as `chatService`, the result of `defineService`, or a
+ * service with any handler. TypeScript modules run through tsx or type stripping, and `./model.js`
+ * also finds `./model.ts`.
  *
  * @param definition lets the server announce the service while the module loads
- * @param module its default export is the service with its handler, or a function that takes `data` and returns that, or a promise of it
+ * @param module its default export is the service with its handler, or a function that takes `data`
+ * and returns that, or a promise of it
  * @throws RpcError `INVALID_ARGUMENT` for a wrong argument, `NOT_FOUND` when there is no such file
  *
  * @example
@@ -84,7 +96,10 @@ export function threaded(
   };
 }
 
-/** Keeps a pool of threads while a server has a method of the service, and tells the health of those servers whether it is ready. */
+/**
+ * Keeps a pool of threads while a server has a method of the service, and tells the health of those
+ * servers whether it is ready.
+ */
 class ThreadedService {
   readonly #options: PoolOptions;
   readonly #users = new Set<User>();
@@ -137,7 +152,10 @@ interface User {
   releaseHealth: (() => void) | undefined;
 }
 
-/** The method as clients know it, with messages that stay bytes: codecs and schemas run in the thread. */
+/**
+ * The method as clients know it, with messages that stay bytes: codecs and schemas run in the
+ * thread.
+ */
 function relayMethod(registration: MethodRegistration, service: ThreadedService): MethodRegistration {
   const { kind, method } = registration;
   const { error: _, ...described } = method;

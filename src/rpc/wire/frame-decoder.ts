@@ -11,9 +11,10 @@ import {
 } from './frame.ts';
 
 /**
- * Cuts the bytes of one lane into frames, however they were split on the way. A frame within a chunk is a view of it. A frame that crosses
- * chunks is copied, except for the fragments of large messages: they are copied anyway when the message is joined, so they are passed on in
- * pieces where chunks end.
+ * Cuts the bytes of one lane into frames, however they were split on the way. A frame within a
+ * chunk is a view of it. A frame that crosses chunks is copied, except for the fragments of large
+ * messages: they are copied anyway when the message is joined, so they are passed on in pieces
+ * where chunks end.
  */
 export class FrameDecoder {
   readonly #sink: (frame: Frame) => void;
@@ -78,7 +79,10 @@ export class FrameDecoder {
     return this.#isPaused;
   }
 
-  /** No frame follows before {@link resume}, also when the sink calls this. What is pushed meanwhile waits. */
+  /**
+   * No frame follows before {@link resume}, also when the sink calls this. What is pushed meanwhile
+   * waits.
+   */
   pause(): void {
     this.#isPaused = true;
   }
@@ -100,8 +104,9 @@ export class FrameDecoder {
   }
 
   /**
-   * Takes the next bytes. Returns how the peer broke the protocol, if it did; nothing may be pushed after that. Borrowed bytes are
-   * overwritten after the call, so they are copied, except for the fragments of large messages, which are copied later anyway.
+   * Takes the next bytes. Returns how the peer broke the protocol, if it did; nothing may be pushed
+   * after that. Borrowed bytes are overwritten after the call, so they are copied, except for the
+   * fragments of large messages, which are copied later anyway.
    */
   push(chunk: Buffer, isBorrowed = false): string | undefined {
     if (this.#isPaused) return this.#wait(toWaitingInput(chunk, isBorrowed));
@@ -209,7 +214,10 @@ export class FrameDecoder {
     return this.#isFragment(chunk, position) && chunk.length - position - FRAME_HEADER_BYTES >= MIN_PIECE_BYTES;
   }
 
-  /** Passes on the next piece of a fragment. A small one waits for the rest. Returns the position after it. */
+  /**
+   * Passes on the next piece of a fragment. A small one waits for the rest. Returns the position
+   * after it.
+   */
   #goOn(chunk: Buffer): number {
     const frame = this.#frame;
     const size = Math.min(this.#pieceLeft, chunk.length);
@@ -253,7 +261,10 @@ export class FrameDecoder {
     this.#partialLength = rest;
   }
 
-  /** Continues a frame that began in an earlier chunk. Returns the position after it, or -1 when the frame is too long. */
+  /**
+   * Continues a frame that began in an earlier chunk. Returns the position after it, or -1 when the
+   * frame is too long.
+   */
   #complete(chunk: Buffer): number {
     let position = 0;
     if (this.#partialLength < FRAME_HEADER_BYTES) {
@@ -287,7 +298,10 @@ export class FrameDecoder {
     return position + taken;
   }
 
-  /** Some versions of Node.js detach even memory that is marked as untransferable. The next frame cannot be found then. */
+  /**
+   * Some versions of Node.js detach even memory that is marked as untransferable. The next frame
+   * cannot be found then.
+   */
   #detached(): string {
     this.stop();
     return 'input was lost because the application detached the buffer of received bytes: copy them before transferring them';
@@ -335,7 +349,10 @@ function callIdAt(chunk: Buffer, position: number): number {
 /** Pieces of this size are no more work than the fragments that a message may have. */
 const MIN_PIECE_BYTES = 1_024;
 
-/** A few other frames come between the fragments of large messages. Where there are more, one copy of the whole chunk is cheaper. */
+/**
+ * A few other frames come between the fragments of large messages. Where there are more, one copy
+ * of the whole chunk is cheaper.
+ */
 const MAX_SINGLE_COPIES = 6;
 
 /**

@@ -2,24 +2,34 @@ import { ByteWriter } from '../../base/util/byte-writer.ts';
 import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../../base/util/spare-buffer.ts';
 
 /**
- * The types of frames. Everything on a lane travels in frames: a header of 8 bytes and a payload of at most 16 KiB. Integers are little
- * endian.
+ * The types of frames. Everything on a lane travels in frames: a header of 8 bytes and a payload of
+ * at most 16 KiB. Integers are little endian.
  *
  *     0      2      3       4         8
  *     length  type   flags   call id   payload …
  *
- * The folder `rpc/wire/` turns frames and messages into bytes and back. It knows no calls, lanes, sockets or clocks.
+ * The folder `rpc/wire/` turns frames and messages into bytes and back. It knows no calls, lanes,
+ * sockets or clocks.
  */
 export const FrameType = {
   /** First frame of each side, on the first lane. See hello.ts. */
   HELLO: 1,
-  /** Starts a call: a head (see payloads.ts), then, with DATA, the first message or its first fragment. Needs no credit. */
+  /**
+   * Starts a call: a head (see payloads.ts), then, with DATA, the first message or its first
+   * fragment. Needs no credit.
+   */
   REQUEST: 2,
-  /** A message of a stream, or another fragment of any message. Uses credit of the call and of the connection. */
+  /**
+   * A message of a stream, or another fragment of any message. Uses credit of the call and of the
+   * connection.
+   */
   MESSAGE: 3,
   /** The sender's stream is complete. */
   END: 4,
-  /** The result of a unary or client-streaming call, or its first fragment. Needs no credit. Ends the call when complete. */
+  /**
+   * The result of a unary or client-streaming call, or its first fragment. Needs no credit. Ends
+   * the call when complete.
+   */
   RESPONSE: 5,
   /** Ends the call with an error. See payloads.ts. */
   ERROR: 6,
@@ -35,23 +45,36 @@ export const FrameType = {
   /** The server's metadata before or between the items of a stream. */
   METADATA: 12,
   /**
-   * A reader waits, and other calls hold the connection's credit. Two varints: how many messages of the call have arrived, and a bonus in
-   * bytes for those after the next.
+   * A reader waits, and other calls hold the connection's credit. Two varints: how many messages of
+   * the call have arrived, and a bonus in bytes for those after the next.
    */
   PULL: 13,
-  /** Tells a cluster client that its call with a stream of requests was accepted, so it need not keep them for another worker. */
+  /**
+   * Tells a cluster client that its call with a stream of requests was accepted, so it need not
+   * keep them for another worker.
+   */
   CONFIRM: 14,
-  /** Makes its lane the bulk lane, on which both sides send the messages that do not fit one frame. */
+  /**
+   * Makes its lane the bulk lane, on which both sides send the messages that do not fit one frame.
+   */
   BULK: 15,
-  /** The sender's stream will go on on the bulk lane. Answered with MOVED, which proves that all its earlier frames have arrived. */
+  /**
+   * The sender's stream will go on on the bulk lane. Answered with MOVED, which proves that all its
+   * earlier frames have arrived.
+   */
   MOVE: 16,
   MOVED: 17,
 } as const;
 
 export const FrameFlag = {
-  /** The message continues in the next MESSAGE frame of this call; a HELLO in the next HELLO frame. */
+  /**
+   * The message continues in the next MESSAGE frame of this call; a HELLO in the next HELLO frame.
+   */
   MORE: 1,
-  /** REQUEST: the client passes the stream on to a reader of its own, and calls for many such readers. */
+  /**
+   * REQUEST: the client passes the stream on to a reader of its own, and calls for many such
+   * readers.
+   */
   RELAYED: 2,
   /** The payload begins with a metadata block. */
   METADATA: 4,
@@ -68,7 +91,8 @@ export const FrameFlag = {
 } as const;
 
 /**
- * A received frame. All frames of a lane reuse one object. The payload is `bytes` from `start` to `end`.
+ * A received frame. All frames of a lane reuse one object. The payload is `bytes` from `start` to
+ * `end`.
  *
  * A large message is sent as several frames, its fragments. The decoder may pass a fragment on in
  * pieces, each of which looks like a fragment itself: it has MORE unless it ends the message.
@@ -79,7 +103,10 @@ export interface Frame {
   callId: number;
   /** The bytes are overwritten after the call. Only true for the fragments of a message. */
   isBorrowed: boolean;
-  /** How much of the sender's credit a MESSAGE uses: its bytes and, once a frame, {@link MESSAGE_CHARGE_BYTES}. */
+  /**
+   * How much of the sender's credit a MESSAGE uses: its bytes and, once a frame,
+   * {@link MESSAGE_CHARGE_BYTES}.
+   */
   charge: number;
   bytes: Buffer;
   start: number;
@@ -92,8 +119,9 @@ export function frameName(type: number): string {
 }
 
 /**
- * The outgoing frames of one lane, written straight into memory that is sent in one piece. {@link take} returns what was written since the
- * last call and never touches that memory again, so the transport can keep it.
+ * The outgoing frames of one lane, written straight into memory that is sent in one piece.
+ * {@link take} returns what was written since the last call and never touches that memory again, so
+ * the transport can keep it.
  */
 export class FrameBuffer {
   /** Write payloads here, between {@link begin} and {@link finish}. */
@@ -101,7 +129,9 @@ export class FrameBuffer {
   /** Where the bytes that were not taken begin. */
   #taken = 0;
   #slabBytes = FIRST_SLAB_BYTES;
-  /** The memory that holds the bytes before {@link #taken}. The writer may have outgrown it since. */
+  /**
+   * The memory that holds the bytes before {@link #taken}. The writer may have outgrown it since.
+   */
   #slab: Buffer = this.writer.buffer;
 
   /** Bytes waiting to be taken. */
@@ -114,7 +144,10 @@ export class FrameBuffer {
     return this.writer.buffer.length > MAX_SLAB_BYTES;
   }
 
-  /** Starts a frame and returns its position: pass it to {@link finish}, or set it as the writer's position to drop the frame. */
+  /**
+   * Starts a frame and returns its position: pass it to {@link finish}, or set it as the writer's
+   * position to drop the frame.
+   */
   begin(type: number, flags: number, callId: number): number {
     const { writer } = this;
     writer.ensure(FRAME_HEADER_BYTES);
@@ -129,7 +162,10 @@ export class FrameBuffer {
     return position;
   }
 
-  /** Completes the frame that began at `start`. Its payload is everything written since then, at most 16 KiB. */
+  /**
+   * Completes the frame that began at `start`. Its payload is everything written since then, at
+   * most 16 KiB.
+   */
   finish(start: number): void {
     const { buffer, position } = this.writer;
     const length = position - start - FRAME_HEADER_BYTES;
@@ -143,7 +179,10 @@ export class FrameBuffer {
     buffer[start + 3] = (buffer[start + 3] as number) | flags;
   }
 
-  /** Returns bytes that were written and removed again, in memory that the caller may keep. A large message takes its memory along. */
+  /**
+   * Returns bytes that were written and removed again, in memory that the caller may keep. A large
+   * message takes its memory along.
+   */
   keep(bytes: Buffer): Buffer {
     if (this.#canShrink && bytes.length * 1.25 >= bytes.buffer.byteLength) {
       this.#moveToSlab();
@@ -157,7 +196,10 @@ export class FrameBuffer {
     return copy;
   }
 
-  /** Call it after a large message was written and removed again: moves what is left into memory of the usual size. */
+  /**
+   * Call it after a large message was written and removed again: moves what is left into memory of
+   * the usual size.
+   */
   shrink(): void {
     if (this.#canShrink) leaveSpare(this.#moveToSlab());
   }
@@ -178,7 +220,10 @@ export class FrameBuffer {
     return pending;
   }
 
-  /** Gives up the memory of a large message that was removed again. Call it only while it {@link isGrown} and no bytes wait to be taken. */
+  /**
+   * Gives up the memory of a large message that was removed again. Call it only while it
+   * {@link isGrown} and no bytes wait to be taken.
+   */
   release(): void {
     leaveSpare(this.writer.buffer);
     this.#returnToSlab();
@@ -214,7 +259,10 @@ export class FrameBuffer {
     return copy;
   }
 
-  /** Only a slab that is nearly empty is used further: the next message may be large too, and growing copies all that was written. */
+  /**
+   * Only a slab that is nearly empty is used further: the next message may be large too, and
+   * growing copies all that was written.
+   */
   #returnToSlab(): void {
     if (this.#slab.length < MAX_SLAB_BYTES || this.#taken > MAX_SLAB_BYTES >> 3) this.#beginSlab();
     else this.writer.moveTo(this.#slab, this.#taken);
@@ -238,7 +286,10 @@ export const FRAME_HEADER_BYTES = 8;
 /** Longer messages are cut into fragments of this size. */
 export const MAX_FRAME_PAYLOAD_BYTES = 16_384;
 
-/** The largest HELLO of a server, all fragments together: about 20,000 methods. That of a client fits one frame. */
+/**
+ * The largest HELLO of a server, all fragments together: about 20,000 methods. That of a client
+ * fits one frame.
+ */
 export const MAX_HELLO_BYTES = 1_048_576;
 
 /** Default limit for the encoded metadata of a call in one direction: 8 KiB. */
@@ -247,7 +298,10 @@ export const DEFAULT_MAX_METADATA_BYTES = 8_192;
 /** Many small pairs would take much longer to read than a few large ones. */
 export const MAX_METADATA_PAIRS = 128;
 
-/** The highest possible metadata limit: such a block still fits a frame, together with the head of a REQUEST. */
+/**
+ * The highest possible metadata limit: such a block still fits a frame, together with the head of a
+ * REQUEST.
+ */
 export const MAX_METADATA_BYTES = 15_360;
 
 /** The largest layout of a method that a server sends: 64 KiB, thousands of fields. */
@@ -256,7 +310,10 @@ export const MAX_LAYOUT_BYTES = 65_536;
 /** A method's full name, in UTF-8. */
 export const MAX_METHOD_NAME_BYTES = 256;
 
-/** Longer error messages are cut on the wire: an ERROR with the largest details and metadata must fit a frame. */
+/**
+ * Longer error messages are cut on the wire: an ERROR with the largest details and metadata must
+ * fit a frame.
+ */
 export const MAX_ERROR_MESSAGE_CHARACTERS = 1_024;
 
 /** Larger error details are not sent, and the message says so. */

@@ -84,7 +84,10 @@ export function writeMethod(method: HelloMethod, writer: ByteWriter): void {
   writer.writeUint64(method.fingerprint === '' ? 0n : BigInt(`0x${method.fingerprint}`));
 }
 
-/** Reads a HELLO; fields appended by later versions are ignored, and so are methods of a client, which has none. @throws MalformedBytesError */
+/**
+ * Reads a HELLO; fields appended by later versions are ignored, and so are methods of a client,
+ * which has none. @throws MalformedBytesError
+ */
 export function readHello(reader: ByteReader, isFromServer = true): Hello {
   if (reader.readUint32() !== MAGIC) throw new MalformedBytesError('the peer does not speak the protocol of RpcNet');
   const hello = {
@@ -138,7 +141,10 @@ function hexOf(word: number): string {
 
 const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
 
-/** The bit in `features` with which a server says that it confirms each accepted stream of requests, with a CONFIRM frame. */
+/**
+ * The bit in `features` with which a server says that it confirms each accepted stream of requests,
+ * with a CONFIRM frame.
+ */
 export const CONFIRMS_STREAMS = 4;
 
 /** A feature of servers: the client may open a bulk lane. */

@@ -10,7 +10,10 @@ import { readText } from './values/text.ts';
 /** Text, or bytes as they are. */
 export type MetadataValue = string | Uint8Array;
 
-/** Sent along with a call or its response. Keys are lower-case ASCII, values text or bytes. At most 8 KiB encoded, unless `maxMetadataBytes` is set. */
+/**
+ * Sent along with a call or its response. Keys are lower-case ASCII, values text or bytes. At most
+ * 8 KiB encoded, unless `maxMetadataBytes` is set.
+ */
 export type Metadata = Readonly<Record<string, MetadataValue>>;
 
 /** The metadata of a call that has none. */
@@ -24,7 +27,8 @@ export function metadataText(metadata: Metadata, key: string): string | undefine
 
 /**
  * Appends a metadata block: a count, then key, kind and value of each pair.
- * @throws RpcError `INVALID_ARGUMENT` for an invalid key or value, `RESOURCE_EXHAUSTED` above `maxBytes`. Nothing was written then.
+ * @throws RpcError `INVALID_ARGUMENT` for an invalid key or value, `RESOURCE_EXHAUSTED` above
+ * `maxBytes`. Nothing was written then.
  */
 export function writeMetadata(
   metadata: Metadata,
@@ -51,7 +55,8 @@ export function writeMetadata(
 
 /**
  * Reads a metadata block. Checks keys and values as {@link writeMetadata} does.
- * @throws MalformedBytesError when it is malformed; RpcError `RESOURCE_EXHAUSTED` above `maxBytes`, with the reader after the block.
+ * @throws MalformedBytesError when it is malformed; RpcError `RESOURCE_EXHAUSTED` above `maxBytes`,
+ * with the reader after the block.
  */
 export function readMetadata(reader: ByteReader, maxBytes: number = DEFAULT_MAX_METADATA_BYTES): Metadata {
   const start = reader.position;
@@ -131,7 +136,10 @@ export function metadataMemory(metadata: Metadata, bytes: number): number {
   return memory;
 }
 
-/** The id of the trace that a call belongs to, from the `traceparent` of W3C Trace Context; undefined without one. */
+/**
+ * The id of the trace that a call belongs to, from the `traceparent` of W3C Trace Context;
+ * undefined without one.
+ */
 export function traceIdOf({ traceparent }: Metadata): string | undefined {
   return typeof traceparent === 'string' ? /^[0-9a-f]{2}-([0-9a-f]{32})-/.exec(traceparent)?.[1] : undefined;
 }

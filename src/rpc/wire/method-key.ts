@@ -5,7 +5,10 @@ import type { AnyMethod } from './method.ts';
 import { definitionIn, MARK, toJsonSchema } from './schema-layout.ts';
 import type { StandardSchema } from './standard-schema.ts';
 
-/** Returns the key of a request, an integer in decimal. A request that is no object is its own key. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Returns the key of a request, an integer in decimal. A request that is no object is its own key.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
 export function keyOf({ name, ownerOf = '' }: AnyMethod, request: unknown): string {
   let key = request;
   if (ownerOf.includes('.')) for (const part of ownerOf.split('.')) key = Object(key)[part];
@@ -19,7 +22,8 @@ export function keyOf({ name, ownerOf = '' }: AnyMethod, request: unknown): stri
 }
 
 /**
- * Throws unless `ownerOf` names a required string or integer of the input. What a schema does not tell is left to {@link keyOf}.
+ * Throws unless `ownerOf` names a required string or integer of the input. What a schema does not
+ * tell is left to {@link keyOf}.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function expectKeyIn(method: string, ownerOf: unknown, input: StandardSchema | undefined): void {

@@ -43,7 +43,10 @@ export const layoutMethod: MethodDescriptor<string, ServedLayout | undefined> = 
   idempotent: true,
 };
 
-/** The shapes that a layout's messages refer to, directly or not; undefined when they exceed the limit. */
+/**
+ * The shapes that a layout's messages refer to, directly or not; undefined when they exceed the
+ * limit.
+ */
 function reachableShapes({ request, response, error, shapes }: MethodLayout): ReadonlyMap<number, string> | undefined {
   const reached = new Map<number, string>();
   let bytes = 0;

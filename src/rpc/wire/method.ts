@@ -8,7 +8,10 @@ import { isBytes } from './values/built-ins.ts';
 /** The four shapes of a call. */
 export type MethodKind = 'unary' | 'serverStreaming' | 'clientStreaming' | 'bidirectional';
 
-/** Everything that client and server must agree on for a method. Generated for typed services; {@link rawMethod} makes one for bytes. */
+/**
+ * Everything that client and server must agree on for a method. Generated for typed services;
+ * {@link rawMethod} makes one for bytes.
+ */
 export interface MethodDescriptor<TRequest, TResponse> {
   /** `Service.method`, unique on a server; at most 256 bytes. */
   readonly name: string;
@@ -19,28 +22,38 @@ export interface MethodDescriptor<TRequest, TResponse> {
   readonly error?: Codec<unknown>;
   /** A hash of everything that affects the bytes, as 16 hex digits; empty for raw methods. */
   readonly fingerprint: string;
-  /** Compared when the fingerprints of two sides differ. If either side lacks it, the call is refused. */
+  /**
+   * Compared when the fingerprints of two sides differ. If either side lacks it, the call is
+   * refused.
+   */
   readonly schema?: MethodLayout;
   /** Safe to run twice, so a failed call may be retried on another worker. Default false. */
   readonly idempotent?: boolean;
   /**
-   * Changes nothing, so a server that is read-only still serves it, for example in the minority of a partition. `idempotent` must be set
-   * too. Default false.
+   * Changes nothing, so a server that is read-only still serves it, for example in the minority of
+   * a partition. `idempotent` must be set too. Default false.
    */
   readonly safe?: boolean;
   /**
-   * How often a `ClusterClient` tries a call, the first attempt included; at most 5. `idempotent` must be set too. Default: the client's
-   * own `maxAttempts`.
+   * How often a `ClusterClient` tries a call, the first attempt included; at most 5. `idempotent`
+   * must be set too. Default: the client's own `maxAttempts`.
    */
   readonly maxAttempts?: number;
-  /** Default timeout of a call in milliseconds; 0 means none. Default: 30,000 for unary calls, none for streams. */
+  /**
+   * Default timeout of a call in milliseconds; 0 means none. Default: 30,000 for unary calls, none
+   * for streams.
+   */
   readonly timeoutMs?: number;
   /**
-   * Set if the method takes a stream beside other parameters; `name` is that of the stream parameter. The first request is then
-   * `{ $parameters }`, and each later one `{ $item }`: see `withParameters`.
+   * Set if the method takes a stream beside other parameters; `name` is that of the stream
+   * parameter. The first request is then `{ $parameters }`, and each later one `{ $item }`: see
+   * `withParameters`.
    */
   readonly upload?: { readonly name: string };
-  /** Where a request has its key, such as `room` or `message.room`. In a cluster, only the key's owner runs the call. */
+  /**
+   * Where a request has its key, such as `room` or `message.room`. In a cluster, only the key's
+   * owner runs the call.
+   */
   readonly ownerOf?: string;
   /** The types as text, for reflection. */
   readonly types?: MethodTypes;
@@ -54,11 +67,17 @@ export interface MethodLayout {
   readonly response?: string;
   /** The service's own error, if it has one. */
   readonly error?: string;
-  /** The objects and unions that the texts refer to by number. All methods of a service share one list. */
+  /**
+   * The objects and unions that the texts refer to by number. All methods of a service share one
+   * list.
+   */
   readonly shapes: readonly string[];
 }
 
-/** The types of a method as TypeScript text. Only a description: the fingerprint decides whether two sides agree. */
+/**
+ * The types of a method as TypeScript text. Only a description: the fingerprint decides whether two
+ * sides agree.
+ */
 export interface MethodTypes {
   /** The parameters as one object, or an item of the client's stream. */
   readonly request: string;
@@ -74,32 +93,42 @@ export interface MethodTypes {
 // biome-ignore lint/suspicious/noExplicitAny: a descriptor is both producer and consumer of its types, so no other type stands for "any method"
 export type AnyMethod = MethodDescriptor<any, any>;
 
-/** Encodes and decodes one type. Generated code has a codec for each request, response, stream item and error type. */
+/**
+ * Encodes and decodes one type. Generated code has a codec for each request, response, stream item
+ * and error type.
+ */
 export interface Codec<T> {
   /**
    * Appends the value.
-   * @throws RpcError `INVALID_ARGUMENT` naming the field when the value does not match its type. The caller drops what was written.
+   * @throws RpcError `INVALID_ARGUMENT` naming the field when the value does not match its type.
+   * The caller drops what was written.
    */
   encode(value: T, writer: ByteWriter): void;
   /**
-   * Reads one value up to the reader's end. Skips unknown bytes from newer peers. The codec of an asynchronous schema returns a promise.
+   * Reads one value up to the reader's end. Skips unknown bytes from newer peers. The codec of an
+   * asynchronous schema returns a promise.
    * @throws MalformedBytesError when the bytes are not such a value.
    */
   decode(reader: ByteReader): T;
   /**
-   * Applies a schema ahead of `encode`, which takes the result in place of the value. Returns a promise if the schema is asynchronous.
+   * Applies a schema ahead of `encode`, which takes the result in place of the value. Returns a
+   * promise if the schema is asynchronous.
    * @throws RpcError as `encode` does
    * @internal
    */
   readonly prepare?: (value: unknown) => unknown;
   /**
-   * Whether a schema accepts an encoded request. A caller uses it in place of `decode`. Rejects if a check of the schema throws.
+   * Whether a schema accepts an encoded request. A caller uses it in place of `decode`. Rejects if
+   * a check of the schema throws.
    * @internal
    */
   readonly accepts?: (reader: ByteReader) => Promise<boolean>;
 }
 
-/** Passes bytes on as they are, for raw methods. Decoding returns a view of the received memory, which belongs to the receiver. */
+/**
+ * Passes bytes on as they are, for raw methods. Decoding returns a view of the received memory,
+ * which belongs to the receiver.
+ */
 export const bytesCodec: Codec<Uint8Array> = {
   encode(value, writer) {
     if (!isBytes(value))
@@ -140,7 +169,8 @@ export function rawMethod(
 }
 
 /**
- * The same descriptor for each call by a name, because connections remember what they know of it. A proxy may pass on any number of names.
+ * The same descriptor for each call by a name, because connections remember what they know of it. A
+ * proxy may pass on any number of names.
  * @internal
  */
 export function rawUnaryMethod(name: string): MethodDescriptor<Uint8Array, Uint8Array> {

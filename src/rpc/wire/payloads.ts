@@ -19,11 +19,17 @@ export interface ErrorPayload {
   readonly metadata: Metadata;
   /** How long to wait before a retry; undefined when the error has no hint. */
   readonly retryAfterMs: number | undefined;
-  /** Encoded by the service's error codec, or raw; undefined when there are none. A copy, because the application gets it. */
+  /**
+   * Encoded by the service's error codec, or raw; undefined when there are none. A copy, because
+   * the application gets it.
+   */
   readonly details: Buffer | undefined;
 }
 
-/** Appends an error. It always fits a frame: details and metadata above their limits are dropped, and the message says so. */
+/**
+ * Appends an error. It always fits a frame: details and metadata above their limits are dropped,
+ * and the message says so.
+ */
 export function writeError(error: RpcError, details: Uint8Array | undefined, writer: ByteWriter): void {
   const kept = details && details.length <= MAX_ERROR_DETAILS_BYTES ? details : undefined;
   const { metadata, loss } = metadataOnWire(error);
@@ -35,7 +41,10 @@ export function writeError(error: RpcError, details: Uint8Array | undefined, wri
   if (kept && kept.length > 0) writer.writeRaw(kept);
 }
 
-/** Reads an error. Metadata above the limit is dropped, and the message says so. @throws MalformedBytesError */
+/**
+ * Reads an error. Metadata above the limit is dropped, and the message says so. @throws
+ * MalformedBytesError
+ */
 export function readError(reader: ByteReader, maxMetadataBytes?: number): ErrorPayload {
   const code = codeFromNumber(reader.readUint8());
   const bits = reader.readUint8();
@@ -124,7 +133,9 @@ const HAS_DETAILS = 2;
 
 /** The part of a REQUEST before its message. */
 export interface RequestHead {
-  /** The method's index in the server's HELLO, or its description when HELLO did not announce it. */
+  /**
+   * The method's index in the server's HELLO, or its description when HELLO did not announce it.
+   */
   readonly method: number | HelloMethod;
   /** Milliseconds until the caller's deadline; Infinity without one. */
   readonly remainingMs: number;
@@ -155,7 +166,8 @@ export function writeRequestHead(head: RequestHead, writer: ByteWriter, maxMetad
 }
 
 /**
- * Reads the parts that the frame's flags indicate. @throws MalformedBytesError; RpcError `RESOURCE_EXHAUSTED` for metadata above the limit.
+ * Reads the parts that the frame's flags indicate. @throws MalformedBytesError; RpcError
+ * `RESOURCE_EXHAUSTED` for metadata above the limit.
  */
 export function readRequestHead(flags: number, reader: ByteReader, maxMetadataBytes?: number): RequestHead {
   const method = (flags & FrameFlag.NAMED) === 0 ? reader.readVarint() : readMethod(reader);
@@ -164,22 +176,36 @@ export function readRequestHead(flags: number, reader: ByteReader, maxMetadataBy
   return { method, remainingMs, metadata };
 }
 
-/** The metadata key for the priority of a call: a decimal number, higher for more important calls. */
+/**
+ * The metadata key for the priority of a call: a decimal number, higher for more important calls.
+ */
 export const PRIORITY_KEY = 'rpcnet-priority';
 
-/** In the metadata of an error: what ran the call has crashed, although the connection lives. The call may be the cause. */
+/**
+ * In the metadata of an error: what ran the call has crashed, although the connection lives. The
+ * call may be the cause.
+ */
 export const CRASHED_KEY = 'rpcnet-crashed';
 
 /** A hundred years. */
 const MAX_REMAINING_MS = 3_155_760_000_000;
 
-/** The details of an error with which the server itself refused a call. No handler ran, so the call is safe to send elsewhere. */
+/**
+ * The details of an error with which the server itself refused a call. No handler ran, so the call
+ * is safe to send elsewhere.
+ */
 export interface RefusalDetails {
-  /** `readOnly`: the server currently accepts only methods that are marked safe. `unreadable`: its definition refuses the request. */
+  /**
+   * `readOnly`: the server currently accepts only methods that are marked safe. `unreadable`: its
+   * definition refuses the request.
+   */
   readonly reason: string;
 }
 
-/** The error for a refused call. The reason is sent as metadata, because details belong to the service. */
+/**
+ * The error for a refused call. The reason is sent as metadata, because details belong to the
+ * service.
+ */
 export function refusedBecause(reason: 'readOnly', message: string, retryAfterMs: number): RpcError {
   const details: RefusalDetails = { reason };
   return peerError('UNAVAILABLE', message, {
@@ -195,7 +221,10 @@ export function refusedAsUnreadable(message: string): RpcError {
   return peerError('INVALID_ARGUMENT', message, { notTaken: true, metadata: { [REFUSAL_REASON_KEY]: UNREADABLE } });
 }
 
-/** The message for a request that cannot be read. Callers recognize the error of an earlier release by it. */
+/**
+ * The message for a request that cannot be read. Callers recognize the error of an earlier release
+ * by it.
+ */
 export function malformedText(method: string, problem: string): string {
   return `The request of ${method} is malformed: ${problem}`;
 }

@@ -11,8 +11,8 @@ export interface MethodSchemas {
 }
 
 /**
- * Describes the messages of a method for tools: `any({name:string,age?:number})`. The bytes do not depend on it. What the library cannot
- * describe is `any`.
+ * Describes the messages of a method for tools: `any({name:string,age?:number})`. The bytes do not
+ * depend on it. What the library cannot describe is `any`.
  */
 export function layoutOf({ request, response, error }: MethodSchemas): MethodLayout {
   const shapes: string[] = [];
@@ -24,7 +24,10 @@ export function layoutOf({ request, response, error }: MethodSchemas): MethodLay
   };
 }
 
-/** Returns the most detailed description that is small enough, and appends the types that it refers to to `shapes`. */
+/**
+ * Returns the most detailed description that is small enough, and appends the types that it refers
+ * to to `shapes`.
+ */
 function typeText(root: unknown, shapes: string[]): string {
   for (const detail of DETAILS) {
     const references = new Map<unknown, number>();
@@ -59,11 +62,17 @@ interface Scope extends Detail {
   /** The number of the shape for each target of a `$ref`. */
   readonly references: Map<unknown, number>;
   readonly firstShape: number;
-  /** The targets that are being written in place; `undefined` within an object or a list, where targets become shapes. */
+  /**
+   * The targets that are being written in place; `undefined` within an object or a list, where
+   * targets become shapes.
+   */
   readonly within: readonly unknown[] | undefined;
 }
 
-/** zod writes `$ref` for a schema with an id and for recursion. Tools see at once whether a message has fields, and meet no empty circle. */
+/**
+ * zod writes `$ref` for a schema with an id and for recursion. Tools see at once whether a message
+ * has fields, and meet no empty circle.
+ */
 function fromReference(pointer: string, scope: Scope): LayoutType {
   const { root, references, within } = scope;
   const target = pointer === '#' ? root : definitionIn(root, pointer);
@@ -94,7 +103,9 @@ export function toJsonSchema(schema: StandardSchema, side: 'input' | 'output'): 
   }
 }
 
-/** A keyword of our own, for what JSON Schema cannot say: the name of a scalar, or `preprocessed`. */
+/**
+ * A keyword of our own, for what JSON Schema cannot say: the name of a scalar, or `preprocessed`.
+ */
 export const MARK = 'x-rpcnet';
 
 /** What zod shows of a schema to other libraries: https://zod.dev/packages/core */
@@ -119,7 +130,10 @@ function markZod({
   else if (def.in?._zod.def.type === 'transform') jsonSchema[MARK] = 'preprocessed';
 }
 
-/** The class of `z.instanceof`. `refine` and `describe` make a new schema, which refers to the first. */
+/**
+ * The class of `z.instanceof`. `refine` and `describe` make a new schema, which refers to the
+ * first.
+ */
 function classOf({ _zod: { bag, parent } }: ZodInternals): unknown {
   return bag.Class ?? (parent && classOf(parent));
 }
@@ -136,7 +150,10 @@ const LIBRARY_OPTIONS: Readonly<Record<string, object>> = {
   },
 };
 
-/** The application's own function reads such a value first, so tools must not convert its text or put it into a list. */
+/**
+ * The application's own function reads such a value first, so tools must not convert its text or
+ * put it into a list.
+ */
 function withoutConversions(type: LayoutType): LayoutType {
   if (type.kind === 'struct')
     return { ...type, fields: type.fields.map((field) => ({ ...field, type: withoutConversions(field.type) })) };
@@ -221,7 +238,10 @@ function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
 const ANY: LayoutType = { kind: 'scalar', name: 'any' };
 const LITERALS: ReadonlySet<string> = new Set(['string', 'number', 'boolean']);
 
-/** For each of three messages. A method whose layout exceeds the limit of 65,536 bytes would seem to have none. */
+/**
+ * For each of three messages. A method whose layout exceeds the limit of 65,536 bytes would seem to
+ * have none.
+ */
 const MAX_BYTES = 21_500;
 /** The number and the length before the text of a shape. */
 const SHAPE_HEAD_BYTES = 6;

@@ -1,5 +1,6 @@
-// The codecs of `defineService`. A schema is application code: it is called once for each value, through `~standard.validate`, and
-// awaited if it returns a promise. Only `isAccepted` uses another entry, and only a response that lacks a default is checked twice.
+// The codecs of `defineService`. A schema is application code: it is called once for each value,
+// through `~standard.validate`, and awaited if it returns a promise. Only `isAccepted` uses another
+// entry, and only a response that lacks a default is checked twice.
 import { isCallOutcome, RpcError } from '../../base/errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../base/util/byte-writer.ts';
@@ -10,7 +11,10 @@ import { type DefaultSource, withDefaults } from './values/defaults.ts';
 import { DeletableDefaults } from './values/deletable-defaults.ts';
 import { formatPath, toEncodeError, ValueMismatch } from './values/mismatch.ts';
 
-/** A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod, valibot, arktype and yup. */
+/**
+ * A schema of any library that follows [Standard Schema](https://standardschema.dev), such as zod,
+ * valibot, arktype and yup.
+ */
 export interface StandardSchema<TInput = unknown, TOutput = TInput> {
   readonly '~standard': {
     readonly version: 1;
@@ -27,7 +31,10 @@ interface Issue {
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
 }
 
-/** Carries requests. A client sends what it is given. The server applies the schema, so transformations and defaults take effect there. */
+/**
+ * Carries requests. A client sends what it is given. The server applies the schema, so
+ * transformations and defaults take effect there.
+ */
 export function requestCodec(method: string, schema: StandardSchema): Codec<unknown> {
   const part: Part = { method, root: 'request', values: new AnyCodec() };
   return {
@@ -43,8 +50,9 @@ export interface AsyncSchema extends StandardSchema {
 }
 
 /**
- * Whether a schema accepts a value, in a process where its checks may throw, for example for lack of a database. zod's `validate` runs an
- * asynchronous check twice and drops the first promise, whose rejection would end that process.
+ * Whether a schema accepts a value, in a process where its checks may throw, for example for lack
+ * of a database. zod's `validate` runs an asynchronous check twice and drops the first promise,
+ * whose rejection would end that process.
  */
 export async function isAccepted(schema: AsyncSchema, value: unknown): Promise<boolean> {
   if (typeof schema.safeParseAsync === 'function') return (await schema.safeParseAsync(value)).success;
@@ -52,8 +60,8 @@ export async function isAccepted(schema: AsyncSchema, value: unknown): Promise<b
 }
 
 /**
- * Carries responses and error details. The server applies the schema, so only what it lets through leaves the server. The client checks
- * what it got, and adds only the defaults that it lacks.
+ * Carries responses and error details. The server applies the schema, so only what it lets through
+ * leaves the server. The client checks what it got, and adds only the defaults that it lacks.
  */
 export function responseCodec(
   method: string,
@@ -115,7 +123,10 @@ export function responseCodec(
   return codec;
 }
 
-/** False if the schema describes itself, without a default and with the same input as output. Looking for defaults adds a fifth to decoding. */
+/**
+ * False if the schema describes itself, without a default and with the same input as output.
+ * Looking for defaults adds a fifth to decoding.
+ */
 function mayHaveDefaults(schema: StandardSchema): boolean {
   const { jsonSchema } = schema['~standard'] as SelfDescribing;
   if (jsonSchema === undefined) return true;
@@ -132,7 +143,10 @@ function mayHaveDefaults(schema: StandardSchema): boolean {
   }
 }
 
-/** Whether the schema describes itself with defaults, and its output has all of them. No transformation then comes after one. */
+/**
+ * Whether the schema describes itself with defaults, and its output has all of them. No
+ * transformation then comes after one.
+ */
 function hasFinalDefaults(schema: StandardSchema): boolean {
   const { jsonSchema } = schema['~standard'] as SelfDescribing;
   const options = { target: 'draft-2020-12', libraryOptions: { unrepresentable: 'any' } };
@@ -158,7 +172,10 @@ class Prepared {
   }
 }
 
-/** Whether the details of an error came from a server, which has applied the schema of `codec` to them. */
+/**
+ * Whether the details of an error came from a server, which has applied the schema of `codec` to
+ * them.
+ */
 export function wasReceived(error: RpcError, codec: Codec<unknown>): boolean {
   const { details } = error;
   return typeof details === 'object' && details !== null
@@ -166,12 +183,16 @@ export function wasReceived(error: RpcError, codec: Codec<unknown>): boolean {
     : isCallOutcome(error);
 }
 
-/** The schema of each codec, and of the details that it has decoded. All methods of a service share their error schema. */
+/**
+ * The schema of each codec, and of the details that it has decoded. All methods of a service share
+ * their error schema.
+ */
 const SCHEMAS = new WeakMap<object, StandardSchema>();
 
 /**
- * Whether an error has details that match the schema of `codec`. An asynchronous schema cannot say so at once: then they match if they
- * were received, or if `isOwn` says that the service made the error.
+ * Whether an error has details that match the schema of `codec`. An asynchronous schema cannot say
+ * so at once: then they match if they were received, or if `isOwn` says that the service made the
+ * error.
  */
 export function matchesDetails(error: unknown, codec: Codec<unknown>, isOwn: (error: RpcError) => boolean): boolean {
   // If the call reached no handler, the details are the server's own, for example why it refused.
@@ -210,14 +231,18 @@ function read(reader: ByteReader, { values }: Part): unknown {
 }
 
 /**
- * A schema can take bytes for an object with the property `buffer`, so that must not hold the messages of other callers. A message of
- * several frames has memory of its own, but a small value must not keep all that the schema has dropped of it.
+ * A schema can take bytes for an object with the property `buffer`, so that must not hold the
+ * messages of other callers. A message of several frames has memory of its own, but a small value
+ * must not keep all that the schema has dropped of it.
  */
 function ownBytes(bytes: Uint8Array): Uint8Array {
   return bytes.length > MAX_FRAME_PAYLOAD_BYTES && bytes.length * 2 > bytes.buffer.byteLength ? bytes : bytes.slice();
 }
 
-/** What the schema makes of a value, or a promise of that. @throws MalformedBytesError, with which the promise rejects too */
+/**
+ * What the schema makes of a value, or a promise of that. @throws MalformedBytesError, with which
+ * the promise rejects too
+ */
 function checkReceived(schema: StandardSchema, value: unknown, root: string): unknown {
   let result: Result<unknown> | PromiseLike<Result<unknown>>;
   try {

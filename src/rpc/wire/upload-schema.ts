@@ -1,4 +1,5 @@
-// The request message of a `defineService` method that takes a stream beside a value: `{ $parameters }` first, then `{ $item }`.
+// The request message of a `defineService` method that takes a stream beside a value:
+// `{ $parameters }` first, then `{ $item }`.
 import { layoutOf } from './schema-layout.ts';
 import { type AsyncSchema, isAccepted, type StandardSchema } from './standard-schema.ts';
 

@@ -21,8 +21,8 @@ interface ClusterBounds {
  * `bounded`: whatever the churn, a node holds a bounded amount.
  *
  * - Members: at most all names there ever were.
- * - Tombstones: `maxTombstones` or twice the nodes that take part, whatever is more. Those of the last {@link SLACK_MS} do not count, because the
- *   engine cleans up every 10 seconds.
+ * - Tombstones: `maxTombstones` or twice the nodes that take part, whatever is more. Those of the
+ *   last {@link SLACK_MS} do not count, because the engine cleans up every 10 seconds.
  * - News: of each member one piece, or a suspicion with its confirmations.
  * - Timers: a few of the engine, and a few for each member and question in flight.
  */

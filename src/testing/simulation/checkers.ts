@@ -13,13 +13,19 @@ export interface ObservedChange {
 }
 
 /**
- * The rules that hold at every step of every run, whatever the network does. One checker watches all nodes.
+ * The rules that hold at every step of every run, whatever the network does. One checker watches
+ * all nodes.
  *
- * - `noResurrection`: a node that an observer sees failed or left becomes active only with a higher epoch or incarnation.
- * - `monotoneVersion`: the version an observer holds of a subject never goes back, and at equal versions no weaker state follows a stronger one.
- * - `illegalPair`: no node goes from alive to failed without a suspicion, or from left or failed to suspect without being alive in between.
- * - `onlyTheOwnerRaises`: no observer holds a version that its owner never announced, or sees a node left that neither said goodbye in that life nor was given up.
- * - `oneLife`: a running node begins a new epoch only above that of another life, never above its own.
+ * - `noResurrection`: a node that an observer sees failed or left becomes active only with a higher
+ *   epoch or incarnation.
+ * - `monotoneVersion`: the version an observer holds of a subject never goes back, and at equal
+ *   versions no weaker state follows a stronger one.
+ * - `illegalPair`: no node goes from alive to failed without a suspicion, or from left or failed to
+ *   suspect without being alive in between.
+ * - `onlyTheOwnerRaises`: no observer holds a version that its owner never announced, or sees a
+ *   node left that neither said goodbye in that life nor was given up.
+ * - `oneLife`: a running node begins a new epoch only above that of another life, never above its
+ *   own.
  * - `selfIsAlive`: a running node never sees itself suspect or failed, or left before it leaves.
  * - `oneMeaning`: one version of a node has one address and one set of tags, everywhere.
  * - `nothingUnreported`: a node shows what it last reported as accepted.
@@ -31,7 +37,10 @@ export class InvariantChecker {
   /** Changes whose meaning was compared already: it cannot change without another one. */
   readonly #inspected = new WeakSet<ObservedChange>();
 
-  /** An observer begins a life: it knows nothing. `nodeId` is its name, when it is observed under another. */
+  /**
+   * An observer begins a life: it knows nothing. `nodeId` is its name, when it is observed under
+   * another.
+   */
   begin(observer: string, nodeId: string = observer): void {
     this.#lives.set(observer, { id: Symbol(nodeId), nodeId, held: new Map() });
   }
@@ -60,7 +69,10 @@ export class InvariantChecker {
     this.#lifeOf(observer).held.delete(nodeId);
   }
 
-  /** Looks at all that an observer shows. @throws InvariantError when it does not fit what was observed. */
+  /**
+   * Looks at all that an observer shows. @throws InvariantError when it does not fit what was
+   * observed.
+   */
   inspect(observer: string, nodes: readonly NodeInfo[]): void {
     const { held } = this.#lifeOf(observer);
     for (const node of nodes) {
@@ -138,7 +150,10 @@ export class InvariantChecker {
   }
 }
 
-/** What the lives of a node announced: versions, the epochs in which they said goodbye, and which life had each epoch first. */
+/**
+ * What the lives of a node announced: versions, the epochs in which they said goodbye, and which
+ * life had each epoch first.
+ */
 interface Announced {
   readonly versions: Set<string>;
   readonly goodbyes: Set<number>;
@@ -181,9 +196,11 @@ function describe(change: ObservedChange): string {
 }
 
 /**
- * Runs the checkers over a simulation: over every effect before it is carried out, and over what a node holds after each of its steps that reports a change, and
- * each {@link UNCHANGED_STEPS}th of the others. In a cluster of more than {@link SMALL_CLUSTER} names what a node holds is looked at in turns,
- * {@link INSPECTED_AT_ONCE} nodes every virtual second; what its steps report is checked at once at any size.
+ * Runs the checkers over a simulation: over every effect before it is carried out, and over what a
+ * node holds after each of its steps that reports a change, and each {@link UNCHANGED_STEPS}th of
+ * the others. In a cluster of more than {@link SMALL_CLUSTER} names what a node holds is looked at
+ * in turns, {@link INSPECTED_AT_ONCE} nodes every virtual second; what its steps report is checked
+ * at once at any size.
  */
 export class SimulationWatch {
   readonly #trace: SimulationTrace | undefined;
@@ -218,7 +235,10 @@ export class SimulationWatch {
     this.#checker.lie(change);
   }
 
-  /** An effect is about to be carried out. @throws InvariantError when the engine should not have asked for it. */
+  /**
+   * An effect is about to be carried out. @throws InvariantError when the engine should not have
+   * asked for it.
+   */
   effect(node: SimulatedNode, effect: SwimEffect, nowMs: number): void {
     this.#trace?.add(nowMs, node.networkName, effect);
     const observer = this.#observers.get(node);
@@ -243,7 +263,10 @@ export class SimulationWatch {
     this.#inspect(node, nowMs);
   }
 
-  /** Time has moved on; some nodes of a large cluster may be looked at. `running` is asked only then. */
+  /**
+   * Time has moved on; some nodes of a large cluster may be looked at. `running` is asked only
+   * then.
+   */
   passed(nowMs: number, running: () => readonly SimulatedNode[]): void {
     if (nowMs < this.#nextTurnMs) return;
     this.#nextTurnMs = nowMs + TURN_MS;
@@ -276,8 +299,9 @@ const TURN_MS = 1000;
 const INSPECTED_AT_ONCE = 10;
 
 /**
- * Tells whether all running nodes have the same view. Fast enough to ask again and again: it compares an observer's view with the truth only if one of the two
- * has changed, and starts with the observer that disagreed last.
+ * Tells whether all running nodes have the same view. Fast enough to ask again and again: it
+ * compares an observer's view with the truth only if one of the two has changed, and starts with
+ * the observer that disagreed last.
  */
 export class OneView {
   #truthKey = '';
@@ -286,7 +310,10 @@ export class OneView {
   readonly #agreed = new Map<SimulatedNode, number>();
   #dissenter: SimulatedNode | undefined;
 
-  /** True when every one of these nodes sees all of them alive, in their present lives with their present tags, and no others alive or suspect. */
+  /**
+   * True when every one of these nodes sees all of them alive, in their present lives with their
+   * present tags, and no others alive or suspect.
+   */
   isReached(running: readonly SimulatedNode[]): boolean {
     this.#learnTruth(running);
     const dissenter = this.#dissenter;
@@ -391,7 +418,10 @@ function isTelling(kind: string): kind is TellingKind {
   return Object.hasOwn(MAY_FOLLOW, kind);
 }
 
-/** What happened in a simulation, a line for each effect: two runs from one seed can be compared byte for byte. */
+/**
+ * What happened in a simulation, a line for each effect: two runs from one seed can be compared
+ * byte for byte.
+ */
 export class SimulationTrace {
   readonly lines: string[] = [];
 

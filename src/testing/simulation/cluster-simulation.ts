@@ -24,21 +24,31 @@ import { SimulatedTransport } from './simulated-transport.ts';
 
 /** How a simulation is set up. */
 export interface ClusterSimulationOptions {
-  /** Everything that is left to chance follows from it: the same seed and the same calls give the same run. */
+  /**
+   * Everything that is left to chance follows from it: the same seed and the same calls give the
+   * same run.
+   */
   readonly seed: number;
   readonly settings?: SwimSettingsOptions;
   readonly phi?: PhiOptions;
   readonly partition?: Partial<PartitionSettings>;
   readonly network?: Partial<NetworkConditions>;
-  /** Parts of Lifeguard that every node does without, to show what they are good for. Default none. */
+  /**
+   * Parts of Lifeguard that every node does without, to show what they are good for. Default none.
+   */
   readonly without?: readonly LifeguardPart[];
-  /** Whether to keep a line for every effect; see {@link ClusterSimulation.trace}. Default false. */
+  /**
+   * Whether to keep a line for every effect; see {@link ClusterSimulation.trace}. Default false.
+   */
   readonly isTraced?: boolean;
 }
 
 /** How a node is added. */
 export interface AddNodeOptions {
-  /** Node ids of the nodes to join through; their addresses are looked up at every attempt. Default: the first node that was added. */
+  /**
+   * Node ids of the nodes to join through; their addresses are looked up at every attempt. Default:
+   * the first node that was added.
+   */
   readonly seeds?: readonly string[];
   readonly tags?: Tags;
   readonly clusterName?: string;
@@ -53,8 +63,9 @@ export interface RestartOptions {
 }
 
 /**
- * A cluster in one process under virtual time: as many membership engines as wanted, a network that loses, delays, doubles and reorders, partitions,
- * crashes, restarts, stalled and slow nodes, all from one seed. After every step the checkers run; `InvariantError` says which rule was broken.
+ * A cluster in one process under virtual time: as many membership engines as wanted, a network that
+ * loses, delays, doubles and reorders, partitions, crashes, restarts, stalled and slow nodes, all
+ * from one seed. After every step the checkers run; `InvariantError` says which rule was broken.
  *
  * @example
  * const simulation = new ClusterSimulation({ seed: 42 });
@@ -98,7 +109,10 @@ export class ClusterSimulation {
     return this.#trace?.lines ?? [];
   }
 
-  /** How often each kind of fault happened so far: a test that counts on a fault can see that it struck. */
+  /**
+   * How often each kind of fault happened so far: a test that counts on a fault can see that it
+   * struck.
+   */
   faults(): SimulatedFaults {
     return { ...this.#faults, ...this.network.counters };
   }
@@ -121,7 +135,9 @@ export class ClusterSimulation {
     return this.#startLife(nodeId, { host: this.#lives + 1, clockBackMs: 0 });
   }
 
-  /** Starts `node-1` to `node-<count>`, one every `everyMs`, and returns when the last has started. */
+  /**
+   * Starts `node-1` to `node-<count>`, one every `everyMs`, and returns when the last has started.
+   */
   addNodes(count: number, options: AddNodeOptions & { readonly everyMs?: number } = {}): void {
     for (let i = 1; i <= count; i++) {
       this.addNode(`node-${i}`, options);
@@ -130,8 +146,9 @@ export class ClusterSimulation {
   }
 
   /**
-   * Starts a second process under the name of a node that was added, without ending the first. {@link node} and the views mean the first one still;
-   * rules of the network know it as `networkName`.
+   * Starts a second process under the name of a node that was added, without ending the first.
+   * {@link node} and the views mean the first one still; rules of the network know it as
+   * `networkName`.
    */
   addNamesake(nodeId: string, options: AddNodeOptions & { readonly networkName?: string } = {}): SimulatedNode {
     const first = this.node(nodeId);
@@ -168,7 +185,10 @@ export class ClusterSimulation {
     return this.#startLife(nodeId, { host, clockBackMs: options.clockBackMs ?? 0 });
   }
 
-  /** Drops all that is kept of a node that is gone: it can be neither asked nor restarted any more. For runs with very many of them. */
+  /**
+   * Drops all that is kept of a node that is gone: it can be neither asked nor restarted any more.
+   * For runs with very many of them.
+   */
   discard(nodeId: string): void {
     const node = this.node(nodeId);
     if (node.isRunning) throw new Error(`Expected a node that is gone, got ${nodeId}, which is ${node.phase}`);
@@ -185,7 +205,10 @@ export class ClusterSimulation {
     this.node(nodeId).leave();
   }
 
-  /** Stops a node's event loop for a while, inside a callback of this kind: what comes first afterwards depends on it. Default `timer`. */
+  /**
+   * Stops a node's event loop for a while, inside a callback of this kind: what comes first
+   * afterwards depends on it. Default `timer`.
+   */
   pause(nodeId: string, forMs: number, place: StallPlace = 'timer'): void {
     const node = this.node(nodeId);
     this.#note(nodeId, `pause ${forMs} ${place}`);
@@ -201,7 +224,10 @@ export class ClusterSimulation {
     return beSlow(this.node(nodeId), { ...options, queue: this.#queue });
   }
 
-  /** Sends a node a datagram with this news in the name of `liar`. The checkers then allow that nodes believe it. */
+  /**
+   * Sends a node a datagram with this news in the name of `liar`. The checkers then allow that
+   * nodes believe it.
+   */
   lie(liar: string, to: string, news: readonly NewsPart[]): void {
     const from = this.node(liar);
     const writer = new ByteWriter();
@@ -245,7 +271,10 @@ export class ClusterSimulation {
     return this.node(observer).swim.node(subject)?.state;
   }
 
-  /** True when every running node sees all running nodes alive, in their present lives with their present tags, and no others alive or suspect. */
+  /**
+   * True when every running node sees all running nodes alive, in their present lives with their
+   * present tags, and no others alive or suspect.
+   */
   isConverged(): boolean {
     return this.#oneView.isReached(this.running());
   }
@@ -328,8 +357,8 @@ export interface SlowOptions {
   /** From one block to the next, in milliseconds. The first begins at once. */
   readonly everyMs: number;
   /**
-   * `loop` blocks the whole event loop, which the process can notice. `messages` only keeps it from reading, as in a process whose socket is starved.
-   * Default `loop`.
+   * `loop` blocks the whole event loop, which the process can notice. `messages` only keeps it from
+   * reading, as in a process whose socket is starved. Default `loop`.
    */
   readonly what?: 'loop' | 'messages';
 }

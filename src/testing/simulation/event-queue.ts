@@ -1,6 +1,6 @@
 /**
- * Virtual time: actions in the order of their moments, and of their scheduling when the moments are equal. Nothing happens between two actions, so a
- * quiet hour costs nothing.
+ * Virtual time: actions in the order of their moments, and of their scheduling when the moments are
+ * equal. Nothing happens between two actions, so a quiet hour costs nothing.
  */
 export class EventQueue {
   readonly #heap: ScheduledAction[] = [];
@@ -123,8 +123,9 @@ export interface WaitingInput {
 }
 
 /**
- * The order in which a Node.js process handles what waited while its loop was blocked. A turn runs the timers that are due, reads at most
- * {@link READ_AT_ONCE} datagrams and everything from connections, and then runs the immediates; the engine hears of a timer in an immediate, as
+ * The order in which a Node.js process handles what waited while its loop was blocked. A turn runs
+ * the timers that are due, reads at most {@link READ_AT_ONCE} datagrams and everything from
+ * connections, and then runs the immediates; the engine hears of a timer in an immediate, as
  * `cluster/swim-driver.ts` does it.
  */
 export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPlace): readonly WaitingInput[] {
@@ -142,8 +143,9 @@ export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPl
 }
 
 /**
- * How much of a block a process notices with a watch that ticks every 100 ms, as in `cluster/swim-driver.ts`: 0 if it looks like a timer that is a little
- * late. `sinceStartMs`: when in the life of the process it began.
+ * How much of a block a process notices with a watch that ticks every 100 ms, as in
+ * `cluster/swim-driver.ts`: 0 if it looks like a timer that is a little late. `sinceStartMs`: when
+ * in the life of the process it began.
  */
 export function noticedStallMs(stallMs: number, sinceStartMs: number): number {
   const lateMs = stallMs + (sinceStartMs % TICK_MS) - TICK_MS;

@@ -15,7 +15,10 @@ import type { TagsFetchResult } from '../../cluster/swim/tag-exchange.ts';
 import type { Codec } from '../../rpc/wire/method.ts';
 import type { NodeSurroundings, SimulatedNode } from './simulated-node.ts';
 
-/** Makes and serves the calls of one simulated node over the reliable transport: pings, joins, exchanges of views, and large tags. */
+/**
+ * Makes and serves the calls of one simulated node over the reliable transport: pings, joins,
+ * exchanges of views, and large tags.
+ */
 export class SimulatedCalls {
   /** Requests for tags from other nodes. */
   tagRequests = 0;

@@ -3,15 +3,22 @@ import type { StallPlace } from './event-queue.ts';
 
 /** How the network treats everything that no {@link LinkRule} changes. */
 export interface NetworkConditions {
-  /** Shortest and longest way of a message in milliseconds, drawn evenly for each. Default 1 to 5. */
+  /**
+   * Shortest and longest way of a message in milliseconds, drawn evenly for each. Default 1 to 5.
+   */
   readonly delayMs: readonly [number, number];
   /** Share of datagrams that are lost. Calls are slower for it instead. Default 0. */
   readonly loss: number;
   /** Share of datagrams that arrive twice. Default 0. */
   readonly duplicates: number;
-  /** Share of datagrams that are held back for up to `reorderMs`, so that later ones overtake them. Default 0. */
+  /**
+   * Share of datagrams that are held back for up to `reorderMs`, so that later ones overtake them.
+   * Default 0.
+   */
   readonly reordered: number;
-  /** For how long at most a datagram is held back, here and by rules, in milliseconds. Default 200. */
+  /**
+   * For how long at most a datagram is held back, here and by rules, in milliseconds. Default 200.
+   */
   readonly reorderMs: number;
 }
 
@@ -85,8 +92,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Cuts all links between nodes that have no group in common: a partition of any shape. A node in two groups is a bridge between them, one in none
-   * keeps all its links.
+   * Cuts all links between nodes that have no group in common: a partition of any shape. A node in
+   * two groups is a bridge between them, one in none keeps all its links.
    */
   split(groups: readonly (readonly string[])[]): ActiveRule {
     this.counters.partitions += 1;
@@ -114,7 +121,10 @@ export class SimulatedNetwork {
     return [this.#datagramDelay(rules), this.#datagramDelay(rules)];
   }
 
-  /** How long one direction of a call takes, with what is lost sent again; undefined when it does not get through. */
+  /**
+   * How long one direction of a call takes, with what is lost sent again; undefined when it does
+   * not get through.
+   */
   carryCall(from: string, to: string): number | undefined {
     const rules = this.#rulesFor(from, to, 'all');
     let delayMs = this.#delay(rules);
@@ -178,7 +188,10 @@ const NO_COPY: readonly number[] = [];
 const MAX_CALL_TRIES = 8;
 const RESEND_AFTER_MS = 50;
 
-/** A disturbance of some links, as long as it is in force. It comes on top of the conditions of the whole network. */
+/**
+ * A disturbance of some links, as long as it is in force. It comes on top of the conditions of the
+ * whole network.
+ */
 export interface LinkRule {
   /** Node ids on the sending side; all when left out. */
   readonly from?: readonly string[];
@@ -192,7 +205,10 @@ export interface LinkRule {
   readonly reordered?: number;
   /** Shortest and longest extra delay of every message in milliseconds. Default 0 to 0. */
   readonly delayMs?: readonly [number, number];
-  /** What it concerns: `datagrams`, or `all` with calls (joins, syncs, reliable pings). Default `all`. */
+  /**
+   * What it concerns: `datagrams`, or `all` with calls (joins, syncs, reliable pings). Default
+   * `all`.
+   */
   readonly scope?: 'datagrams' | 'all';
 }
 

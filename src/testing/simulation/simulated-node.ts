@@ -33,17 +33,24 @@ export class SimulatedNode {
   readonly events: SimulatedEvent[] = [];
   /** True while it says goodbye for missed nodes. */
   isGivingUp = false;
-  /** `running`, `leaving` after a call to leave, `gone` after it has left, crashed or given up its name. */
+  /**
+   * `running`, `leaving` after a call to leave, `gone` after it has left, crashed or given up its
+   * name.
+   */
   phase: 'running' | 'leaving' | 'gone' = 'running';
   /** Grows with every change of this node's view. */
   viewRevision = 0;
   /** How often it announced itself: at the start, with new tags, and to refute. */
   announcements = 0;
-  /** Bytes of the requests and answers that it sent over the reliable transport, before encryption. */
+  /**
+   * Bytes of the requests and answers that it sent over the reliable transport, before encryption.
+   */
   callBytesSent = 0;
   /** Its calls over the reliable transport. */
   readonly calls: SimulatedCalls;
-  /** Most calls of others that it served at once, each from its arrival until its answer was back. */
+  /**
+   * Most calls of others that it served at once, each from its arrival until its answer was back.
+   */
   peakCalls = 0;
   #callsServed = 0;
   readonly #surroundings: NodeSurroundings;
@@ -90,7 +97,10 @@ export class SimulatedNode {
     this.#whenAwake('call', action);
   }
 
-  /** Counts the calls that it serves: up when one arrives, down when the caller has the answer or gave up. */
+  /**
+   * Counts the calls that it serves: up when one arrives, down when the caller has the answer or
+   * gave up.
+   */
   countCall(change: 1 | -1): void {
     this.#callsServed += change;
     this.peakCalls = Math.max(this.peakCalls, this.#callsServed);
@@ -124,7 +134,10 @@ export class SimulatedNode {
     this.#gate.clear();
   }
 
-  /** Blocks the event loop, so that input waits in the socket and timers are late. False if it is blocked already. */
+  /**
+   * Blocks the event loop, so that input waits in the socket and timers are late. False if it is
+   * blocked already.
+   */
   pause(): boolean {
     if (this.#gate.isStalled) return false;
     this.#gate.stall(this.#now);
@@ -234,7 +247,10 @@ export function hashTags(encoded: Uint8Array): string {
     .slice(0, 2 * HASH_BYTES);
 }
 
-/** Keeps the input of a simulated node while its event loop is blocked (`stalled`), or its messages while it does not read them (`deaf`). */
+/**
+ * Keeps the input of a simulated node while its event loop is blocked (`stalled`), or its messages
+ * while it does not read them (`deaf`).
+ */
 class InputGate {
   #stalledSinceMs: number | undefined;
   #isDeaf = false;
@@ -272,7 +288,10 @@ class InputGate {
     this.#isDeaf = isDeaf;
   }
 
-  /** Runs what waited while `goesOn`, in the order of Node.js after a block in this place. Does nothing while the loop is blocked. */
+  /**
+   * Runs what waited while `goesOn`, in the order of Node.js after a block in this place. Does
+   * nothing while the loop is blocked.
+   */
   release(place: StallPlace, goesOn: () => boolean): void {
     if (this.isStalled) return;
     const waiting = this.#waiting;
@@ -315,7 +334,10 @@ interface SimulatedNodeOptions {
 export interface NodeSurroundings {
   readonly queue: EventQueue;
   sendDatagram(from: SimulatedNode, to: string, bytes: Uint8Array): void;
-  /** Carries a call to the node at `address`. Calls exactly one of the two callbacks, unless this node dies first. */
+  /**
+   * Carries a call to the node at `address`. Calls exactly one of the two callbacks, unless this
+   * node dies first.
+   */
   call(from: SimulatedNode, request: SimulatedCall): void;
   /** The present RPC address of a node, as DNS would return it. */
   resolve(nodeId: string): string | undefined;

@@ -25,7 +25,10 @@ export class SimulatedTransport {
     this.#byAddress.delete(node.gossipAddress);
   }
 
-  /** Carries a datagram to the node that has the address when it arrives: never, once or twice, as the network decides. */
+  /**
+   * Carries a datagram to the node that has the address when it arrives: never, once or twice, as
+   * the network decides.
+   */
   sendDatagram(from: SimulatedNode, to: string, bytes: Uint8Array): void {
     const target = this.#byAddress.get(to);
     if (target === undefined) return;
@@ -34,7 +37,10 @@ export class SimulatedTransport {
     }
   }
 
-  /** Carries a call and its answer. A node that is down refuses at once, a cut link says nothing until the caller gives up. */
+  /**
+   * Carries a call and its answer. A node that is down refuses at once, a cut link says nothing
+   * until the caller gives up.
+   */
   call(from: SimulatedNode, call: SimulatedCall): void {
     const target = this.#byAddress.get(call.address);
     const thereMs =

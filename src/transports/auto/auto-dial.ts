@@ -31,7 +31,10 @@ export class AutoDialer {
     this.#options = options;
   }
 
-  /** @throws RpcError as both transports do; `UNAVAILABLE` with both reasons when neither reached the server. */
+  /**
+   * @throws RpcError as both transports do; `UNAVAILABLE` with both reasons when neither reached
+   * the server.
+   */
   async connect(address: string, options: ConnectOptions, signal?: AbortSignal): Promise<Connection> {
     expectAddress(address, 1);
     const { connectTimeoutMs } = checkConnectOptions(options, this.#identities);
@@ -85,7 +88,10 @@ export class AutoDialer {
   }
 }
 
-/** The error when no attempt connected. That QUIC cannot be used here does not count: TLS alone decides then. */
+/**
+ * The error when no attempt connected. That QUIC cannot be used here does not count: TLS alone
+ * decides then.
+ */
 function combinedError(address: string, results: Results): RpcError {
   const failed = [...results].flatMap(([{ name }, error]) => (isVerdict(error) ? [{ name, error }] : []));
   const errors = failed.map(({ error }) => error);

@@ -16,7 +16,8 @@ export interface AutoListenParts {
 }
 
 /**
- * Listens with TLS on a TCP port and with QUIC on the same UDP port. With port 0 the system chooses one that is free on both.
+ * Listens with TLS on a TCP port and with QUIC on the same UDP port. With port 0 the system chooses
+ * one that is free on both.
  *
  * @throws RpcError as both transports do; `ALREADY_EXISTS` says which port is in use.
  */
@@ -34,7 +35,10 @@ export async function listenAuto(parts: AutoListenParts, options: ListenOptions)
   }
 }
 
-/** Returns undefined if QUIC fails where TLS has worked. Only a port in use is an error: its program would get this server's clients. */
+/**
+ * Returns undefined if QUIC fails where TLS has worked. Only a port in use is an error: its program
+ * would get this server's clients.
+ */
 async function listenQuic({ quic, logger }: AutoListenParts, options: ListenOptions): Promise<Listener | undefined> {
   try {
     return await quic.listen(options);
@@ -96,9 +100,10 @@ export interface AutoTransportOptions {
 /**
  * QUIC where it works, TLS elsewhere.
  *
- * A server listens with both on the same port number. A client starts with QUIC. If QUIC has not connected after `headStartMs`, or has failed, the client
- * tries TLS too. The first handshake to finish wins. If that was TLS, it goes first at that address for `rememberMs`, so that a network without UDP delays
- * only the first connection.
+ * A server listens with both on the same port number. A client starts with QUIC. If QUIC has not
+ * connected after `headStartMs`, or has failed, the client tries TLS too. The first handshake to
+ * finish wins. If that was TLS, it goes first at that address for `rememberMs`, so that a network
+ * without UDP delays only the first connection.
  *
  * Where QUIC cannot run, or cannot use a certificate, everything uses TLS, and the log says so.
  */

@@ -16,8 +16,9 @@ export interface ChainEnd {
 }
 
 /**
- * Finds the earliest end among the leaf of `cert` and its issuers, which may be in `cert` or in `ca`. Other authorities do not count, and
- * of an authority that was renewed with the same name and key, the later one counts. Undefined if `cert` has no certificate.
+ * Finds the earliest end among the leaf of `cert` and its issuers, which may be in `cert` or in
+ * `ca`. Other authorities do not count, and of an authority that was renewed with the same name and
+ * key, the later one counts. Undefined if `cert` has no certificate.
  */
 export function findChainEnd({
   cert,
@@ -38,7 +39,10 @@ export function findChainEnd({
   };
 }
 
-/** How long before its end a certificate is reported. Short-lived ones are usually renewed when a third of their time is left. */
+/**
+ * How long before its end a certificate is reported. Short-lived ones are usually renewed when a
+ * third of their time is left.
+ */
 export function expiryNoticeMs(lifeMs: number = Number.POSITIVE_INFINITY): number {
   return Math.min(MAX_NOTICE_MS, lifeMs / 4);
 }

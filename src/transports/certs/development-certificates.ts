@@ -11,10 +11,14 @@ export interface DevelopmentCertificateOptions {
   readonly hosts?: readonly string[];
   /** How many days the certificates are valid. Default 365, minimum 1. */
   readonly days?: number;
-  /** The common name, which handlers see as the peer's name. Default: the `nodeId` if there is one, else `localhost`. */
+  /**
+   * The common name, which handlers see as the peer's name. Default: the `nodeId` if there is one,
+   * else `localhost`.
+   */
   readonly commonName?: string;
   /**
-   * The node that may use the certificate; `*` is any node. Default for {@link createDevelopmentCertificates}: `*`. Default for `issue`: none, so its holder cannot
+   * The node that may use the certificate; `*` is any node. Default for
+   * {@link createDevelopmentCertificates}: `*`. Default for `issue`: none, so its holder cannot
    * join a cluster.
    */
   readonly nodeId?: string;
@@ -30,7 +34,10 @@ export interface MadeCertificate {
   readonly key: string;
 }
 
-/** A certificate authority, and a certificate that it signed. Servers and clients can use the same one. */
+/**
+ * A certificate authority, and a certificate that it signed. Servers and clients can use the same
+ * one.
+ */
 export interface DevelopmentCertificates {
   readonly ca: MadeCertificate;
   readonly node: MadeCertificate;
@@ -42,7 +49,8 @@ export interface DevelopmentAuthority extends MadeCertificate {
 }
 
 /**
- * Creates an authority and a node certificate (EC P-256) for development and tests. Not for production: nothing protects the authority's key.
+ * Creates an authority and a node certificate (EC P-256) for development and tests. Not for
+ * production: nothing protects the authority's key.
  *
  * @throws RpcError `INVALID_ARGUMENT` for an option that cannot be used.
  * @example
@@ -59,14 +67,18 @@ export async function createDevelopmentCertificates(
   };
 }
 
-/** Creates only an authority, which can sign several certificates. Of the options it uses `days` and `nowMs`. */
+/**
+ * Creates only an authority, which can sign several certificates. Of the options it uses `days` and
+ * `nowMs`.
+ */
 export async function createDevelopmentAuthority(
   options: AllowUndefined<DevelopmentCertificateOptions> = {},
 ): Promise<DevelopmentAuthority> {
   checkOptions(options as DevelopmentCertificateOptions);
   const x509 = await loadX509Library();
   const keys = await generateKeys();
-  // With two authorities of the same name, TLS reports a bad signature instead of an unknown authority.
+  // With two authorities of the same name, TLS reports a bad signature instead of an unknown
+  // authority.
   const name = [{ CN: [`RpcNet development CA ${randomBytes(4).toString('hex')}`] }];
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     ...validity(options as DevelopmentCertificateOptions),
@@ -83,7 +95,10 @@ export async function createDevelopmentAuthority(
   return authorityOf({ cert: certificate.toString('pem').concat('\n'), key: keyPem(keys) });
 }
 
-/** The authority whose certificate and key were written to files earlier. @throws RpcError `INVALID_ARGUMENT` when they do not belong together. */
+/**
+ * The authority whose certificate and key were written to files earlier. @throws RpcError
+ * `INVALID_ARGUMENT` when they do not belong together.
+ */
 export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthority {
   const { publicKey } = checkKeyPair({ cert, key, certName: 'the certificate of the authority', keyName: 'its key' });
   const issue = async (options: DevelopmentCertificateOptions = {}): Promise<MadeCertificate> => {
@@ -195,8 +210,8 @@ export type X509Library = typeof import('@peculiar/x509');
 /**
  * Loads the certificate library when it is first needed: running servers and clients do not use it.
  *
- * One of its dependencies (tsyringe) only loads if two functions of the old metadata proposal exist. They are defined during the import and then removed, so that no
- * other library sees them.
+ * One of its dependencies (tsyringe) only loads if two functions of the old metadata proposal
+ * exist. They are defined during the import and then removed, so that no other library sees them.
  * @internal
  */
 export async function loadX509Library(): Promise<X509Library> {

@@ -27,14 +27,17 @@ export interface Identity {
 }
 
 /**
- * Reads and checks PEM files, so that mistakes are found at startup and not at the first connection. Expired authorities are left out, as long as one is valid.
+ * Reads and checks PEM files, so that mistakes are found at startup and not at the first
+ * connection. Expired authorities are left out, as long as one is valid.
  *
- * `paths` names the files, or is a folder as `rpcnet certs` writes it or a secret of Kubernetes fills it. A folder yields the certificate that
- * `joinCluster` would use, or else that of its only client, with the authority as `ca`.
+ * `paths` names the files, or is a folder as `rpcnet certs` writes it or a secret of Kubernetes
+ * fills it. A folder yields the certificate that `joinCluster` would use, or else that of its only
+ * client, with the authority as `ca`.
  *
  * `nowMs` is the current time in milliseconds since 1970. Default: the system clock.
- * @throws RpcError `NOT_FOUND` for a missing file, `PERMISSION_DENIED` for an unreadable one, `INVALID_ARGUMENT` when a path is a key's text, a file is not PEM or
- *   the key does not belong to the certificate, `FAILED_PRECONDITION` for a certificate that has expired or is not valid yet.
+ * @throws RpcError `NOT_FOUND` for a missing file, `PERMISSION_DENIED` for an unreadable one,
+ * `INVALID_ARGUMENT` when a path is a key's text, a file is not PEM or the key does not belong to
+ * the certificate, `FAILED_PRECONDITION` for a certificate that has expired or is not valid yet.
  */
 export async function loadIdentity(
   paths: AllowUndefined<IdentityPaths> | string,
@@ -52,7 +55,8 @@ export async function loadIdentity(
   const pair = { cert: pemText(cert), key: pemText(key) };
   if (ca === undefined || caPath === undefined) return pair;
   const all = parseCertificates(ca, caPath);
-  // After an authority was replaced, the file often has both. QUIC would go on trusting the expired one.
+  // After an authority was replaced, the file often has both. QUIC would go on trusting the expired
+  // one.
   const unexpired = all.filter(({ validTo }) => nowMs <= Date.parse(validTo));
   if (!unexpired.some(({ validFrom }) => nowMs >= Date.parse(validFrom)))
     for (const authority of all) checkValidity(caPath, authority, nowMs);
@@ -69,8 +73,9 @@ async function loadFolder(folder: string, nowMs: number): Promise<Identity> {
 }
 
 /**
- * Reads the certificates of a node from a folder: its own as `rpcnet certs --node` writes it; else `tls.crt`, `tls.key` and `ca.crt`, as in the secrets of
- * Kubernetes; else the one that `rpcnet certs` writes for all nodes. A self-signed certificate needs no file for its authority.
+ * Reads the certificates of a node from a folder: its own as `rpcnet certs --node` writes it; else
+ * `tls.crt`, `tls.key` and `ca.crt`, as in the secrets of Kubernetes; else the one that
+ * `rpcnet certs` writes for all nodes. A self-signed certificate needs no file for its authority.
  * @throws RpcError as {@link loadIdentity}
  */
 export async function loadNodeIdentity(folder: string, nodeId: string | undefined, nowMs?: number): Promise<Identity> {
@@ -84,8 +89,10 @@ export async function loadNodeIdentity(folder: string, nodeId: string | undefine
 }
 
 /**
- * The node whose own certificate is in a folder, as `rpcnet certs --node` writes it. Undefined if there is none, or if the folder has a certificate that
- * {@link loadNodeIdentity} finds without a name. Certificates of clients and operators do not count, nor do those without a key beside one with a key.
+ * The node whose own certificate is in a folder, as `rpcnet certs --node` writes it. Undefined if
+ * there is none, or if the folder has a certificate that {@link loadNodeIdentity} finds without a
+ * name. Certificates of clients and operators do not count, nor do those without a key beside one
+ * with a key.
  * @throws RpcError `INVALID_ARGUMENT` if there are several, and as {@link loadIdentity}
  */
 export async function findNodeId(
@@ -110,7 +117,8 @@ export async function findNodeId(
 }
 
 /**
- * Reads the certificate of the only client in a folder, or else what {@link loadNodeIdentity} finds.
+ * Reads the certificate of the only client in a folder, or else what {@link loadNodeIdentity}
+ * finds.
  * @throws RpcError `INVALID_ARGUMENT` if there are several, and as {@link loadIdentity}
  */
 export async function loadCallerIdentity(folder: string): Promise<Identity> {
@@ -123,7 +131,10 @@ export async function loadCallerIdentity(folder: string): Promise<Identity> {
   );
 }
 
-/** The name of the only client with a certificate and key in a folder. @throws RpcError `INVALID_ARGUMENT` if there are several */
+/**
+ * The name of the only client with a certificate and key in a folder. @throws RpcError
+ * `INVALID_ARGUMENT` if there are several
+ */
 async function findClient(folder: string): Promise<string | undefined> {
   const files = await listFolder(folder);
   const clients: string[] = [];
@@ -141,7 +152,10 @@ async function findClient(folder: string): Promise<string | undefined> {
   return clients[0];
 }
 
-/** The node that a certificate names, if it fits no other. Errors call it `name`. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * The node that a certificate names, if it fits no other. Errors call it `name`. @throws RpcError
+ * `INVALID_ARGUMENT`
+ */
 export function nodeIdOf(cert: string, name: string): string | undefined {
   return soleNodeIdIn(toPeerCertificate(parseCertificates(cert, name)[0]));
 }
@@ -164,7 +178,9 @@ function nodePaths(folder: string, nodeId: string | undefined): Required<Identit
   };
 }
 
-/** How the files of a node or client begin in that folder. A node may be called after its address. */
+/**
+ * How the files of a node or client begin in that folder. A node may be called after its address.
+ */
 export function certificateFileName(name: string): string {
   return name.replace(/[^\w.-]/g, '_');
 }

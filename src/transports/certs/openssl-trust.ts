@@ -5,15 +5,18 @@ import { pemBlock, pemText } from './pem-text.ts';
 import { findSelfSigned, isSelfSigned } from './self-signed.ts';
 
 /**
- * Returns `ca` for `node:tls`. If it has this side's own self-signed certificate, that is trusted for servers and for clients, whatever
- * purposes it lists.
+ * Returns `ca` for `node:tls`. If it has this side's own self-signed certificate, that is trusted
+ * for servers and for clients, whatever purposes it lists.
  */
 export function toOpenSslTrust(ca: Pem, cert: Pem | undefined): string {
   const own = findSelfSigned(cert);
   return own?.keyUsage === undefined ? pemText(ca) : markTrusted(pemText(ca), own);
 }
 
-/** The same for a server, where intermediate authorities without their issuer must be marked as trust anchors. */
+/**
+ * The same for a server, where intermediate authorities without their issuer must be marked as
+ * trust anchors.
+ */
 export function toOpenSslServerTrust(ca: Pem, cert: Pem): string {
   const all = parseCertificates(ca, 'ca');
   const anchors = all.filter(
@@ -26,7 +29,10 @@ export function toOpenSslServerTrust(ca: Pem, cert: Pem): string {
   return anchors.reduce(markTrusted, toOpenSslTrust(ca, cert));
 }
 
-/** Whether `ca` has a certificate that is not a root: an intermediate authority, or the pinned certificate of a peer. */
+/**
+ * Whether `ca` has a certificate that is not a root: an intermediate authority, or the pinned
+ * certificate of a peer.
+ */
 export function hasIssuedCertificate(ca: Pem): boolean {
   return !parseCertificates(ca, 'ca').every(isSelfSigned);
 }

@@ -1,8 +1,9 @@
 import type { Pem } from '../../base/interfaces/transport.ts';
 
 /**
- * Returns the PEM blocks of a text in their standard form (RFC 7468), and nothing else. It undoes what editors, YAML files and environment variables do to them:
- * a byte order mark, UTF-16, indentation, and line breaks that became spaces or a literal `\n`.
+ * Returns the PEM blocks of a text in their standard form (RFC 7468), and nothing else. It undoes
+ * what editors, YAML files and environment variables do to them: a byte order mark, UTF-16,
+ * indentation, and line breaks that became spaces or a literal `\n`.
  */
 export function pemText(pem: Pem): string {
   const text = rawText(pem)
@@ -19,7 +20,10 @@ export function pemBlock(label: string, base64: string): string {
   return `-----BEGIN ${label}-----\n${base64.replace(/.{1,64}/g, '$&\n')}-----END ${label}-----\n`;
 }
 
-/** Says what a text without the wanted block is instead, and how to convert it. Undefined if it is nothing known. `name` is an option or a path. */
+/**
+ * Says what a text without the wanted block is instead, and how to convert it. Undefined if it is
+ * nothing known. `name` is an option or a path.
+ */
 export function describeOtherFormat(pem: Pem, wanted: 'certificate' | 'private key', name: string): string | undefined {
   const text = rawText(pem);
   const file = fileOf(name);
@@ -46,7 +50,10 @@ export function describeOtherFormat(pem: Pem, wanted: 'certificate' | 'private k
     : undefined;
 }
 
-/** What a command in an error message calls the file: its path, or a placeholder if `name` is that of an option. */
+/**
+ * What a command in an error message calls the file: its path, or a placeholder if `name` is that
+ * of an option.
+ */
 export function fileOf(name: string): string {
   return /[./\\]/.test(name) ? name : 'FILE';
 }

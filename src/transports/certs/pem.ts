@@ -4,7 +4,8 @@ import type { Pem } from '../../base/interfaces/transport.ts';
 import { describeOtherFormat, fileOf, pemText } from './pem-text.ts';
 
 /**
- * Parses the certificates of a PEM text, leaf first in a chain. Errors call it `name`, for example `cert` or the path of a file.
+ * Parses the certificates of a PEM text, leaf first in a chain. Errors call it `name`, for example
+ * `cert` or the path of a file.
  *
  * @throws RpcError `INVALID_ARGUMENT` when there is none, or one cannot be read.
  */
@@ -18,7 +19,8 @@ export function parseCertificates(pem: Pem, name: string): readonly [X509Certifi
 /**
  * Parses the private key of a PEM text.
  *
- * @throws RpcError `INVALID_ARGUMENT` when there is none, it is protected by a passphrase, or it cannot be read.
+ * @throws RpcError `INVALID_ARGUMENT` when there is none, it is protected by a passphrase, or it
+ * cannot be read.
  */
 export function parsePrivateKey(pem: Pem, name: string): KeyObject {
   const text = pemText(pem);
@@ -61,7 +63,8 @@ export function checkKeyPair(pair: KeyPair): X509Certificate {
 
 /** The subject of a certificate on one line, for messages. */
 export function subjectOf(certificate: X509Certificate): string {
-  // Node.js returns undefined for an empty one, which certificates with only alternative names have.
+  // Node.js returns undefined for an empty one, which certificates with only alternative names
+  // have.
   return (certificate.subject as string | undefined)?.replaceAll('\n', ', ') || 'no subject';
 }
 

@@ -3,8 +3,9 @@ import type { Pem } from '../../base/interfaces/transport.ts';
 import { parseCertificates } from './pem.ts';
 
 /**
- * Whether a certificate is signed with its own key. Such a certificate is its own authority: a side that has it as `ca`, or as `cert` without a `ca`, trusts it
- * byte for byte, whatever names it has. The holder of its key could sign any name anyway.
+ * Whether a certificate is signed with its own key. Such a certificate is its own authority: a side
+ * that has it as `ca`, or as `cert` without a `ca`, trusts it byte for byte, whatever names it has.
+ * The holder of its key could sign any name anyway.
  */
 export function isSelfSigned(certificate: X509Certificate): boolean {
   return certificate.issuer === certificate.subject && certificate.verify(certificate.publicKey);

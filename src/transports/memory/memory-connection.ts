@@ -24,7 +24,8 @@ export interface MemoryConnectionOptions {
 }
 
 /**
- * One end of a connection in memory. Open until one side closes, the idle timeout, or a crash. What arrives before `setHandler` waits for it.
+ * One end of a connection in memory. Open until one side closes, the idle timeout, or a crash. What
+ * arrives before `setHandler` waits for it.
  */
 export class MemoryConnection implements Connection, MemorySocket {
   readonly address: string;
@@ -224,7 +225,10 @@ class MemoryLane implements Lane {
 const MAX_LANES = 256;
 const BUFFER_BYTES = 256 * 1024;
 
-/** Carries what one end of a connection sends: in order, without loss, each delivery after its delay. During a partition everything waits. */
+/**
+ * Carries what one end of a connection sends: in order, without loss, each delivery after its
+ * delay. During a partition everything waits.
+ */
 class MemoryPipe {
   readonly #world: MemoryWorld;
   readonly #from: string;
@@ -291,7 +295,9 @@ export interface MemorySocket {
 /** What the sockets of a memory network share: addresses, partitions and delays. */
 export class MemoryWorld {
   readonly clock: Clock;
-  /** The ends of open connections, and attempts to connect. Their addresses cannot be connected to. */
+  /**
+   * The ends of open connections, and attempts to connect. Their addresses cannot be connected to.
+   */
   readonly ends: Set<MemorySocket> = new Set<MemorySocket>();
   readonly #random: Random;
   #conditions: Required<MemoryConditions> = { latencyMs: 0, jitterMs: 0, datagramLoss: 0, datagramDuplication: 0 };
@@ -362,7 +368,10 @@ export class MemoryWorld {
     if (this.#bound.get(socket.address) === socket) this.#bound.delete(socket.address);
   }
 
-  /** What is bound to a canonical address. A socket on `0.0.0.0` or `[::]` has its port on every host. */
+  /**
+   * What is bound to a canonical address. A socket on `0.0.0.0` or `[::]` has its port on every
+   * host.
+   */
   find(address: string): MemorySocket | undefined {
     const port = address.slice(address.lastIndexOf(':'));
     return this.#bound.get(address) ?? this.#bound.get(`0.0.0.0${port}`) ?? this.#bound.get(`[::]${port}`);
@@ -458,9 +467,15 @@ const FREE_PORTS = 16_384;
 
 /** How the network behaves. Everything can be changed while it runs. */
 export interface MemoryConditions {
-  /** Milliseconds that everything takes one way. Default 0: delivered in the next turn of the event loop. */
+  /**
+   * Milliseconds that everything takes one way. Default 0: delivered in the next turn of the event
+   * loop.
+   */
   readonly latencyMs?: number;
-  /** Up to this much is added to each delivery, at random. Datagrams can overtake each other. Default 0. */
+  /**
+   * Up to this much is added to each delivery, at random. Datagrams can overtake each other.
+   * Default 0.
+   */
   readonly jitterMs?: number;
   /** The share of datagrams that are lost, from 0 to 1. Default 0. */
   readonly datagramLoss?: number;

@@ -16,31 +16,41 @@ import { canonicalAddress, type MemoryConditions, type MemorySocket, MemoryWorld
 import { memoryTransport } from './memory-transport.ts';
 
 /**
- * A network inside one process: connections and datagrams with latency, loss, duplicates, reordering, partitions and crashes. Time and randomness come from the options,
- * so with a virtual clock and a seed every run is the same.
+ * A network inside one process: connections and datagrams with latency, loss, duplicates,
+ * reordering, partitions and crashes. Time and randomness come from the options, so with a virtual
+ * clock and a seed every run is the same.
  *
- * There is no TLS: PEM options are ignored, and endpoints show the {@link MemoryEndpointOptions.certificate} that they were given.
+ * There is no TLS: PEM options are ignored, and endpoints show the
+ * {@link MemoryEndpointOptions.certificate} that they were given.
  */
 export interface MemoryNetwork {
   /** A transport for one endpoint. */
   transport(options?: MemoryEndpointOptions): Transport;
-  /** Datagram sockets for one endpoint. They share port numbers with its transport, as QUIC and gossip do on UDP. */
+  /**
+   * Datagram sockets for one endpoint. They share port numbers with its transport, as QUIC and
+   * gossip do on UDP.
+   */
   datagrams(options?: Pick<MemoryEndpointOptions, 'host'>): DatagramNetwork;
-  /** Host names and SRV records, for the seeds of clusters. Connections and datagrams go to hosts, not to names. */
+  /**
+   * Host names and SRV records, for the seeds of clusters. Connections and datagrams go to hosts,
+   * not to names.
+   */
   readonly names: MemoryNames;
   /** Changes some of the conditions for everything that is sent from now on. */
   setConditions(conditions: MemoryConditions): void;
   /**
-   * Separates the endpoints of `left` from those of `right`, each a host or `host:port`. Datagrams are lost; what is sent on connections waits for {@link heal}, unless
-   * the idle timeout ends the connection first. Further calls add partitions.
+   * Separates the endpoints of `left` from those of `right`, each a host or `host:port`. Datagrams
+   * are lost; what is sent on connections waits for {@link heal}, unless the idle timeout ends the
+   * connection first. Further calls add partitions.
    */
   partition(left: readonly string[], right: readonly string[]): void;
   /** Ends all partitions. */
   heal(): void;
   /**
-   * Ends every socket of an endpoint (a host or `host:port`) as if its process was killed. Its own handlers are not called any more, peers notice it by their idle timeout,
-   * and connection attempts get no answer until something listens there again. Programs on the endpoint keep running and can connect again: close their servers, clients
-   * and cluster nodes too.
+   * Ends every socket of an endpoint (a host or `host:port`) as if its process was killed. Its own
+   * handlers are not called any more, peers notice it by their idle timeout, and connection
+   * attempts get no answer until something listens there again. Programs on the endpoint keep
+   * running and can connect again: close their servers, clients and cluster nodes too.
    */
   crash(endpoint: string): void;
   /** Kills and freezes, for `TestNetwork`. @internal */
@@ -56,8 +66,9 @@ export interface MemoryEndpointOptions {
   /** The host that outgoing connections come from. Default `127.0.0.1`. */
   readonly host?: string;
   /**
-   * The certificate that this endpoint shows; peers accept any. Unless it has `subjectNames`, it is that of any node. Clients always see the server's. A server sees the client's if its `clientAuth` is `request` or `require`,
-   * and with `require` it refuses clients without one.
+   * The certificate that this endpoint shows; peers accept any. Unless it has `subjectNames`, it is
+   * that of any node. Clients always see the server's. A server sees the client's if its
+   * `clientAuth` is `request` or `require`, and with `require` it refuses clients without one.
    */
   readonly certificate?: Pick<PeerCertificate, 'commonName'> & Partial<PeerCertificate>;
 }
@@ -160,7 +171,8 @@ class MemoryDatagramSocket implements DatagramSocket, MemorySocket {
 }
 
 /**
- * The names of a memory network. A host name without addresses stands for itself. Everything can be changed at any time.
+ * The names of a memory network. A host name without addresses stands for itself. Everything can be
+ * changed at any time.
  *
  * @example
  * network.names.set('workers', ['a', 'b']);
@@ -173,7 +185,10 @@ export class MemoryNames implements NameResolver {
   /** How many lookups there were. @internal */
   questions = 0;
 
-  /** Sets the hosts that a name stands for (none: it has no record), or the error with which its lookup fails. */
+  /**
+   * Sets the hosts that a name stands for (none: it has no record), or the error with which its
+   * lookup fails.
+   */
   set(host: string, addresses: readonly string[] | RpcError): void {
     this.#hosts.set(host, addresses);
   }

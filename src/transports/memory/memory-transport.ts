@@ -89,7 +89,10 @@ async function dial(world: MemoryWorld, caller: Caller, signal: AbortSignal | un
   throw new RpcError('UNAVAILABLE', `Nothing answered at ${to} within ${connectTimeoutMs} ms`, { notTaken: true });
 }
 
-/** TCP and QUIC send their first packet again after this time, which doubles: RFC 6298, 2.1 and RFC 9002, 6.2.2. */
+/**
+ * TCP and QUIC send their first packet again after this time, which doubles: RFC 6298, 2.1 and RFC
+ * 9002, 6.2.2.
+ */
 const FIRST_RESEND_MS = 1_000;
 
 function nothingListens(address: string): RpcError {

@@ -26,7 +26,10 @@ export interface QuicConnectionOptions {
 export class QuicConnection implements Connection, EngineConnection {
   readonly protocol = 'quic';
   readonly id: number;
-  /** Told when the handshake is over: when the peer's certificate expires, or how the connection ended. */
+  /**
+   * Told when the handshake is over: when the peer's certificate expires, or how the connection
+   * ended.
+   */
   onHandshake: ((outcome: EngineEnd | number) => void) | undefined;
   #peer: Peer;
   readonly #socket: QuicSocket;
@@ -201,5 +204,8 @@ class QuicLane implements Lane, EngineLane {
   }
 }
 
-/** A write of this size leaves without waiting for the end of the tick, so that the peer can begin to work on it. */
+/**
+ * A write of this size leaves without waiting for the end of the tick, so that the peer can begin
+ * to work on it.
+ */
 const FLUSH_BYTES = 12 * 1024;

@@ -41,13 +41,17 @@ export function handshakeError(end: EngineEnd, target: DialTarget): RpcError {
       'FAILED_PRECONDITION',
       `${address} does not speak ${alpn} (no common ALPN protocol); check the port and the version there`,
     );
-  // An observer of the first packet can forge an alert of the server. Its verdict on our certificate comes after the handshake.
+  // An observer of the first packet can forge an alert of the server. Its verdict on our
+  // certificate comes after the handshake.
   if (end.by === 2 && isTlsCode(code))
     return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explainAlert(code, target)}`);
   return new RpcError('UNAVAILABLE', `Cannot connect to ${address} with QUIC: ${describe(end)}`, { notTaken: true });
 }
 
-/** The engine takes fewer kinds of certificates than Node.js, which has checked the certificate and its key before. */
+/**
+ * The engine takes fewer kinds of certificates than Node.js, which has checked the certificate and
+ * its key before.
+ */
 export function identityError(
   cause: unknown,
   code: 'INVALID_ARGUMENT' | 'FAILED_PRECONDITION' = 'INVALID_ARGUMENT',
@@ -56,7 +60,10 @@ export function identityError(
   return new RpcError(code, message, { cause, notTaken: true, details: { reason: CERTIFICATE_UNUSABLE } });
 }
 
-/** The error for a server that could not start. The engine begins its message with the number of the system's error. */
+/**
+ * The error for a server that could not start. The engine begins its message with the number of the
+ * system's error.
+ */
 export function listenError(cause: unknown, address: string): RpcError {
   if (cause instanceof RpcError) return cause;
   const { message } = cause as Error;
@@ -138,7 +145,10 @@ const MISSING_CERTIFICATE = 'a client certificate is required, but none was sent
 /** RFC 9000, 20.1. The engine of a server sends it only when that is full. */
 const CONNECTION_REFUSED = 2;
 
-/** APPLICATION_ERROR of RFC 9000, 10.2.3: stands in for a code and a reason of the application while packets may still be read by others. */
+/**
+ * APPLICATION_ERROR of RFC 9000, 10.2.3: stands in for a code and a reason of the application while
+ * packets may still be read by others.
+ */
 const HIDDEN_APPLICATION_ERROR = 12;
 
 /** Numbers of Linux, macOS and Windows that mean the same on all of them. */

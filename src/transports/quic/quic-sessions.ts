@@ -10,16 +10,20 @@ import { identityError } from './quic-error.ts';
 /** What a client shows to one server, with the session tickets from there. */
 export interface QuicSession {
   readonly identity: NativeIdentity;
-  /** Milliseconds since 1970. A ticket stands for the last full handshake, and from then on there has to be a new one. */
+  /**
+   * Milliseconds since 1970. A ticket stands for the last full handshake, and from then on there
+   * has to be a new one.
+   */
   expiresAt: number;
 }
 
 /**
- * Keeps the sessions with the latest servers, at most 256. They outlive the sockets, so that a client which connects again needs no certificates and can send early
- * data.
+ * Keeps the sessions with the latest servers, at most 256. They outlive the sockets, so that a
+ * client which connects again needs no certificates and can send early data.
  *
- * A handshake with a ticket does not check the certificates again. So a ticket is never used with another `ca`, own certificate or server name than it came with, never
- * after one of the two certificates has expired, and never for longer than {@link MAX_AGE_MS}.
+ * A handshake with a ticket does not check the certificates again. So a ticket is never used with
+ * another `ca`, own certificate or server name than it came with, never after one of the two
+ * certificates has expired, and never for longer than {@link MAX_AGE_MS}.
  */
 export class QuicSessions {
   readonly #sessions = new Map<string, QuicSession>();

@@ -32,11 +32,13 @@ import { cannotSharePort, handshakeError, identityError, listenError } from './q
 import { pinsOf, QuicSessions } from './quic-sessions.ts';
 
 /**
- * QUIC on the engine in `native/`. A lane is a bidirectional stream. All client connections of a process share one UDP socket for each address family, and all
- * connections of a server share its port; none of them costs a thread.
+ * QUIC on the engine in `native/`. A lane is a bidirectional stream. All client connections of a
+ * process share one UDP socket for each address family, and all connections of a server share its
+ * port; none of them costs a thread.
  *
- * `hasFallback` says that TLS is tried when QUIC fails. Then no untested binary is used, connecting fails at the first report of a closed port, and a
- * server that cannot use its renewed certificate refuses new connections.
+ * `hasFallback` says that TLS is tried when QUIC fails. Then no untested binary is used, connecting
+ * fails at the first report of a closed port, and a server that cannot use its renewed certificate
+ * refuses new connections.
  */
 export function quicTransport({ hasFallback = false }: { readonly hasFallback?: boolean | undefined } = {}): Transport {
   const identities = new CheckedIdentities();
@@ -67,8 +69,9 @@ export function quicTransport({ hasFallback = false }: { readonly hasFallback?: 
 }
 
 /**
- * @throws RpcError `ALREADY_EXISTS` port in use, `PERMISSION_DENIED` port needs a privilege, `INVALID_ARGUMENT` options or address, `FAILED_PRECONDITION` the
- *   port is to be shared, which this system cannot, `UNAVAILABLE` else.
+ * @throws RpcError `ALREADY_EXISTS` port in use, `PERMISSION_DENIED` port needs a privilege,
+ * `INVALID_ARGUMENT` options or address, `FAILED_PRECONDITION` the port is to be shared, which this
+ * system cannot, `UNAVAILABLE` else.
  */
 async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise<Listener> {
   const { host, port } = expectAddress(options.address, 0);
@@ -200,7 +203,10 @@ const LOOPBACKS: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', ':
 
 const CLOSED_PORT: EngineEnd = { by: 3, code: 0, reason: "nothing listens on the peer's port" };
 
-/** The socket of all clients of the process for one address family, from the first connection to the last. */
+/**
+ * The socket of all clients of the process for one address family, from the first connection to the
+ * last.
+ */
 class ClientSocket {
   readonly socket: QuicSocket;
   readonly #family: string;

@@ -13,10 +13,13 @@ export interface TicketScope {
 }
 
 /**
- * Keeps the latest session ticket of each server, at most 256. With it a handshake needs no certificates and signatures.
+ * Keeps the latest session ticket of each server, at most 256. With it a handshake needs no
+ * certificates and signatures.
  *
- * A handshake with a ticket does not check the certificate again. So a ticket is never used with another `ca`, own certificate or server name than it came with, not
- * after the certificate has expired, and not when it was last checked longer than {@link MAX_AGE_MS} ago (RFC 8446, 4.6.1 allows seven days).
+ * A handshake with a ticket does not check the certificate again. So a ticket is never used with
+ * another `ca`, own certificate or server name than it came with, not after the certificate has
+ * expired, and not when it was last checked longer than {@link MAX_AGE_MS} ago (RFC 8446, 4.6.1
+ * allows seven days).
  */
 export class TicketStore {
   readonly #tickets = new Map<string, KeptTicket>();
@@ -44,7 +47,10 @@ export class TicketStore {
   }
 }
 
-/** A ticket with the server that issued it. Another server may have the address by the time a ticket arrives, so the two are never kept apart. */
+/**
+ * A ticket with the server that issued it. Another server may have the address by the time a ticket
+ * arrives, so the two are never kept apart.
+ */
 export interface KeptTicket {
   readonly ticket: Buffer;
   readonly server: CheckedServer;

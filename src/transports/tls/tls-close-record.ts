@@ -3,10 +3,12 @@ import type { CloseInfo } from '../../base/interfaces/transport.ts';
 import { cutCloseReason, MAX_REASON_BYTES } from '../checked-options.ts';
 
 /**
- * Writes and recognizes the close record: the last thing that a side sends, because TCP ends a connection without a code or a reason. It is a TLS record with a mark
- * of 16 bytes, the code (4 bytes, little endian) and the reason.
+ * Writes and recognizes the close record: the last thing that a side sends, because TCP ends a
+ * connection without a code or a reason. It is a TLS record with a mark of 16 bytes, the code (4
+ * bytes, little endian) and the reason.
  *
- * Both sides derive the mark from the keys of the connection (RFC 8446, 7.5), so data can never look like a close record.
+ * Both sides derive the mark from the keys of the connection (RFC 8446, 7.5), so data can never
+ * look like a close record.
  */
 export class CloseRecordCodec {
   readonly #mark: Buffer;
@@ -22,7 +24,10 @@ export class CloseRecordCodec {
     return Buffer.concat([bytes, Buffer.from(reason)]);
   }
 
-  /** Returns how many bytes of a chunk come before a close record; all, if it has none. Bun joins TLS records, so data can precede one. */
+  /**
+   * Returns how many bytes of a chunk come before a close record; all, if it has none. Bun joins
+   * TLS records, so data can precede one.
+   */
   dataLength(chunk: Buffer): number {
     if (this.#beginsWithRecord(chunk)) return 0;
     const start = chunk.indexOf(this.#mark, Math.max(0, chunk.length - MAX_RECORD_BYTES));

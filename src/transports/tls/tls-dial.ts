@@ -42,8 +42,9 @@ export interface TlsDialOptions {
 /**
  * Connects to a TLS server.
  *
- * @throws RpcError `UNAVAILABLE` when nothing responds, `UNAUTHENTICATED` when either side rejects the other's certificate, `FAILED_PRECONDITION` when the server does
- *   not speak TLS 1.3 or the protocol, `CANCELLED` when the signal aborts, `INVALID_ARGUMENT` for a wrong option or address.
+ * @throws RpcError `UNAVAILABLE` when nothing responds, `UNAUTHENTICATED` when either side rejects
+ * the other's certificate, `FAILED_PRECONDITION` when the server does not speak TLS 1.3 or the
+ * protocol, `CANCELLED` when the signal aborts, `INVALID_ARGUMENT` for a wrong option or address.
  */
 export async function dialTls({
   address,
@@ -81,7 +82,10 @@ class TlsAttempt {
   readonly #outcome = new Deferred<TlsConnection>();
   readonly #resolved: string;
   readonly #slot: string;
-  /** The ticket that this attempt offers. A server that accepts it does not show its certificate again. */
+  /**
+   * The ticket that this attempt offers. A server that accepts it does not show its certificate
+   * again.
+   */
   readonly #offered: KeptTicket | undefined;
 
   constructor(attempt: AttemptOptions) {
@@ -123,7 +127,8 @@ class TlsAttempt {
       host: ip,
       port,
       ...expectedName(options.serverName),
-      // Otherwise NODE_TLS_REJECT_UNAUTHORIZED=0, perhaps set for something else, would turn off all checks.
+      // Otherwise NODE_TLS_REJECT_UNAUTHORIZED=0, perhaps set for something else, would turn off
+      // all checks.
       rejectUnauthorized: true,
       secureContext: contexts.get(options.identity),
       ALPNProtocols: [options.alpn],
@@ -131,8 +136,9 @@ class TlsAttempt {
       ...(session === undefined ? {} : { session }),
     };
     const socket = connect(settings);
-    // Node.js converts the whole chain for `checkServerIdentity`, unsigned certificates included, and a long OID in one crashes the process.
-    // No option turns that off, so this socket's method returns only the verified leaf.
+    // Node.js converts the whole chain for `checkServerIdentity`, unsigned certificates included,
+    // and a long OID in one crashes the process. No option turns that off, so this socket's method
+    // returns only the verified leaf.
     socket.getPeerCertificate = socket.getPeerCertificate.bind(socket, false) as TLSSocket['getPeerCertificate'];
     const onFailure = (cause?: Error): void => this.#fail(tlsDialError(cause, this.#target()));
     const onEnd = (): void => onFailure();
@@ -186,8 +192,9 @@ function checkedServerOf(socket: TLSSocket): CheckedServer {
 }
 
 /**
- * A client may not send an IP address as the server's name (RFC 6066, 3), but the certificate can contain one. The common name does not count (RFC 9525, 2): without
- * subject names, Node.js would accept it. A self-signed certificate needs no name: it gets here only if it is in `ca`.
+ * A client may not send an IP address as the server's name (RFC 6066, 3), but the certificate can
+ * contain one. The common name does not count (RFC 9525, 2): without subject names, Node.js would
+ * accept it. A self-signed certificate needs no name: it gets here only if it is in `ca`.
  */
 function expectedName(serverName: string): ConnectionOptions {
   return {

@@ -12,7 +12,10 @@ export interface TlsTarget {
   readonly trust: string;
 }
 
-/** Returns the error for a failed attempt to connect. Without a `cause`, the server closed the connection without a reason. */
+/**
+ * Returns the error for a failed attempt to connect. Without a `cause`, the server closed the
+ * connection without a reason.
+ */
 export function tlsDialError(cause: Error | undefined, target: TlsTarget): RpcError {
   const { address } = target;
   const code = codeOf(cause);
@@ -62,7 +65,10 @@ export function toLossInfo(cause: Error | undefined): CloseInfo {
   return { code: 0, reason: `the connection failed: ${cause.message}`, by: 'network' };
 }
 
-/** Describes why a server refuses a client's certificate. `problem` is OpenSSL's code, or `undefined` if the client sent no certificate. */
+/**
+ * Describes why a server refuses a client's certificate. `problem` is OpenSSL's code, or
+ * `undefined` if the client sent no certificate.
+ */
 export function describeRefusal(problem: string | undefined): string {
   if (problem === undefined) return `the peer rejected the TLS handshake: ${CERTIFICATE_REQUIRED}`;
   if (problem === 'INVALID_PURPOSE') return `the peer rejected the TLS handshake: ${wrongPurpose('client')}`;

@@ -3,8 +3,9 @@ import type { TLSSocket } from 'node:tls';
 import { nextTick } from '../next-tick.ts';
 
 /**
- * Reads the socket of a client into one buffer that is used again and again. With a new buffer for each read, large messages would keep the garbage collector busy.
- * Node.js offers this (`onread`) only for sockets that connect, not for those that a server accepts.
+ * Reads the socket of a client into one buffer that is used again and again. With a new buffer for
+ * each read, large messages would keep the garbage collector busy. Node.js offers this (`onread`)
+ * only for sockets that connect, not for those that a server accepts.
  */
 export class TlsInput {
   #onBytes: ((bytes: Buffer) => void) | undefined;
@@ -18,7 +19,10 @@ export class TlsInput {
     callback: (count, buffer) => this.#onRead(buffer as Buffer, count),
   };
 
-  /** From the next tick on, passes all bytes to `onBytes`, including those that arrived earlier. They are overwritten after each call. */
+  /**
+   * From the next tick on, passes all bytes to `onBytes`, including those that arrived earlier.
+   * They are overwritten after each call.
+   */
   listen(socket: TLSSocket, onBytes: (bytes: Buffer) => void): void {
     nextTick(() => {
       for (const bytes of this.#early) onBytes(bytes);

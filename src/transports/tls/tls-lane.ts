@@ -4,14 +4,23 @@ import type { Lane, LaneHandler, MemoryLender } from '../../base/interfaces/tran
 import { ByteWriter } from '../../base/util/byte-writer.ts';
 import { Queue } from '../../base/util/lists.ts';
 
-/** The only lane of a TLS connection. Each write is a call into TLS, which costs more than copying a few kilobytes, so callers collect what belongs together. */
+/**
+ * The only lane of a TLS connection. Each write is a call into TLS, which costs more than copying a
+ * few kilobytes, so callers collect what belongs together.
+ */
 export class TlsLane implements Lane {
   readonly #socket: TLSSocket;
   readonly #now: () => number;
   #handler: LaneHandler | undefined;
-  /** Node.js copies all writes that wait in a socket into one. So lent ones, which are large, wait here until it is idle, and with them all later ones. */
+  /**
+   * Node.js copies all writes that wait in a socket into one. So lent ones, which are large, wait
+   * here until it is idle, and with them all later ones.
+   */
   readonly #waiting = new Queue<{ readonly bytes: Uint8Array; readonly lender: MemoryLender | undefined }>();
-  /** The small writes behind those that wait. A peer that does not read can cause 150,000, and Node.js would settle them all at once. */
+  /**
+   * The small writes behind those that wait. A peer that does not read can cause 150,000, and
+   * Node.js would settle them all at once.
+   */
   #joined: ByteWriter | undefined;
   #waitingBytes = 0;
   /** How many writes the socket has not finished, and the lender of the oldest. */
@@ -33,7 +42,10 @@ export class TlsLane implements Lane {
     this.#handler = handler;
   }
 
-  /** Returns false when {@link SLOW_LIMIT_BYTES} are waiting, or {@link FAST_LIMIT_BYTES} if the last full buffer was sent quickly. */
+  /**
+   * Returns false when {@link SLOW_LIMIT_BYTES} are waiting, or {@link FAST_LIMIT_BYTES} if the
+   * last full buffer was sent quickly.
+   */
   write(bytes: Uint8Array, lender?: MemoryLender): boolean {
     if (this.#isClosed) return false;
     if (this.#waitingBytes === 0 && this.#canSend(lender)) this.#send(bytes, lender);
@@ -60,13 +72,17 @@ export class TlsLane implements Lane {
     else handler?.onData(Buffer.from(bytes));
   }
 
-  /** Sends what is waiting, then `last` in a TLS record of its own, and ends the sending side of the socket. */
+  /**
+   * Sends what is waiting, then `last` in a TLS record of its own, and ends the sending side of the
+   * socket.
+   */
   end(last: Uint8Array): void {
     this.#queueJoined();
     for (let next = this.#waiting.shift(); next; next = this.#waiting.shift()) this.#socket.write(next.bytes);
     this.stop();
     const end = (): void => void this.#socket.end(last);
-    // Node.js may join waiting writes into one record, so `last` is written when nothing else is waiting.
+    // Node.js may join waiting writes into one record, so `last` is written when nothing else is
+    // waiting.
     if (this.#socket.writableLength === 0) end();
     else this.#socket.write(NOTHING, end);
   }
@@ -134,7 +150,10 @@ const SMALL_WRITE_BYTES = 1_024;
 /** How much may wait at first, and on slow links. Pings and small calls queue behind it. */
 const SLOW_LIMIT_BYTES = 256 * 1024;
 
-/** How much may wait on fast links. With a quarter of it, large messages cost 10 to 20 % more CPU time, because they need more writes. */
+/**
+ * How much may wait on fast links. With a quarter of it, large messages cost 10 to 20 % more CPU
+ * time, because they need more writes.
+ */
 export const FAST_LIMIT_BYTES: number = 1024 * 1024;
 
 /** If a full buffer is sent within this time, the link counts as fast. */

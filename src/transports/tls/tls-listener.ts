@@ -34,8 +34,9 @@ import { describeRefusal } from './tls-error.ts';
 /**
  * Starts a TLS server.
  *
- * @throws RpcError `ALREADY_EXISTS` when the port is in use, `PERMISSION_DENIED` when it needs a privilege, `INVALID_ARGUMENT` for a wrong option or address,
- *   `FAILED_PRECONDITION` for `reusePort` where it does not work, `UNAVAILABLE` for other errors of the system.
+ * @throws RpcError `ALREADY_EXISTS` when the port is in use, `PERMISSION_DENIED` when it needs a
+ * privilege, `INVALID_ARGUMENT` for a wrong option or address, `FAILED_PRECONDITION` for
+ * `reusePort` where it does not work, `UNAVAILABLE` for other errors of the system.
  */
 export async function listenTls(options: ListenOptions): Promise<Listener> {
   const { host, port } = expectAddress(options.address, 0);
@@ -101,7 +102,8 @@ class TlsListener implements Listener {
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
       noDelay: true,
     });
-    // Node.js drops connections above this number silently. Up to it, #onSecure refuses them with a reason.
+    // Node.js drops connections above this number silently. Up to it, #onSecure refuses them with a
+    // reason.
     this.#server.maxConnections = options.maxConnections + EXTRA_CONNECTIONS;
     this.#server.on('connection', (socket) => this.#track(socket));
     this.#server.on('secureConnection', (socket) => this.#onSecure(socket));
@@ -127,7 +129,10 @@ class TlsListener implements Listener {
     if (address !== null && typeof address === 'object') this.#address = formatAddress(address.address, address.port);
   }
 
-  /** Open connections continue. Old session tickets become invalid, because their keys belong to the old context. */
+  /**
+   * Open connections continue. Old session tickets become invalid, because their keys belong to the
+   * old context.
+   */
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
     const options = withIdentity(this.#options, identity);
     this.#server.setSecureContext(contextOf(options));
@@ -177,7 +182,8 @@ class TlsListener implements Listener {
     const verified = socket.authorized ? certificateOf(socket) : undefined;
     const certificate = verified && isTrusted(this.#options, verified.raw) ? verified : undefined;
     const refusal = this.#refusalOf(socket, certificate);
-    // Any such call clears OpenSSL's errors about the certificate, at which Node.js 26 would end the socket before the client has the reason.
+    // Any such call clears OpenSSL's errors about the certificate, at which Node.js 26 would end
+    // the socket before the client has the reason.
     if (refusal !== undefined) socket.getX509Certificate();
     const connection = new TlsConnection({
       socket,
@@ -195,8 +201,9 @@ class TlsListener implements Listener {
   }
 
   /**
-   * Returns why the client's certificate is refused, or `undefined` if it is fine. A resumed session keeps the certificate and result of its first handshake, so the
-   * certificate may have expired since.
+   * Returns why the client's certificate is refused, or `undefined` if it is fine. A resumed
+   * session keeps the certificate and result of its first handshake, so the certificate may have
+   * expired since.
    */
   #refusalOf(socket: TLSSocket, certificate: X509Certificate | undefined): string | undefined {
     const { clientAuth } = this.#options;
@@ -231,8 +238,9 @@ function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions 
 }
 
 /**
- * A context that trusts every certificate in `ca` without its issuer, a client's own included. A server of Node.js ignores
- * `allowPartialTrustChain`, except in a context that `SNICallback` returns.
+ * A context that trusts every certificate in `ca` without its issuer, a client's own included. A
+ * server of Node.js ignores `allowPartialTrustChain`, except in a context that `SNICallback`
+ * returns.
  */
 function partialChainContextOf(options: TlsListenerOptions): SecureContext | undefined {
   const { ca, cert } = options;
@@ -260,5 +268,8 @@ function ignore(): void {
 /** How many connections above `maxConnections` can be refused with a reason at the same time. */
 const EXTRA_CONNECTIONS = 256;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
-/** How many clients can wait to be accepted: enough for 200 that connect at the same moment. The system may reduce it. */
+/**
+ * How many clients can wait to be accepted: enough for 200 that connect at the same moment. The
+ * system may reduce it.
+ */
 const BACKLOG = 1024;

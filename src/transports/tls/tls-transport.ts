@@ -7,10 +7,12 @@ import { dialTls, TlsContexts } from './tls-dial.ts';
 import { listenTls } from './tls-listener.ts';
 
 /**
- * TLS 1.3 on TCP, for networks that block UDP and for machines on which the QUIC engine does not run.
+ * TLS 1.3 on TCP, for networks that block UDP and for machines on which the QUIC engine does not
+ * run.
  *
- * A connection is one socket with one lane. More lanes would not help, because a lost packet delays everything on the socket anyway. Each transport object keeps its
- * own session tickets, which make later connections to the same server faster.
+ * A connection is one socket with one lane. More lanes would not help, because a lost packet delays
+ * everything on the socket anyway. Each transport object keeps its own session tickets, which make
+ * later connections to the same server faster.
  */
 export function tlsTransport(): Transport {
   const state = { tickets: new TicketStore(), contexts: new TlsContexts(), identities: new CheckedIdentities() };

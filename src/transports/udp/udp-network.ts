@@ -12,7 +12,10 @@ import { Deferred } from '../../base/util/wait.ts';
 import { bindError, formatPeerAddress } from '../checked-options.ts';
 import { LookupQueue, resolveHost, systemNames } from '../system-names.ts';
 
-/** Datagrams on UDP sockets, IPv4 and IPv6. Host names are looked up every 30 s, not for each datagram. */
+/**
+ * Datagrams on UDP sockets, IPv4 and IPv6. Host names are looked up every 30 s, not for each
+ * datagram.
+ */
 export function udpNetwork(options: HostLookupsOptions = {}): DatagramNetwork {
   const lookups = new HostLookups(options);
   return {
@@ -23,7 +26,10 @@ export function udpNetwork(options: HostLookupsOptions = {}): DatagramNetwork {
   };
 }
 
-/** Connecting a UDP socket sends nothing: the system only looks for a way and chooses the address to send from. */
+/**
+ * Connecting a UDP socket sends nothing: the system only looks for a way and chooses the address to
+ * send from.
+ */
 async function hostSeenFrom(ip: string): Promise<string | undefined> {
   const socket = createSocket(isIP(ip) === 6 ? 'udp6' : 'udp4');
   try {
@@ -58,7 +64,10 @@ async function bindUdp(
   return new UdpSocket(socket, onMessage, lookups);
 }
 
-/** The default takes a tick even for an IP address, so a datagram that is sent while the process exits would never leave. */
+/**
+ * The default takes a tick even for an IP address, so a datagram that is sent while the process
+ * exits would never leave.
+ */
 function lookUpNamesOnly(
   host: string,
   options: LookupOneOptions,
@@ -148,7 +157,10 @@ class UdpSocket implements DatagramSocket {
     return host === undefined ? undefined : { host, port: parsed.port, isName: false };
   }
 
-  /** The first address that this socket can reach. A dual-stack socket reaches IPv4 addresses as `::ffff:…`. */
+  /**
+   * The first address that this socket can reach. A dual-stack socket reaches IPv4 addresses as
+   * `::ffff:…`.
+   */
   #choose(addresses: readonly string[]): string | undefined {
     const ipv4 = addresses.find((address) => isIP(address) === 4);
     if (!this.address.startsWith('[')) return ipv4;
@@ -179,15 +191,18 @@ const MAX_WAITING = 64;
 const RECEIVE_BUFFER_BYTES = 1024 * 1024;
 
 export interface HostLookupsOptions {
-  /** Returns the IP addresses of a name, or rejects if it has none. Default: the system's resolver. */
+  /**
+   * Returns the IP addresses of a name, or rejects if it has none. Default: the system's resolver.
+   */
   readonly lookup?: (host: string) => Promise<readonly string[]>;
   /** Monotonic milliseconds. */
   readonly now?: () => number;
 }
 
 /**
- * Caches the addresses of host names: an answer for {@link FRESH_MS}, a failure for {@link FAILED_MS}. An old answer is used while a new lookup runs and after it fails, so a
- * DNS outage makes no node unreachable.
+ * Caches the addresses of host names: an answer for {@link FRESH_MS}, a failure for
+ * {@link FAILED_MS}. An old answer is used while a new lookup runs and after it fails, so a DNS
+ * outage makes no node unreachable.
  */
 export class HostLookups {
   readonly #lookup: (host: string) => Promise<readonly string[]>;
@@ -202,7 +217,10 @@ export class HostLookups {
     this.#now = options.now ?? (() => performance.now());
   }
 
-  /** The addresses of a host, without a promise if they are known; empty if it has none. Never rejects. */
+  /**
+   * The addresses of a host, without a promise if they are known; empty if it has none. Never
+   * rejects.
+   */
   find(host: string): readonly string[] | Promise<readonly string[]> {
     const entry = this.#found.get(host) ?? this.#neverFound.get(host);
     if (entry && this.#now() < entry.goodUntil) return entry.addresses;

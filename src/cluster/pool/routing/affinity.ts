@@ -4,7 +4,10 @@ import { chooseByHash, mix } from './rendezvous.ts';
 import { MAX_PROMPT_BYTES, type Prompt, SentPrompts } from './sent-prompts.ts';
 import type { Candidate } from './strategies.ts';
 
-/** What a call belongs with: other calls with the same key, or calls whose text begins like `prefixOf`. */
+/**
+ * What a call belongs with: other calls with the same key, or calls whose text begins like
+ * `prefixOf`.
+ */
 export type Affinity =
   | string
   | {
@@ -14,16 +17,20 @@ export type Affinity =
     };
 
 /**
- * Sends calls that belong together to the same worker, for example because it has a cache that they can use.
+ * Sends calls that belong together to the same worker, for example because it has a cache that they
+ * can use.
  *
- * A string key hashes to an order of the workers, which is the same in every process, and goes to the first worker that takes it. When a
- * worker goes away, only its own keys move. A busy worker takes up to 1.25 times its share of the calls. Each key also hashes to a rank,
- * and a worker takes the lower ranks first. So every caller moves the same keys to the next worker, where they find their cache again.
+ * A string key hashes to an order of the workers, which is the same in every process, and goes to
+ * the first worker that takes it. When a worker goes away, only its own keys move. A busy worker
+ * takes up to 1.25 times its share of the calls. Each key also hashes to a rank, and a worker takes
+ * the lower ranks first. So every caller moves the same keys to the next worker, where they find
+ * their cache again.
  *
- * A prompt goes to the worker with the lowest score: roughly, the bytes of the prompt that the worker has not seen, times its calls in
- * flight. A prompt has a key too, and the worker of that key is its home. The home wins when scores are close. If another caller seems to
- * have sent the previous turn of a conversation, this caller assumes that the home has that turn. So callers choose alike without talking
- * to each other, also after a restart.
+ * A prompt goes to the worker with the lowest score: roughly, the bytes of the prompt that the
+ * worker has not seen, times its calls in flight. A prompt has a key too, and the worker of that
+ * key is its home. The home wins when scores are close. If another caller seems to have sent the
+ * previous turn of a conversation, this caller assumes that the home has that turn. So callers
+ * choose alike without talking to each other, also after a restart.
  */
 export class AffinityChoice {
   readonly #sent = new SentPrompts();
@@ -61,7 +68,10 @@ export class AffinityChoice {
     if (before?.nodeId === nodeId) this.#sent.remove(nodeId, prompt, before.length);
   }
 
-  /** The worker that is most likely to have the cache for a call, if any. A new key goes to the first of `preferred` in its order. */
+  /**
+   * The worker that is most likely to have the cache for a call, if any. A new key goes to the
+   * first of `preferred` in its order.
+   */
   homeOf(all: readonly Candidate[], affinity: Affinity, preferred: readonly Candidate[]): string | undefined {
     if (typeof affinity === 'string') {
       const key = hashText(affinity);
@@ -100,7 +110,8 @@ export class AffinityChoice {
     const common = Math.max(Math.min(...cached), this.#sent.popularLength(prompt));
     const home = this.#place(candidates, keyOf(prompt, common));
     const lostAtHome = longest - (cached[home] as number);
-    // A plain text has no turns to count. So assume a missed turn if the workers' loads show that other callers make many calls.
+    // A plain text has no turns to count. So assume a missed turn if the workers' loads show that
+    // other callers make many calls.
     const hasMissedTurn =
       prompt.key === undefined
         ? (fewest >= IDLE_CALLS || longest > common + CHANCE_BYTES) && isShared(candidates)
@@ -119,7 +130,10 @@ export class AffinityChoice {
     return scores[home] === best ? home : scores.indexOf(best);
   }
 
-  /** The first worker in the key's order that takes it. A key that is too popular for all of them goes to the one with the fewest calls. */
+  /**
+   * The first worker in the key's order that takes it. A key that is too popular for all of them
+   * goes to the one with the fewest calls.
+   */
   #place(candidates: readonly Candidate[], key: number): number {
     const hasWeights = candidates.every(({ capacity }) => Number.isFinite(capacity));
     const weightOf = ({ capacity }: Candidate): number => (hasWeights ? capacity : 1);
@@ -166,14 +180,17 @@ export class AffinityChoice {
   }
 }
 
-/** The key of a plain text is its first prefix beyond the `common` bytes, such as a system prompt. */
+/**
+ * The key of a plain text is its first prefix beyond the `common` bytes, such as a system prompt.
+ */
 function keyOf({ key, prefixes, whole }: Prompt, common: number): number {
   return key ?? (prefixes.find(({ length }) => length > common) ?? whole).hash;
 }
 
 /**
- * Whether another caller sent the previous turn of this conversation. A client that drops its oldest messages looks the same, but its key
- * changes each time. Moving it to each new home would lose the cache of its system prompt.
+ * Whether another caller sent the previous turn of this conversation. A client that drops its
+ * oldest messages looks the same, but its key changes each time. Moving it to each new home would
+ * lose the cache of its system prompt.
  */
 function lacksTurn({ earlierLength, keyEnd = 0 }: Prompt, longest: number, lostAtHome: number): boolean {
   return (
@@ -201,7 +218,10 @@ class RecentCalls {
   /** The calls that were offered to the worker, by the rank of their key. */
   readonly #offered = new Float32Array(RANKS);
 
-  /** Counts a call. Returns whether all of its rank fit into `limit` calls, after the lower ranks that do. */
+  /**
+   * Counts a call. Returns whether all of its rank fit into `limit` calls, after the lower ranks
+   * that do.
+   */
   offer(rank: number, limit: number): boolean {
     let left = limit;
     for (const calls of this.#offered.subarray(0, rank)) if (calls <= left) left -= calls;
@@ -218,26 +238,41 @@ class RecentCalls {
   }
 }
 
-/** How many times its share of the calls a busy worker takes. Below the documented 1.25, because an idle worker takes any call. */
+/**
+ * How many times its share of the calls a busy worker takes. Below the documented 1.25, because an
+ * idle worker takes any call.
+ */
 const MAX_LOAD_FACTOR = 1.15;
 /**
- * The workers count as shared with other callers when their cost is below this share of their calls in flight. Calls of other callers count
- * half in a cost, so that is when they make over a quarter of all calls.
+ * The workers count as shared with other callers when their cost is below this share of their calls
+ * in flight. Calls of other callers count half in a cost, so that is when they make over a quarter
+ * of all calls.
  */
 const MIN_COST_ALONE = 7 / 8;
 /** What a call costs although its whole prompt is cached, as a share of that prompt. */
 const CACHED_COST = 0.15;
-/** How many calls in flight are left out of the score of a prompt's home, if the whole prompt is cached. */
+/**
+ * How many calls in flight are left out of the score of a prompt's home, if the whole prompt is
+ * cached.
+ */
 const HOME_SLACK = 5;
 /** A second turn moves home if that costs less than this share of its prompt. */
 const MOVED_SHARE = 0.25;
 /** Unrelated texts can begin with this many equal bytes. */
 const CHANCE_BYTES = 32;
-/** A loss of cache that is small enough to accept for moving a prompt home: about a thousand tokens. */
+/**
+ * A loss of cache that is small enough to accept for moving a prompt home: about a thousand tokens.
+ */
 const FEW_BYTES = 4_096;
-/** A worker with fewer calls than this counts as idle. Half a call can come from an old report of a call that has ended. */
+/**
+ * A worker with fewer calls than this counts as idle. Half a call can come from an old report of a
+ * call that has ended.
+ */
 const IDLE_CALLS = 0.75;
-/** Slack for comparing a worker's calls with its share: with fewer calls than this, shares say little. */
+/**
+ * Slack for comparing a worker's calls with its share: with fewer calls than this, shares say
+ * little.
+ */
 const FEW_CALLS = 6;
 const RANKS = 64;
 const MAX_PASSED = 4;

@@ -4,7 +4,10 @@ import { firstAfter, type PickContext } from './strategies.ts';
 import { parseTagFilter, type TagFilter, type TagFilterInput } from './tag-filter.ts';
 import { isServing, type LiveWorker, mayHaveService } from './worker.ts';
 
-/** Caches which workers match a filter until the workers change, so that a call does not compare the tags of a thousand workers. */
+/**
+ * Caches which workers match a filter until the workers change, so that a call does not compare the
+ * tags of a thousand workers.
+ */
 export class CandidatePools {
   readonly #workers: WorkerTable;
   readonly #onFailure: OnFilterFailure;
@@ -19,7 +22,10 @@ export class CandidatePools {
     this.#onFailure = onFailure;
   }
 
-  /** Returns the workers that match now; valid until they change. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
+  /**
+   * Returns the workers that match now; valid until they change. @throws RpcError
+   * `INVALID_ARGUMENT` for a wrong filter.
+   */
   poolFor(input: TagFilterInput): CandidatePool {
     return (typeof input === 'function' ? this.#functionPool(input) : this.#pairsPool(input)).updated();
   }
@@ -29,7 +35,10 @@ export class CandidatePools {
     return new CandidatePool(filter, { workers: this.#workers, onFailure: this.#onFailure });
   }
 
-  /** The same object for all pools that have the same workers now. A pool keeps it while workers come and go, as long as the others of its group agree. */
+  /**
+   * The same object for all pools that have the same workers now. A pool keeps it while workers
+   * come and go, as long as the others of its group agree.
+   */
   groupOf(pool: CandidatePool): WorkerGroup {
     const workers = this.#workers.ordered;
     pool.updated();
@@ -57,7 +66,10 @@ export class CandidatePools {
   }
 }
 
-/** The workers that match one filter, and perhaps have one service. Each list is in ascending order of node id. */
+/**
+ * The workers that match one filter, and perhaps have one service. Each list is in ascending order
+ * of node id.
+ */
 export class CandidatePool {
   readonly filter: TagFilter;
   /** Undefined for the pool of a filter alone. */
@@ -70,7 +82,10 @@ export class CandidatePool {
   matching: readonly LiveWorker[] = [];
   healthy: readonly LiveWorker[] = [];
   suspect: readonly LiveWorker[] = [];
-  /** The local node, if it could take the calls of this pool, and only the lack of `includeLocal` keeps it out of `healthy`. */
+  /**
+   * The local node, if it could take the calls of this pool, and only the lack of `includeLocal`
+   * keeps it out of `healthy`.
+   */
   leftOut: LiveWorker | undefined;
   /** The first worker that the filter threw for. */
   failure: FilterFailure | undefined;
@@ -95,7 +110,10 @@ export class CandidatePool {
     this.#source = source;
   }
 
-  /** Returns the workers of this pool that have the service, or may have it: see {@link mayHaveService}. */
+  /**
+   * Returns the workers of this pool that have the service, or may have it: see
+   * {@link mayHaveService}.
+   */
   withService(service: string): CandidatePool {
     this.#byService ??= new Map();
     let pool = this.#byService.get(service);
@@ -112,8 +130,8 @@ export class CandidatePool {
   }
 
   /**
-   * The workers among which keys are shared: the ready ones. A worker that does not announce its services may lack this one, so it counts
-   * only while no worker of the pool does.
+   * The workers among which keys are shared: the ready ones. A worker that does not announce its
+   * services may lack this one, so it counts only while no worker of the pool does.
    */
   get owners(): readonly LiveWorker[] {
     if (this.#owners !== undefined) return this.#owners;
@@ -124,7 +142,9 @@ export class CandidatePool {
     return this.#owners;
   }
 
-  /** What the `matching` workers say about the pool's service, or without one about their servers. */
+  /**
+   * What the `matching` workers say about the pool's service, or without one about their servers.
+   */
   get serviceWorkers(): ServiceWorkers {
     this.#serviceWorkers ??= new ServiceWorkers(this.service ?? '', this.matching);
     return this.#serviceWorkers;
@@ -206,7 +226,10 @@ class Groups {
   }
 }
 
-/** A function of the application may throw, for example at a missing tag. The node then does not match, so that one odd node does not fail all calls. */
+/**
+ * A function of the application may throw, for example at a missing tag. The node then does not
+ * match, so that one odd node does not fail all calls.
+ */
 export function isMatch(
   filter: TagFilter,
   { nodeId, tags }: Pick<LiveWorker, 'nodeId' | 'tags'>,
@@ -241,7 +264,10 @@ const MAX_REMEMBERED_FILTERS = 1000;
 export class WorkerTable {
   readonly #byId = new Map<string, LiveWorker>();
   #ordered: readonly LiveWorker[] = [];
-  /** The id of the local node, unless `includeLocal` is set. Only calls that ask for this worker reach it. */
+  /**
+   * The id of the local node, unless `includeLocal` is set. Only calls that ask for this worker
+   * reach it.
+   */
   leftOutId: string | undefined;
   /** The id of the local node, once it has left its cluster. It owns no keys then. */
   leavingId: string | undefined;

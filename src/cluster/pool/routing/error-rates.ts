@@ -3,9 +3,11 @@ import type { Candidate } from './strategies.ts';
 /**
  * How often the calls of one method end with an error at each worker, whatever the code.
  *
- * A worker that fails at once has no calls in flight, so it looks idle and would get most calls. Ejection does not cover all such workers: the code may be one that
- * is usually about the call, or most workers may fail. So a worker that fails far more often than another gets at most one call in each round, as with `roundRobin`.
- * Errors that all workers return alike, such as those for bad requests, change nothing.
+ * A worker that fails at once has no calls in flight, so it looks idle and would get most calls.
+ * Ejection does not cover all such workers: the code may be one that is usually about the call, or
+ * most workers may fail. So a worker that fails far more often than another gets at most one call
+ * in each round, as with `roundRobin`. Errors that all workers return alike, such as those for bad
+ * requests, change nothing.
  */
 export class ErrorRates {
   /** A moving average from 0 to 1, by node id. Only workers with recent errors. */
@@ -33,7 +35,10 @@ export class ErrorRates {
     return this.#rests.size > 0;
   }
 
-  /** Has `pick` choose among the candidates, without the failing ones that have had their call in this round. */
+  /**
+   * Has `pick` choose among the candidates, without the failing ones that have had their call in
+   * this round.
+   */
   choose<T extends Candidate>(candidates: readonly T[], pick: (candidates: readonly T[]) => T): T {
     const limit = MARGIN + candidates.reduce((lowest, { nodeId }) => Math.min(lowest, this.#rateOf(nodeId)), 1);
     const chosen = pick(candidates.filter(({ nodeId }) => this.#rateOf(nodeId) <= limit || !this.#tryRest(nodeId)));

@@ -6,9 +6,15 @@ export interface Waiting {
   /** Higher numbers go first. */
   readonly priority: number;
   readonly tenant: string;
-  /** It had its turn already, but was sent back: it goes before the others of its tenant, and is never shed. */
+  /**
+   * It had its turn already, but was sent back: it goes before the others of its tenant, and is
+   * never shed.
+   */
   readonly isBack: boolean;
-  /** Requeued items are served oldest first. Ordering them by when they were requeued could starve some. */
+  /**
+   * Requeued items are served oldest first. Ordering them by when they were requeued could starve
+   * some.
+   */
   readonly startedAt: number;
 }
 
@@ -25,7 +31,10 @@ export interface Waiting {
 export class FairQueue<T extends Waiting & Linked<T>> {
   /** The highest priority first. None is empty. */
   readonly #levels: Level<T>[] = [];
-  /** The level that was emptied last. With many callers, the queue of each is often empty during an overload. */
+  /**
+   * The level that was emptied last. With many callers, the queue of each is often empty during an
+   * overload.
+   */
   #emptied: Level<T> | undefined;
   #size = 0;
 
@@ -62,7 +71,10 @@ export class FairQueue<T extends Waiting & Linked<T>> {
     return this.#levelOf(priority)?.isOverloadedFor(tenant) === true;
   }
 
-  /** The next item of the highest priority that matches, among `count` items: in the order of tenants, then of their turns. */
+  /**
+   * The next item of the highest priority that matches, among `count` items: in the order of
+   * tenants, then of their turns.
+   */
   findNext(matches: (item: T) => boolean, count: number): T | undefined {
     let left = count;
     for (const item of this.#levels[0]?.upcoming() ?? []) {
@@ -92,7 +104,9 @@ export class FairQueue<T extends Waiting & Linked<T>> {
     this.#levelOf(item.priority)?.recordLoss(item, now);
   }
 
-  /** The newest item of the lowest priority and its largest tenant. In a tie, it is one of `tenant`. */
+  /**
+   * The newest item of the lowest priority and its largest tenant. In a tie, it is one of `tenant`.
+   */
   leastImportant(tenant: string): T | undefined {
     return this.#lowest?.newestOfLargest(tenant);
   }

@@ -5,10 +5,12 @@ import { ErrorRates } from './error-rates.ts';
 import { type FailedCall, listSets, type NodeIds, type WorkerHealth } from './worker-health.ts';
 
 /**
- * What a client's calls have shown about one method: how long it usually takes, which workers do not have it, and which to avoid.
+ * What a client's calls have shown about one method: how long it usually takes, which workers do
+ * not have it, and which to avoid.
  *
- * A worker can be in trouble with one method and do the others well. So each method has its own {@link WorkerHealth}, and all methods share
- * another one, for workers that fail whatever they are asked.
+ * A worker can be in trouble with one method and do the others well. So each method has its own
+ * {@link WorkerHealth}, and all methods share another one, for workers that fail whatever they are
+ * asked.
  */
 export class MethodStats {
   readonly errorRates: ErrorRates = new ErrorRates();
@@ -16,7 +18,10 @@ export class MethodStats {
   readonly newerWorkers: Set<string> = new Set();
   readonly #shared: SharedHealth;
   readonly #health: WorkerHealth;
-  /** Until when workers get no calls of this method, by node id. During an upgrade, some of them do not have it yet. */
+  /**
+   * Until when workers get no calls of this method, by node id. During an upgrade, some of them do
+   * not have it yet.
+   */
   readonly #missingUntil = new Map<string, number>();
   /** Workers that did not have it when they were last asked. */
   readonly #lacking = new Set<string>();
@@ -42,7 +47,9 @@ export class MethodStats {
     return listSets(this.#shared.health.avoided(now), this.#health.avoided(now));
   }
 
-  /** The workers that are avoided only because they have asked for a pause that is over by `until`. */
+  /**
+   * The workers that are avoided only because they have asked for a pause that is over by `until`.
+   */
   paused(now: number, until: number): readonly string[] {
     return this.#health.paused(now, until).filter((nodeId) => !this.isDistrusted(nodeId, now));
   }
@@ -77,7 +84,10 @@ export class MethodStats {
     return this.missing(now).size > 0 || this.avoidedHere(now).size > 0;
   }
 
-  /** A call goes to the worker. One that lacked the method gets no others until it has taken this one. */
+  /**
+   * A call goes to the worker. One that lacked the method gets no others until it has taken this
+   * one.
+   */
   begin(nodeId: string, now: number): void {
     if (this.#lacking.size > 0 && this.#lacking.has(nodeId)) this.#missingUntil.set(nodeId, now + MISSING_MS);
     this.#shared.health.begin(nodeId, now);
@@ -106,15 +116,18 @@ export class MethodStats {
     return this.#failingKeys.size > 0;
   }
 
-  /** A call succeeded at a worker; `key` is that of its affinity. Only needed while it {@link hasFailingKeys}. */
+  /**
+   * A call succeeded at a worker; `key` is that of its affinity. Only needed while it
+   * {@link hasFailingKeys}.
+   */
   noteWorking(nodeId: string, key: string | undefined, now: number): void {
     if (key !== undefined) this.#failingKeys.delete(key);
     this.#succeededAt.set(nodeId, now);
   }
 
   /**
-   * A call with an affinity key failed. Returns whether the key is to blame: it failed before, and the worker has served others since. It
-   * would otherwise get one worker after another avoided.
+   * A call with an affinity key failed. Returns whether the key is to blame: it failed before, and
+   * the worker has served others since. It would otherwise get one worker after another avoided.
    */
   blameKey(nodeId: string, key: string, now: number): boolean {
     const since = this.#failingKeys.get(key) ?? now;
@@ -192,14 +205,20 @@ export class MethodStats {
     if (this.#lacking.size > 0 && this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
   }
 
-  /** Whether a call may go to a worker that lacked the method. While one {@link mayCome}, the other calls wait for the outcome. */
+  /**
+   * Whether a call may go to a worker that lacked the method. While one {@link mayCome}, the other
+   * calls wait for the outcome.
+   */
   tryAskingAgain(now: number): boolean {
     if (this.mayCome && now < this.#askAgainAt) return false;
     this.#askAgainAt = now + ASK_AGAIN_MS;
     return true;
   }
 
-  /** Whether calls wait when no worker has the method. They do, unless the workers have another definition of it. */
+  /**
+   * Whether calls wait when no worker has the method. They do, unless the workers have another
+   * definition of it.
+   */
   get mayCome(): boolean {
     return !this.#hasOtherDefinition;
   }
@@ -221,7 +240,10 @@ export class MethodStats {
     return this.#missingUntil;
   }
 
-  /** How long calls take at these workers. One method can stand for a large model at some, and for a small one at others. */
+  /**
+   * How long calls take at these workers. One method can stand for a large model at some, and for a
+   * small one at others.
+   */
   timesIn(group: WorkerGroup): CallTimes {
     let times = this.#times.get(group);
     if (times === undefined) {

@@ -1,4 +1,7 @@
-/** The errors of a call that has found no worker: what was looked for, what is there, and what to check. */
+/**
+ * The errors of a call that has found no worker: what was looked for, what is there, and what to
+ * check.
+ */
 import { RpcError } from '../../../base/errors/rpc-error.ts';
 import { isActive, type NodeInfo, type Tags } from '../../swim/node-info.ts';
 import { type CandidatePool, isMatch } from './candidates.ts';
@@ -40,7 +43,10 @@ export function noWorkerError(pool: CandidatePool, { workers, workerFilter, else
   });
 }
 
-/** If no worker of the pool announces its service, returns a sentence that names a node which does, and the tags that it lacks. */
+/**
+ * If no worker of the pool announces its service, returns a sentence that names a node which does,
+ * and the tags that it lacks.
+ */
 export function findElsewhere(
   { service = '', matching, filter }: CandidatePool,
   nodes: readonly NodeInfo[],
@@ -60,7 +66,10 @@ export function announcedServices(nodes: readonly NodeInfo[]): readonly string[]
   return [...new Set(nodes.flatMap(({ services = [] }) => services))];
 }
 
-/** The error for a call that names a node. The call's own error says which one. `worker` is the node as a worker, if it is one. */
+/**
+ * The error for a call that names a node. The call's own error says which one. `worker` is the node
+ * as a worker, if it is one.
+ */
 export function namedWorkerError(pool: CandidatePool, { node, worker, workerFilter }: NamedNode): RpcError {
   const { service = '' } = pool;
   const unavailable = (reason: string): RpcError => new RpcError('UNAVAILABLE', reason, { notTaken: true });

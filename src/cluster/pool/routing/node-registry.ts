@@ -5,8 +5,9 @@ import { expectNodeSource, type NodeSource } from './node-source.ts';
 import { parseTagFilter, type TagFilterInput } from './tag-filter.ts';
 
 /**
- * A read-only view of all nodes of a cluster, with their state, tags and last contact. It keeps no copy, so each answer is what the membership knows at
- * that moment. Failed and departed nodes are included until the membership forgets them.
+ * A read-only view of all nodes of a cluster, with their state, tags and last contact. It keeps no
+ * copy, so each answer is what the membership knows at that moment. Failed and departed nodes are
+ * included until the membership forgets them.
  *
  * @example
  * const registry = new NodeRegistry(cluster);
@@ -34,14 +35,18 @@ export class NodeRegistry {
     return source.node ? source.node(nodeId) : source.nodes().find((node) => node.nodeId === nodeId);
   }
 
-  /** The nodes whose tags match, in any state; without a filter, all of them. @throws RpcError `INVALID_ARGUMENT` for a wrong filter. */
+  /**
+   * The nodes whose tags match, in any state; without a filter, all of them. @throws RpcError
+   * `INVALID_ARGUMENT` for a wrong filter.
+   */
   nodes(filter: TagFilterInput = {}): readonly NodeInfo[] {
     const { matches } = parseTagFilter(filter);
     return this.#source.nodes().filter(({ tags }) => matches(tags));
   }
 
   /**
-   * Calls `listener` after every change, in order. Returns a function that unsubscribes it. A change of the load or the last contact has no event.
+   * Calls `listener` after every change, in order. Returns a function that unsubscribes it. A
+   * change of the load or the last contact has no event.
    * @throws RpcError `FAILED_PRECONDITION` after {@link close}.
    */
   subscribe(listener: (event: MembershipEvent) => void): () => void {
@@ -54,7 +59,10 @@ export class NodeRegistry {
     };
   }
 
-  /** Ends all subscriptions that were made through this registry. The nodes stay readable. Idempotent. */
+  /**
+   * Ends all subscriptions that were made through this registry. The nodes stay readable.
+   * Idempotent.
+   */
   close(): void {
     this.#isClosed = true;
     for (const unsubscribe of this.#subscriptions) unsubscribe();

@@ -1,6 +1,7 @@
 /**
- * This folder has the rules of a pool: which nodes are workers, how loaded each one is, which one gets the next call, and which ones to
- * avoid. Everything here is pure: it never probes, connects or waits.
+ * This folder has the rules of a pool: which nodes are workers, how loaded each one is, which one
+ * gets the next call, and which ones to avoid. Everything here is pure: it never probes, connects
+ * or waits.
  */
 
 import { invalidArgument } from '../../../base/errors/expect.ts';
@@ -20,15 +21,27 @@ export interface NodeSource {
   node?(nodeId: string): NodeInfo | undefined;
   /** Whether the node that has this view reaches most of its cluster. @internal */
   hasQuorum?(): boolean;
-  /** Calls `listener` after every change, in order; with `coalesceMs` 0 at once. Returns a function that unsubscribes it. */
+  /**
+   * Calls `listener` after every change, in order; with `coalesceMs` 0 at once. Returns a function
+   * that unsubscribes it.
+   */
   subscribe(listener: (event: MembershipEvent) => void, options?: { readonly coalesceMs?: number }): () => void;
-  /** Calls `listener` when the local node changes its tags or services, or leaves. No event says that. Returns a function that unsubscribes it. @internal */
+  /**
+   * Calls `listener` when the local node changes its tags or services, or leaves. No event says
+   * that. Returns a function that unsubscribes it. @internal
+   */
   onLocalChange?(listener: (node: NodeInfo) => void): () => void;
-  /** Calls `listener` with the load of a node, whenever the node reports it. Returns a function that unsubscribes it. @internal */
+  /**
+   * Calls `listener` with the load of a node, whenever the node reports it. Returns a function that
+   * unsubscribes it. @internal
+   */
   onLoad?(listener: (report: LoadReport) => void): () => void;
   /** Keeps the loads that `balancer` wants fresh. Returns a function that ends this. @internal */
   followLoads?(balancer: LoadBalancer): () => void;
-  /** Random numbers for the built-in strategies, the time for `worker.report`, and a log for filters that throw. @internal */
+  /**
+   * Random numbers for the built-in strategies, the time for `worker.report`, and a log for filters
+   * that throw. @internal
+   */
   readonly runtime?: {
     readonly random: Random;
     readonly clock?: Pick<Clock, 'now'>;
@@ -65,6 +78,9 @@ export interface LoadReport {
 
 /** Something that balances over nodes. */
 export interface LoadBalancer {
-  /** Returns the ids of the nodes whose loads it needs now. Called about once a second with the monotonic time. */
+  /**
+   * Returns the ids of the nodes whose loads it needs now. Called about once a second with the
+   * monotonic time.
+   */
   wantedLoads(now: number): readonly string[];
 }

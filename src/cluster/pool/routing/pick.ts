@@ -1,10 +1,12 @@
 /**
- * The pick: the one place that ranks workers for a call. Other parts only mark workers, and a strategy chooses among those that are left.
+ * The pick: the one place that ranks workers for a call. Other parts only mark workers, and a
+ * strategy chooses among those that are left.
  *
  * A call's address says which workers count ({@link addressedWorkers}). Then:
  *
  * 1. A barred worker never gets the call.
- * 2. Of the others, healthy workers go before suspect ones, then trusted before avoided ones, then those that have not failed the call.
+ * 2. Of the others, healthy workers go before suspect ones, then trusted before avoided ones, then
+ *    those that have not failed the call.
  * 3. If the best workers are all full, the call waits for them, unless a spare worker is free.
  * 4. Among the free ones, preferred workers go first, unless all of those are failing.
  */
@@ -18,12 +20,21 @@ import type { NodeIds } from './worker-health.ts';
 /** The one worker that a call must reach. A call without an address goes to any worker. */
 export type Address =
   | { readonly kind: 'node'; readonly nodeId: string }
-  /** `hash` takes the place of the key's own, once a worker has said what its schema or interceptors make of the key. */
+  /**
+   * `hash` takes the place of the key's own, once a worker has said what its schema or interceptors
+   * make of the key.
+   */
   | { readonly kind: 'owner'; readonly key: string; readonly hash?: number };
 
-/** What is known about the workers for one call, as sets of node ids. Usually all sets are empty, and a pick then takes constant time. */
+/**
+ * What is known about the workers for one call, as sets of node ids. Usually all sets are empty,
+ * and a pick then takes constant time.
+ */
 export interface Marks {
-  /** Workers that cannot take the call: they are unreachable or not ready, lack the method, or have just refused the call. */
+  /**
+   * Workers that cannot take the call: they are unreachable or not ready, lack the method, or have
+   * just refused the call.
+   */
   readonly barred: readonly NodeIds[];
   /** Workers that a circuit breaker avoids, or that have asked for a pause. */
   readonly avoided: readonly NodeIds[];
@@ -31,20 +42,35 @@ export interface Marks {
   readonly failed: readonly NodeIds[];
   /** Workers without a free slot. */
   readonly full: readonly NodeIds[];
-  /** Avoided workers that are only slow, once the call has waited so long that a slow worker is better than none. */
+  /**
+   * Avoided workers that are only slow, once the call has waited so long that a slow worker is
+   * better than none.
+   */
   readonly spare: readonly NodeIds[];
-  /** Workers that lose against any other free worker of their rank. This mark never makes a call wait. */
+  /**
+   * Workers that lose against any other free worker of their rank. This mark never makes a call
+   * wait.
+   */
   readonly last: readonly NodeIds[];
-  /** Workers that the call or the option `prefer` prefers. Each set narrows those of the one before. This mark never makes a call wait either. */
+  /**
+   * Workers that the call or the option `prefer` prefers. Each set narrows those of the one before.
+   * This mark never makes a call wait either.
+   */
   readonly preferred: readonly NodeIds[];
-  /** Workers at which most calls fail. They need not be avoided, because a circuit breaker avoids at most half of the workers. */
+  /**
+   * Workers at which most calls fail. They need not be avoided, because a circuit breaker avoids at
+   * most half of the workers.
+   */
   readonly failing: readonly NodeIds[];
 }
 
 /** The workers that count for a call, each list in ascending order of node id. */
 export type Workers = Pick<CandidatePool, 'healthy' | 'suspect'>;
 
-/** Returns the workers that a call may reach whose address stands for `worker`. A suspect owner gets no call until its fate is known. */
+/**
+ * Returns the workers that a call may reach whose address stands for `worker`. A suspect owner gets
+ * no call until its fate is known.
+ */
 export function addressedWorkers(worker: LiveWorker | undefined, address: Address): Workers {
   return {
     healthy: worker?.health === 'healthy' ? [worker] : [],
@@ -52,7 +78,10 @@ export function addressedWorkers(worker: LiveWorker | undefined, address: Addres
   };
 }
 
-/** Returns the worker of the pool that an address stands for now. That can be the local node, whatever `includeLocal` says. */
+/**
+ * Returns the worker of the pool that an address stands for now. That can be the local node,
+ * whatever `includeLocal` says.
+ */
 export function workerAt(pool: CandidatePool, address: Address): LiveWorker | undefined {
   if (address.kind === 'owner') return pool.owners[chooseByHash(pool.owners, address.hash ?? hashText(address.key))];
   const worker = pool.matching[firstAfter(pool.matching, address.nodeId) - 1];

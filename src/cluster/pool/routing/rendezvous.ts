@@ -1,7 +1,13 @@
-/** Rendezvous hashing, which gives a key its owner or its first choice. All callers must agree on it: see docs/internals/protocol.md. */
+/**
+ * Rendezvous hashing, which gives a key its owner or its first choice. All callers must agree on
+ * it: see docs/internals/protocol.md.
+ */
 import { hashText } from '../../../base/util/hash-text.ts';
 
-/** Returns the index of the worker whose id scores highest with the key, leaving out the indexes in `passed`. The first one wins a tie. */
+/**
+ * Returns the index of the worker whose id scores highest with the key, leaving out the indexes in
+ * `passed`. The first one wins a tie.
+ */
 export function chooseByHash(
   workers: readonly HashedWorker[],
   keyHash: number,
@@ -20,8 +26,8 @@ export function chooseByHash(
 }
 
 /**
- * The last step of MurmurHash3, shortened: makes the score depend on all bits of both hashes. Otherwise similar hashes would get uneven
- * shares.
+ * The last step of MurmurHash3, shortened: makes the score depend on all bits of both hashes.
+ * Otherwise similar hashes would get uneven shares.
  */
 export function mix(hash: number): number {
   const mixed = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);

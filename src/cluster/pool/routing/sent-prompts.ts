@@ -10,7 +10,10 @@ export interface Prefix {
 /** A prompt as the hashes of its prefixes, the shortest first. */
 export interface Prompt {
   readonly whole: Prefix;
-  /** At the same lengths for every prompt, each 3 % longer than the one before: 1 MiB has 280 of them. */
+  /**
+   * At the same lengths for every prompt, each 3 % longer than the one before: 1 MiB has 280 of
+   * them.
+   */
   readonly prefixes: readonly Prefix[];
   /** Further ones near its end, which tell short turns behind a long system prompt apart. */
   readonly tail: readonly Prefix[];
@@ -20,11 +23,16 @@ export interface Prompt {
   readonly keyEnd?: number;
   /** A worker that has got fewer bytes of the prompt counts as having none. Default 0. */
   readonly minCacheLength?: number;
-  /** 0 for a first turn. With a key: how many bytes the worker of the previous turn has at least. */
+  /**
+   * 0 for a first turn. With a key: how many bytes the worker of the previous turn has at least.
+   */
   readonly earlierLength: number;
 }
 
-/** Hashes the first MiB of `parts`. `tailLengths` are in ascending order. `extend` can be the faster `crc32` of Node.js. */
+/**
+ * Hashes the first MiB of `parts`. `tailLengths` are in ascending order. `extend` can be the faster
+ * `crc32` of Node.js.
+ */
 export function hashPrompt(
   parts: readonly Uint8Array[],
   tailLengths: readonly number[],
@@ -47,7 +55,10 @@ export function hashPrompt(
   return { whole: { length, hash: crc >> 1 }, prefixes, tail, earlierLength: 0 };
 }
 
-/** What each worker was sent lately: a guess at its prefix cache. It has two generations of at most {@link MAX_HASHES} hashes each. */
+/**
+ * What each worker was sent lately: a guess at its prefix cache. It has two generations of at most
+ * {@link MAX_HASHES} hashes each.
+ */
 export class SentPrompts {
   #recent = new Map<string, Set<number>>();
   #older = new Map<string, Set<number>>();
@@ -55,7 +66,9 @@ export class SentPrompts {
   /** The newest first. */
   #latest: readonly (Pick<Prompt, 'whole' | 'earlierLength'> & { readonly hashes: readonly number[] })[] = [];
 
-  /** A plain text has no messages. It is known to be a later turn only if it continues the last one. */
+  /**
+   * A plain text has no messages. It is known to be a later turn only if it continues the last one.
+   */
   read(text: string): Prompt {
     const bytes = Buffer.from(text.slice(0, MAX_PROMPT_BYTES));
     const step = Math.max(1, 2 ** Math.floor(Math.log2(bytes.length / 512)));
@@ -73,7 +86,10 @@ export class SentPrompts {
     return longestKnown(prompt, ({ hash }) => recent?.has(hash) === true || older?.has(hash) === true);
   }
 
-  /** The length of the system prompt: what a new conversation shares with the last prompt, or where three of the latest ones part from it. */
+  /**
+   * The length of the system prompt: what a new conversation shares with the last prompt, or where
+   * three of the latest ones part from it.
+   */
   popularLength(prompt: Prompt): number {
     const isNew = prompt.earlierLength === 0;
     // Fixed examples look like earlier turns, but always end at the same place.
@@ -97,7 +113,10 @@ export class SentPrompts {
     this.#latest = [{ whole, earlierLength, hashes }, ...this.#latest.slice(0, LATEST - 1)];
   }
 
-  /** Undoes {@link add}. The worker keeps the first `keptLength` bytes, which it got with earlier prompts. */
+  /**
+   * Undoes {@link add}. The worker keeps the first `keptLength` bytes, which it got with earlier
+   * prompts.
+   */
   remove(nodeId: string, { prefixes, tail, whole }: Prompt, keptLength: number): void {
     const sent = this.#recent.get(nodeId);
     for (const { length, hash } of [...prefixes, ...tail, whole])

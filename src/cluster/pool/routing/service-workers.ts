@@ -2,7 +2,10 @@ import { serviceHash } from '../../swim/service-loads.ts';
 import { capacityOf, isServing, type LiveWorker } from './worker.ts';
 import type { WorkerLoads } from './worker-loads.ts';
 
-/** What the tags of the workers say about one service: who is not ready for it, and who has which capacity. Valid until they change. */
+/**
+ * What the tags of the workers say about one service: who is not ready for it, and who has which
+ * capacity. Valid until they change.
+ */
 export class ServiceWorkers {
   /** By node id. */
   readonly notServing: ReadonlySet<string>;
@@ -23,8 +26,9 @@ export class ServiceWorkers {
   }
 
   /**
-   * The candidates as a strategy compares them: with their capacity for the service, and the share of it that is in use. The calls of other
-   * services only break ties. For a built-in choice by affinity, they do not count at all.
+   * The candidates as a strategy compares them: with their capacity for the service, and the share
+   * of it that is in use. The calls of other services only break ties. For a built-in choice by
+   * affinity, they do not count at all.
    */
   weigh(candidates: readonly LiveWorker[], loads: WorkerLoads, isByAffinity: boolean): readonly LiveWorker[] {
     if (this.#weighted.size === 0) return candidates;

@@ -7,16 +7,20 @@ import { type Affinity, AffinityChoice } from './affinity.ts';
 /**
  * How one of several workers is chosen.
  *
- * The registry decides who can be chosen at all: a strategy sees neither failed nor excluded workers, and suspect ones only when there are
- * no others.
+ * The registry decides who can be chosen at all: a strategy sees neither failed nor excluded
+ * workers, and suspect ones only when there are no others.
  */
 export interface Strategy {
   /** For messages and logs, for example `leastConnections`. */
   readonly name: string;
-  /** Whether it looks at loads. If so, the loads of the workers are kept fresh while calls are made. Default true. */
+  /**
+   * Whether it looks at loads. If so, the loads of the workers are kept fresh while calls are made.
+   * Default true.
+   */
   readonly usesLoad?: boolean;
   /**
-   * Returns one of `candidates`. There is at least one, they are in ascending order of node id, and the array must not be changed or kept.
+   * Returns one of `candidates`. There is at least one, they are in ascending order of node id, and
+   * the array must not be changed or kept.
    */
   pick<T extends Candidate>(candidates: readonly T[], context: PickContext): T;
   /** How a built-in strategy follows affinities. @internal */
@@ -30,11 +34,15 @@ export interface Candidate {
   /** Calls in flight on it: those of this process, and those of others as of its last report. */
   readonly callsInFlight: number;
   /**
-   * The load to compare workers by: lower is better. Calls from this process count in full, those of others half, because all clients send
-   * their calls to a worker that reports to be idle. Old reports count less. Calls of other services than the called one only break ties.
+   * The load to compare workers by: lower is better. Calls from this process count in full, those
+   * of others half, because all clients send their calls to a worker that reports to be idle. Old
+   * reports count less. Calls of other services than the called one only break ties.
    */
   readonly cost: number;
-  /** How many calls it takes at once; Infinity when it did not say. `roundRobin` and `random` choose workers in proportion to it. */
+  /**
+   * How many calls it takes at once; Infinity when it did not say. `roundRobin` and `random` choose
+   * workers in proportion to it.
+   */
   readonly capacity: number;
   /** Saves hashing its id for each call. @internal */
   readonly idHash?: number;
@@ -42,11 +50,16 @@ export interface Candidate {
 
 /** What a worker is chosen for. */
 export interface PickContext {
-  /** The same object for every call of one service with an equal filter. A strategy that remembers something can do so per pool. */
+  /**
+   * The same object for every call of one service with an equal filter. A strategy that remembers
+   * something can do so per pool.
+   */
   readonly pool: object;
   /** Calls that belong together should go to the same worker, for as long as it is a candidate. */
   readonly affinity?: Affinity;
-  /** With an affinity: how many workers match the filter, those that are full included. @internal */
+  /**
+   * With an affinity: how many workers match the filter, those that are full included. @internal
+   */
   readonly poolSize?: number;
 }
 
@@ -89,7 +102,9 @@ const CHOICES: Readonly<Record<StrategyName, (random: Random) => Choose>> = {
     chooseByCapacity(candidates, random, () => randomInteger(random, candidates.length)),
 };
 
-/** Draws candidates until one passes: those with half of the largest capacity pass half of the time. */
+/**
+ * Draws candidates until one passes: those with half of the largest capacity pass half of the time.
+ */
 function chooseByCapacity(candidates: readonly Candidate[], random: Random, draw: () => number): number {
   const largest = largestCapacity(candidates);
   for (;;) {
@@ -112,7 +127,9 @@ function largestCapacity(candidates: readonly Candidate[]): number {
 /** By list of candidates, which stays the same while the workers do. */
 const largestCapacities = new WeakMap<readonly Candidate[], number>();
 
-/** Two workers at random, and the less loaded one of them: costs the same for any number of workers. */
+/**
+ * Two workers at random, and the less loaded one of them: costs the same for any number of workers.
+ */
 function cheaperOfTwo(candidates: readonly Candidate[], random: Random): number {
   const first = randomInteger(random, candidates.length);
   if (candidates.length === 1) return first;
@@ -121,8 +138,9 @@ function cheaperOfTwo(candidates: readonly Candidate[], random: Random): number 
 }
 
 /**
- * Each worker in turn, separately for each filter. It starts anywhere, so that clients that start together do not all begin with the same
- * worker. It remembers the last worker instead of a position, so that it continues with the next one when workers come and go.
+ * Each worker in turn, separately for each filter. It starts anywhere, so that clients that start
+ * together do not all begin with the same worker. It remembers the last worker instead of a
+ * position, so that it continues with the next one when workers come and go.
  */
 function roundRobin(random: Random): Choose {
   const lastIds = new WeakMap<object, string>();
@@ -138,14 +156,18 @@ function roundRobin(random: Random): Choose {
   return (candidates, pool) => chooseByCapacity(candidates, random, () => next(candidates, pool));
 }
 
-/** Returns the index of the first candidate whose id comes after `nodeId`, or their number if there is none. */
+/**
+ * Returns the index of the first candidate whose id comes after `nodeId`, or their number if there
+ * is none.
+ */
 export function firstAfter(candidates: readonly Candidate[], nodeId: string): number {
   return partitionPoint(candidates, (candidate) => candidate.nodeId <= nodeId);
 }
 
 /**
- * Chooses at random among workers with the same cost. Otherwise every client would send its first calls to the same worker. Of very many
- * workers it compares a part, which begins anywhere: the best of those is hardly worse, and the choice stays fast.
+ * Chooses at random among workers with the same cost. Otherwise every client would send its first
+ * calls to the same worker. Of very many workers it compares a part, which begins anywhere: the
+ * best of those is hardly worse, and the choice stays fast.
  */
 function chooseCheapest(candidates: readonly Candidate[], random: Random): number {
   const { length } = candidates;

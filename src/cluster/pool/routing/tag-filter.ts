@@ -3,19 +3,27 @@ import type { RpcError } from '../../../base/errors/rpc-error.ts';
 import type { Tags } from '../../swim/node-info.ts';
 
 /**
- * Selects nodes by their tags: all pairs of `"role=worker,zone=eu"` or of `{ role: 'worker', zone: 'eu' }`, or a function. The function must look at the tags
- * only, because its result is remembered until a node changes. A worker for which it throws does not match, and a warning is logged.
+ * Selects nodes by their tags: all pairs of `"role=worker,zone=eu"` or of
+ * `{ role: 'worker', zone: 'eu' }`, or a function. The function must look at the tags only, because
+ * its result is remembered until a node changes. A worker for which it throws does not match, and a
+ * warning is logged.
  */
 export type TagFilterInput = string | Tags | ((tags: Tags) => boolean);
 
 /** A {@link TagFilterInput} that was read and checked. */
 export interface TagFilter {
   matches(tags: Tags): boolean;
-  /** For messages: `role=worker,zone=eu`, `any tags`, or the name of the function. Equal for filters with the same pairs. */
+  /**
+   * For messages: `role=worker,zone=eu`, `any tags`, or the name of the function. Equal for filters
+   * with the same pairs.
+   */
   readonly description: string;
 }
 
-/** `name` is what errors call the filter. @throws RpcError `INVALID_ARGUMENT` that says what is wrong with it. */
+/**
+ * `name` is what errors call the filter. @throws RpcError `INVALID_ARGUMENT` that says what is
+ * wrong with it.
+ */
 export function parseTagFilter(input: TagFilterInput, name = 'filter'): TagFilter {
   if (typeof input === 'string')
     return pairsFilter(parsePairs(input, (reason) => invalidArgument(name, `${EXPECTED}: ${reason}`, input)));

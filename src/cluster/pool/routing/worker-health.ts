@@ -1,5 +1,6 @@
 /**
- * Knows which workers to avoid, from the outcomes of calls, long before the cluster notices that something is wrong.
+ * Knows which workers to avoid, from the outcomes of calls, long before the cluster notices that
+ * something is wrong.
  *
  * | state | gets calls | until |
  * |---|---|---|
@@ -7,14 +8,17 @@
  * | ejected | none | 250 ms have passed: on trial |
  * | on trial | one at a time | one succeeds: trusted; one fails: ejected again, for twice as long, up to 60 s |
  *
- * The first ejection is short, because the others may not cope with all calls: they would be ejected in turn, and so on without end.
+ * The first ejection is short, because the others may not cope with all calls: they would be
+ * ejected in turn, and so on without end.
  *
- * A call may take long, and a stream may never end. So the next call may follow after a first item, or after 30 s without an answer; and all may, once a trial has
- * lasted four times as long as the last call that ended with an error. The worker stays on trial, because the call can still fail. It is trusted a minute after that item.
+ * A call may take long, and a stream may never end. So the next call may follow after a first item,
+ * or after 30 s without an answer; and all may, once a trial has lasted four times as long as the
+ * last call that ended with an error. The worker stays on trial, because the call can still fail.
+ * It is trusted a minute after that item.
  *
- * When most workers fail, the cause is elsewhere, and avoiding some of them would only overload the rest. So none is avoided for failing then. Only workers that
- * could have taken the failed call count for that: its peers. A worker that is
- * read-only is avoided for as long as it asks.
+ * When most workers fail, the cause is elsewhere, and avoiding some of them would only overload the
+ * rest. So none is avoided for failing then. Only workers that could have taken the failed call
+ * count for that: its peers. A worker that is read-only is avoided for as long as it asks.
  *
  * Times are monotonic milliseconds.
  */
@@ -49,8 +53,8 @@ export class WorkerHealth {
   }
 
   /**
-   * The workers at which most calls fail, and those that are ejected or on trial, however their peers do. `excusesLate` leaves out those
-   * whose last failure was only a delay.
+   * The workers at which most calls fail, and those that are ejected or on trial, however their
+   * peers do. `excusesLate` leaves out those whose last failure was only a delay.
    */
   failing(now: number, excusesLate: boolean = false): ReadonlySet<string> {
     if (this.#records.size === 0) return NO_WORKERS;
@@ -73,7 +77,10 @@ export class WorkerHealth {
     return record !== undefined && record.ejectionMs > 0 && !this.#areFailing(record.peers, now);
   }
 
-  /** The avoided workers and those on trial. Operators see these, so that a worker does not look healthy while it waits for its next call. */
+  /**
+   * The avoided workers and those on trial. Operators see these, so that a worker does not look
+   * healthy while it waits for its next call.
+   */
   inTrouble(now: number): readonly string[] {
     const avoided = this.avoided(now);
     return [...this.#records.keys()].filter((nodeId) => avoided.has(nodeId) || this.isDistrusted(nodeId, now));
@@ -98,7 +105,10 @@ export class WorkerHealth {
     this.#changesAt = now;
   }
 
-  /** A call that began at `startedAt` was answered, perhaps with an error that is about the call and not the worker. */
+  /**
+   * A call that began at `startedAt` was answered, perhaps with an error that is about the call and
+   * not the worker.
+   */
   succeeded(nodeId: string, startedAt: number, now: number): void {
     this.#timeoutShare *= 1 - CALL_WEIGHT;
     const record = this.#recordIfAny(nodeId);
@@ -137,7 +147,10 @@ export class WorkerHealth {
     }
   }
 
-  /** A call timed out, whatever the cause. If many do, the trusted workers may have too much work, so the others are tried every second. */
+  /**
+   * A call timed out, whatever the cause. If many do, the trusted workers may have too much work,
+   * so the others are tried every second.
+   */
   timedOut(now: number): void {
     this.#timeoutShare += CALL_WEIGHT * (1 - this.#timeoutShare);
     if (this.#timeoutShare <= POOL_FAILS_ABOVE) return;
@@ -198,7 +211,10 @@ export class WorkerHealth {
     return sum > others * POOL_FAILS_ABOVE;
   }
 
-  /** Whether a call may have been slow because its worker is still catching up with the calls that it took in place of an ejected one. */
+  /**
+   * Whether a call may have been slow because its worker is still catching up with the calls that
+   * it took in place of an ejected one.
+   */
   #isAftermath({ lateAfterMs = 0 }: FailedCall, now: number): boolean {
     return now - this.#returnedAt < AFTERMATH_FACTOR * lateAfterMs;
   }
@@ -250,7 +266,10 @@ export const NO_SETS: readonly NodeIds[] = [];
 class HealthRecord {
   /** Those of its last failed call; while it is ejected, of the one that had the most. */
   peers: NodeIds = NO_WORKERS;
-  /** Which share of the latest calls failed, from 0 to 1. Each call counts a fifth, so that the fifth failure in a row ejects a worker. */
+  /**
+   * Which share of the latest calls failed, from 0 to 1. Each call counts a fifth, so that the
+   * fifth failure in a row ejects a worker.
+   */
   failureShare = 0;
   /** Whether its last failure was only a delay. */
   wasLate = false;

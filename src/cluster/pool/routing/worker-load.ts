@@ -1,7 +1,10 @@
 import type { ServiceLoads } from '../../swim/service-loads.ts';
 import type { LiveWorker } from './worker.ts';
 
-/** The calls of one service at a worker: those from here in flight, and those of others at the last report. */
+/**
+ * The calls of one service at a worker: those from here in flight, and those of others at the last
+ * report.
+ */
 export interface ServiceShare {
   own: number;
   others: number;
@@ -10,11 +13,17 @@ export interface ServiceShare {
 /** The load of one node. Its reports include the calls from here; the rest are calls of others. */
 export class WorkerLoad {
   readonly nodeId: string;
-  /** The worker whose `callsInFlight` and `cost` are kept up to date; `undefined` while the node is not a worker. */
+  /**
+   * The worker whose `callsInFlight` and `cost` are kept up to date; `undefined` while the node is
+   * not a worker.
+   */
   worker: LiveWorker | undefined;
   /** Calls from here in flight. */
   own = 0;
-  /** How many calls of `own` went to an earlier process of this name. Such calls take no slot at the present process. */
+  /**
+   * How many calls of `own` went to an earlier process of this name. Such calls take no slot at the
+   * present process.
+   */
   ownBeforeRestart = 0;
   restarts = 0;
   #epoch: number | undefined;
@@ -27,7 +36,10 @@ export class WorkerLoad {
   #others = 0;
   #reportedAtMs: number | undefined;
   #weight = OTHERS_WEIGHT;
-  /** What replaces the calls of others while the report is old: a share of the average of all workers. */
+  /**
+   * What replaces the calls of others while the report is old: a share of the average of all
+   * workers.
+   */
   #estimate = 0;
   #isFull = false;
   #serviceLoads: ServiceLoads | undefined;
@@ -49,7 +61,10 @@ export class WorkerLoad {
     this.#epoch = epoch;
   }
 
-  /** Without a service, it is that of the calls that a program counts itself. They count for every service. */
+  /**
+   * Without a service, it is that of the calls that a program counts itself. They count for every
+   * service.
+   */
   shareOf(service: number | undefined): ServiceShare {
     if (service === undefined) return this.#unnamed;
     let share = this.#shares.get(service);
@@ -120,7 +135,10 @@ export class WorkerLoad {
     this.unexplained = 0;
   }
 
-  /** The older a report is than {@link FRESH_MS}, the less it counts. The average of all workers takes its place. */
+  /**
+   * The older a report is than {@link FRESH_MS}, the less it counts. The average of all workers
+   * takes its place.
+   */
   age(now: number, averageOthers: number): void {
     const ageMs = this.#reportedAtMs === undefined ? Number.POSITIVE_INFINITY : now - this.#reportedAtMs;
     this.#weight = ageMs <= FRESH_MS ? OTHERS_WEIGHT : OTHERS_WEIGHT * 2 ** (1 - ageMs / FRESH_MS);
@@ -128,7 +146,11 @@ export class WorkerLoad {
     this.update();
   }
 
-  /** Updates the worker. `cost` is rounded to halves, so that nearly equal workers count as equal and one of them is chosen at random. For a worker with a capacity, it is the share that is in use. */
+  /**
+   * Updates the worker. `cost` is rounded to halves, so that nearly equal workers count as equal
+   * and one of them is chosen at random. For a worker with a capacity, it is the share that is in
+   * use.
+   */
   update(): void {
     const { worker } = this;
     const isFull = worker !== undefined && this.own - this.ownBeforeRestart >= worker.capacity;
@@ -148,8 +170,8 @@ function toHalves(calls: number): number {
 }
 
 /**
- * How much the calls of others count. All clients learn at the same moment that a worker is idle. If they took the report at face value, they would all call that
- * worker and overload it.
+ * How much the calls of others count. All clients learn at the same moment that a worker is idle.
+ * If they took the report at face value, they would all call that worker and overload it.
  */
 const OTHERS_WEIGHT = 0.5;
 /** How long a report counts in full. Asking 256 workers in turn takes less. */

@@ -10,19 +10,29 @@ export interface CallToken {
 }
 
 /**
- * How loaded each worker is, as far as this process knows. It counts its own calls, and learns about those of other clients from the reports of the workers.
+ * How loaded each worker is, as far as this process knows. It counts its own calls, and learns
+ * about those of other clients from the reports of the workers.
  *
- * A director chooses workers for other programs and makes no calls itself. Reports come about once a second, and until the next one it would choose the same idle
- * worker again and again. So each choice without a call, an _assignment_, counts as a call for a while.
+ * A director chooses workers for other programs and makes no calls itself. Reports come about once
+ * a second, and until the next one it would choose the same idle worker again and again. So each
+ * choice without a call, an _assignment_, counts as a call for a while.
  *
- * Only the latest assignments count: as many as the workers report calls, all together. If every call follows from an assignment made here, that is how many calls
- * are in flight. If there are other callers too, assignments count for longer than their calls last, which only spreads them more evenly.
+ * Only the latest assignments count: as many as the workers report calls, all together. If every
+ * call follows from an assignment made here, that is how many calls are in flight. If there are
+ * other callers too, assignments count for longer than their calls last, which only spreads them
+ * more evenly.
  */
 export class WorkerLoads {
-  /** By node id. A node that is no longer a worker is kept while it has calls from here, because it may become a worker again. */
+  /**
+   * By node id. A node that is no longer a worker is kept while it has calls from here, because it
+   * may become a worker again.
+   */
   readonly #loads = new Map<string, WorkerLoad>();
   readonly #assignments = new Queue<WorkerLoad>();
-  /** The latest choice. It becomes an assignment with the next choice, unless a call from here follows first. */
+  /**
+   * The latest choice. It becomes an assignment with the next choice, unless a call from here
+   * follows first.
+   */
   #lastChoice: WorkerLoad | undefined;
   #maxAssignments = 64;
   /** The node ids of the workers whose tag `capacity` is used up by calls from this process. */
@@ -74,7 +84,10 @@ export class WorkerLoads {
     this.#expireAssignments();
   }
 
-  /** A call from here begins. If its node was chosen just before, that choice is not an assignment. `service` is the hash of its service. */
+  /**
+   * A call from here begins. If its node was chosen just before, that choice is not an assignment.
+   * `service` is the hash of its service.
+   */
   acquire(nodeId: string, service?: number): CallToken {
     const load =
       this.#lastChoice?.nodeId === nodeId && this.#lastChoice.worker ? this.#lastChoice : this.#loadOf(nodeId);
@@ -88,8 +101,9 @@ export class WorkerLoads {
   }
 
   /**
-   * To be called about once a second: reduces the weight of old reports, and forgets old assignments. Returns the workers that should report their load: all of them
-   * if a worker was chosen lately, otherwise none.
+   * To be called about once a second: reduces the weight of old reports, and forgets old
+   * assignments. Returns the workers that should report their load: all of them if a worker was
+   * chosen lately, otherwise none.
    */
   refresh(now: number): readonly string[] {
     if (this.#isInUse) this.#usedAtMs = now;

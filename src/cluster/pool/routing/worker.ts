@@ -12,13 +12,20 @@ export interface Worker extends Candidate {
   readonly label: string;
   /** `host:port` of its RPC server. */
   readonly address: string;
-  /** The services that it has registered. Absent if it does not say. A worker without a list, or with an empty one, is tried for any service. */
+  /**
+   * The services that it has registered. Absent if it does not say. A worker without a list, or
+   * with an empty one, is tried for any service.
+   */
   readonly services?: readonly string[];
-  /** `suspect` if it failed a probe and has not answered yet: it gets calls only when no healthy worker matches. */
+  /**
+   * `suspect` if it failed a probe and has not answered yet: it gets calls only when no healthy
+   * worker matches.
+   */
   readonly health: 'healthy' | 'suspect';
   /**
-   * Reports how a call to it went that was not made by a `ClusterClient`: with its error, or without one if it was answered. A worker that mostly fails is avoided for a
-   * while, by `selectWorker` and by the clients of the same registry.
+   * Reports how a call to it went that was not made by a `ClusterClient`: with its error, or
+   * without one if it was answered. A worker that mostly fails is avoided for a while, by
+   * `selectWorker` and by the clients of the same registry.
    */
   readonly report: (error?: unknown) => void;
 }
@@ -26,11 +33,17 @@ export interface Worker extends Candidate {
 /** What changed in the set of workers. */
 export type WorkerEvent =
   | { readonly kind: 'workerJoined'; readonly worker: Worker }
-  /** The worker shut down (`left`), lost the tags of a worker (`retagged`), or the cluster no longer knows it (`forgotten`). */
+  /**
+   * The worker shut down (`left`), lost the tags of a worker (`retagged`), or the cluster no longer
+   * knows it (`forgotten`).
+   */
   | { readonly kind: 'workerLeft'; readonly worker: Worker; readonly reason: 'left' | 'retagged' | 'forgotten' }
   /** The cluster declared the worker failed. */
   | { readonly kind: 'workerFailed'; readonly worker: Worker }
-  /** The worker's health, tags, services or address changed, or it restarted. Changes of the load have no event. */
+  /**
+   * The worker's health, tags, services or address changed, or it restarted. Changes of the load
+   * have no event.
+   */
   | { readonly kind: 'workerUpdated'; readonly worker: Worker; readonly previous: Worker };
 
 /** A worker whose load is kept up to date. */
@@ -70,14 +83,18 @@ export function capacityOf(tags: Tags, tag: string): number {
   return capacity > 0 ? capacity : Number.POSITIVE_INFINITY;
 }
 
-/** The tag with which a worker says what is not ready. The empty name among `services` is the whole server. */
+/**
+ * The tag with which a worker says what is not ready. The empty name among `services` is the whole
+ * server.
+ */
 export function notServingTags(services: readonly string[]): Tags {
   return services.length === 0 ? {} : { notServing: services.includes('') ? '*' : services.toSorted().join() };
 }
 
 /**
- * False if the worker has only other services. A worker without any is tried, because a program may register its first service after it
- * has joined. Nodes do not announce the library's own services, such as `rpcnet.health`.
+ * False if the worker has only other services. A worker without any is tried, because a program may
+ * register its first service after it has joined. Nodes do not announce the library's own services,
+ * such as `rpcnet.health`.
  */
 export function mayHaveService({ services }: Pick<Worker, 'services'>, service: string): boolean {
   return (

@@ -30,7 +30,10 @@ function failureEvent(sent: JsonObject): string | undefined {
   return isObject(event.error) && event.error.type !== 'overloaded_error' ? toEvent(invitingRetry(event)) : undefined;
 }
 
-/** An event has no status, so agents such as opencode decide by its words whether to repeat the request. */
+/**
+ * An event has no status, so agents such as opencode decide by its words whether to repeat the
+ * request.
+ */
 function invitingRetry(event: JsonObject): JsonObject {
   const error = event.error as JsonObject;
   return {

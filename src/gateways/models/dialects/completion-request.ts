@@ -1,7 +1,10 @@
 import { isObject, type JsonObject } from '../relay/openai-error.ts';
 import type { JsonBody } from './json-body.ts';
 
-/** What a gateway needs to know of a request for a streamed chat or completion. Of the messages it keeps only the bytes. */
+/**
+ * What a gateway needs to know of a request for a streamed chat or completion. Of the messages it
+ * keeps only the bytes.
+ */
 export class CompletionRequest {
   /** How many choices a complete response finishes. */
   readonly choices: number;
@@ -34,7 +37,9 @@ export class CompletionRequest {
     return this.#limits.some(([, limit]) => limit <= tokens);
   }
 
-  /** The body that asks a server to go on from an answer. Without text, that is the original one. */
+  /**
+   * The body that asks a server to go on from an answer. Without text, that is the original one.
+   */
   continued({ text, reasoning, tokens }: PartialAnswer): Buffer {
     if (text === '') return this.#body.bytes;
     const counts = Object.fromEntries([
@@ -44,7 +49,8 @@ export class CompletionRequest {
     const appended = (name: string, end: string): Buffer =>
       Buffer.concat([this.#body.opening(name) as Buffer, Buffer.from(end)]);
     if (!this.#isChat) return this.#body.with({ ...counts, prompt: appended('prompt', JSON.stringify(text).slice(1)) });
-    // vLLM reads `reasoning`, and llama.cpp reads `reasoning_content`. SGLang drops the reasoning of a continued message.
+    // vLLM reads `reasoning`, and llama.cpp reads `reasoning_content`. SGLang drops the reasoning
+    // of a continued message.
     const message = {
       role: 'assistant',
       content: text,

@@ -1,4 +1,5 @@
-// The bookkeeping of a resumed completion: what its client has, what the next server is told, and how the token counts add up.
+// The bookkeeping of a resumed completion: what its client has, what the next server is told, and
+// how the token counts add up.
 import { isObject, type JsonObject } from '../relay/openai-error.ts';
 import type { PartialAnswer } from './completion-request.ts';
 
@@ -12,7 +13,10 @@ export interface Sent {
   /** Chunks with content, with those of `reasoning`. */
   tokens: number;
   reasoningTokens: number;
-  /** Chunks of reasoning that another server has begun again. They count neither in `usage` nor against `max_tokens`. */
+  /**
+   * Chunks of reasoning that another server has begun again. They count neither in `usage` nor
+   * against `max_tokens`.
+   */
   abandonedTokens: number;
   /** The tokens at the end of the text that are only whitespace. */
   blankTokens: number;
@@ -31,7 +35,10 @@ export const NOTHING_SENT: Sent = {
   obstacle: undefined,
 };
 
-/** What the next server is told of the text. Many templates trim a message, and its last space usually belongs to the next token. */
+/**
+ * What the next server is told of the text. Many templates trim a message, and its last space
+ * usually belongs to the next token.
+ */
 export function keptOf({ text, reasoning, tokens, blankTokens }: Sent): PartialAnswer {
   return { text: text.trimEnd(), reasoning, tokens: tokens - blankTokens };
 }
@@ -86,7 +93,10 @@ export function joinUsage(usage: JsonObject, seam: Seam): JsonObject {
   return joined;
 }
 
-/** A prompt that is shorter than the answer so far shows that the server's template has dropped the reasoning. */
+/**
+ * A prompt that is shorter than the answer so far shows that the server's template has dropped the
+ * reasoning.
+ */
 export function clientsPromptTokens(reported: number, { tokens, reasoningTokens }: Seam): number {
   return reported > tokens ? reported - tokens : Math.max(0, reported - tokens + reasoningTokens);
 }

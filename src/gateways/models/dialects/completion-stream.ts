@@ -33,13 +33,16 @@ export interface CompletionOptions {
 }
 
 /**
- * A streamed chat or completion from one server, on its way to the client, which gets whole events only. The stream remembers what the
- * client has, so that another server can write the rest: that server's stream begins from this one.
+ * A streamed chat or completion from one server, on its way to the client, which gets whole events
+ * only. The stream remembers what the client has, so that another server can write the rest: that
+ * server's stream begins from this one.
  *
- * Servers differ in what they do with unfinished reasoning, so a response without any text yet begins again.
+ * Servers differ in what they do with unfinished reasoning, so a response without any text yet
+ * begins again.
  *
- * Two kinds of events are held back, because another server can begin them again: those before the first content, and an unfinished tool
- * call if a resume is possible. The progress of a prefill is no content, but is passed on at once.
+ * Two kinds of events are held back, because another server can begin them again: those before the
+ * first content, and an unfinished tool call if a resume is possible. The progress of a prefill is
+ * no content, but is passed on at once.
  */
 export class CompletionStream implements StreamReader {
   readonly kind = 'events';
@@ -91,7 +94,10 @@ export class CompletionStream implements StreamReader {
     );
   }
 
-  /** Without the server's own count, each chunk with content is a token, which is too few if a server merges them. */
+  /**
+   * Without the server's own count, each chunk with content is a token, which is too few if a
+   * server merges them.
+   */
   get tokens(): Partial<TokenCounts> {
     return { output: this.#sent.tokens, ...this.#counts };
   }
@@ -179,7 +185,9 @@ export class CompletionStream implements StreamReader {
     return '';
   }
 
-  /** Comments keep a connection open. Older builds of llama.cpp send errors in a field of their own. */
+  /**
+   * Comments keep a connection open. Older builds of llama.cpp send errors in a field of their own.
+   */
   #passOther(text: string): string {
     if (text.startsWith('error:')) return this.#passError(text.slice('error:'.length).trim());
     if (!/^\s*(?::|event:|id:|retry:|$)/u.test(text) && !isPing(text))
@@ -290,7 +298,10 @@ export class CompletionStream implements StreamReader {
   }
 }
 
-/** The event that ends a stream with an error. `data` is the error as a server or the gateway has written it. */
+/**
+ * The event that ends a stream with an error. `data` is the error as a server or the gateway has
+ * written it.
+ */
 function toErrorEvent(data: string): string {
   return `data: ${toErrorBody(500, data).replace(/[\r\n]+/gu, ' ')}\n\n`;
 }
@@ -328,10 +339,15 @@ function hasItems(value: unknown): boolean {
 }
 
 export const DONE = 'data: [DONE]\n\n';
-/** Tokens between two attempts to make a template, which is wasted if all events differ. The first token often has the role as well. */
+/**
+ * Tokens between two attempts to make a template, which is wasted if all events differ. The first
+ * token often has the role as well.
+ */
 const TEMPLATE_INTERVAL = 16;
 const REASONING_FIELDS = ['reasoning_content', 'reasoning'];
-/** Fields of a delta besides text and reasoning, and why they keep a response from being continued. */
+/**
+ * Fields of a delta besides text and reasoning, and why they keep a response from being continued.
+ */
 const OTHER_CONTENT: readonly (readonly [name: string, obstacle: string])[] = [
   ['tool_calls', 'it has a tool call'],
   ['function_call', 'it has a tool call'],

@@ -1,6 +1,7 @@
 /**
- * This folder has a file for each LLM API that clients speak. To add one, write a {@link Dialect} and list its paths in `routes.ts`.
- * To make its streams resumable, return a `StreamReader` with `rest()`, as `completions.ts` does.
+ * This folder has a file for each LLM API that clients speak. To add one, write a {@link Dialect}
+ * and list its paths in `routes.ts`. To make its streams resumable, return a `StreamReader` with
+ * `rest()`, as `completions.ts` does.
  */
 import type { OpenAiError } from '../relay/openai-error.ts';
 import { headerOf, type ResponseHead } from '../relay/relay-method.ts';
@@ -14,11 +15,17 @@ import type { PromptFormat } from './prompt.ts';
 export interface Dialect {
   /** Absent if no request of the API leaves a prefix cache. */
   readonly prompt?: PromptFormat;
-  /** Called once for each request. `streamed` is its JSON body, if the client has asked for a stream. */
+  /**
+   * Called once for each request. `streamed` is its JSON body, if the client has asked for a
+   * stream.
+   */
   prepare(streamed: ModelBody['json']): ReadResponse;
   /** Returns one of the gateway's own errors in the shape that this API's clients parse. */
   errorBody(error: OpenAiError): object;
-  /** Returns a server's error response as JSON. With this, all whole responses are labelled as JSON. Default: they pass unchanged. */
+  /**
+   * Returns a server's error response as JSON. With this, all whole responses are labelled as JSON.
+   * Default: they pass unchanged.
+   */
   errorToJson?(answer: ServerAnswer): string;
 }
 

@@ -1,6 +1,6 @@
 /**
- * An event with a gap in place of its text. Most events of a completion differ only in that text, and comparing the rest costs a fraction of
- * parsing it.
+ * An event with a gap in place of its text. Most events of a completion differ only in that text,
+ * and comparing the rest costs a fraction of parsing it.
  */
 export class EventTemplate {
   readonly #before: string;
@@ -11,7 +11,10 @@ export class EventTemplate {
     this.#after = after;
   }
 
-  /** Returns undefined if the place of `content` in the event is not certain. `parse` returns the content of an event. */
+  /**
+   * Returns undefined if the place of `content` in the event is not certain. `parse` returns the
+   * content of an event.
+   */
   static from(event: string, content: string, parse: (event: string) => string): EventTemplate | undefined {
     const quoted = JSON.stringify(content);
     const at = event.lastIndexOf(quoted);

@@ -1,5 +1,6 @@
-// The JSON body of a request stays bytes on its way through a gateway. Its images can have megabytes, which as text would fill the heap,
-// and parsing and writing it again would round large numbers such as a seed.
+// The JSON body of a request stays bytes on its way through a gateway. Its images can have
+// megabytes, which as text would fill the heap, and parsing and writing it again would round large
+// numbers such as a seed.
 import { isUtf8 } from 'node:buffer';
 import { RpcError } from '../../../base/errors/rpc-error.ts';
 import { MAX_DEPTH } from '../../../rpc/wire/values/containers.ts';
@@ -26,7 +27,8 @@ export class JsonBody {
   }
 
   /**
-   * Returns the value. In a large body, each long string becomes `"-"` and each long list of token ids `[0]`. Only the server checks those.
+   * Returns the value. In a large body, each long string becomes `"-"` and each long list of token
+   * ids `[0]`. Only the server checks those.
    * @throws RpcError `INVALID_ARGUMENT`, or with status 413 if the rest has more than `maxBytes`
    */
   skim(maxBytes: number): unknown {
@@ -38,7 +40,10 @@ export class JsonBody {
     throw new HttpError(413, 'RESOURCE_EXHAUSTED', { message });
   }
 
-  /** The bytes of a list or a string without its last character, so that more can follow. Undefined without such a member. */
+  /**
+   * The bytes of a list or a string without its last character, so that more can follow. Undefined
+   * without such a member.
+   */
   opening(name: string): Buffer | undefined {
     const range = this.#members.get(name);
     if (range === undefined) return undefined;
@@ -61,7 +66,10 @@ export class JsonBody {
     return cuts.map((at, index) => this.bytes.subarray(at + 1, cuts[index + 1] ?? end));
   }
 
-  /** Returns the body with other JSON for some members, which are added if they are missing. All other bytes stay as they are. */
+  /**
+   * Returns the body with other JSON for some members, which are added if they are missing. All
+   * other bytes stay as they are.
+   */
   with(values: Readonly<Record<string, string | Buffer>>): Buffer {
     const edits = Object.entries(values).flatMap(([name, value]): Edit[] => {
       const range = this.#members.get(name);

@@ -11,7 +11,10 @@ export interface ModelBody {
   readonly json?: { readonly body: JsonBody; readonly value: JsonObject };
 }
 
-/** Reads a body, and at most `maxParsedBytes` of it into the heap. @throws RpcError if it is neither a JSON object nor a form */
+/**
+ * Reads a body, and at most `maxParsedBytes` of it into the heap. @throws RpcError if it is neither
+ * a JSON object nor a form
+ */
 export function readModelBody(bytes: Buffer, contentType: string | undefined, maxParsedBytes: number): ModelBody {
   const form = formOf(bytes, contentType);
   if (form !== undefined) {
@@ -44,7 +47,9 @@ function formOf(bytes: Buffer, contentType = ''): Form | undefined {
   return isForm ? new Form(bytes, (name) => findPair(bytes, name), true) : undefined;
 }
 
-/** The short fields of a form. A parser would not tell where they are, which replacing one needs. */
+/**
+ * The short fields of a form. A parser would not tell where they are, which replacing one needs.
+ */
 class Form {
   readonly #bytes: Buffer;
   readonly #find: (name: string) => Place | undefined;

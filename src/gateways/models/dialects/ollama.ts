@@ -11,7 +11,10 @@ export const OLLAMA: Dialect = {
   errorBody: ({ body }) => ({ error: body.error.message }),
 };
 
-/** A model as Ollama's `/api/tags` has it. `/v1/models` has neither size nor digest, and `ollama list` crashes without a digest. */
+/**
+ * A model as Ollama's `/api/tags` has it. `/v1/models` has neither size nor digest, and
+ * `ollama list` crashes without a digest.
+ */
 export function toOllamaModel({ name, details: { created } }: ListedModel): JsonObject {
   const seconds = typeof created === 'number' && created > 0 && created < 1e11 ? created : 0;
   const details = {

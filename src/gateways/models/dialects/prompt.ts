@@ -13,7 +13,10 @@ export interface PromptFormat {
   isAnswer?(message: JsonObject): boolean;
 }
 
-/** Hashes the prompt whose conversation is in `member`. Its key is the last message before the first answer. */
+/**
+ * Hashes the prompt whose conversation is in `member`. Its key is the last message before the first
+ * answer.
+ */
 export function readPrompt(
   { body, value }: NonNullable<ModelBody['json']>,
   member: string,
@@ -34,7 +37,8 @@ export function readPrompt(
   const isQuestion = (_: unknown, at: number): boolean =>
     !answers[at] && answers[at + 1] === true && (messages[at] as JsonObject)?.role !== 'system';
   const [first, last] = [answers.findIndex(isQuestion), answers.findLastIndex(isQuestion)];
-  // Clients change a question once it is not the last: they take their search results out of it, for example.
+  // Clients change a question once it is not the last: they take their search results out of it,
+  // for example.
   const [start = 0, end = 0] = last < 0 ? [] : ends.slice(last);
   const earlierLength = first === last ? (start + end) / 2 : start;
   const minCacheLength = last < 0 ? MIN_CACHE_BYTES : 0;
@@ -63,7 +67,10 @@ function textOf(item: Buffer): string | Buffer {
 }
 
 const CACHE_CONTROL = /,\s{0,80}"cache_control": ?\{[^{}]*\}|"cache_control": ?\{[^{}]*\},\s*/gu;
-/** New conversations begin alike, with a role and some usual words. Such a match saves no time, and would draw all of them to one server. */
+/**
+ * New conversations begin alike, with a role and some usual words. Such a match saves no time, and
+ * would draw all of them to one server.
+ */
 const MIN_CACHE_BYTES = 1_024;
 const TAIL_MESSAGES = 48;
 const MAX_PARSED_BYTES = 65_536;

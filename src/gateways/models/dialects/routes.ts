@@ -1,5 +1,5 @@
-// The inference routes: those that a request reaches by its `model`. Routes that manage a server are not among them, such as vLLM's
-// `/v1/load_lora_adapter` or Ollama's `/api/pull`.
+// The inference routes: those that a request reaches by its `model`. Routes that manage a server
+// are not among them, such as vLLM's `/v1/load_lora_adapter` or Ollama's `/api/pull`.
 import { ANTHROPIC } from './anthropic.ts';
 import { COMPLETIONS } from './completions.ts';
 import type { Dialect } from './dialect.ts';
@@ -40,7 +40,10 @@ export const ROUTES: ReadonlyMap<string, Route> = new Map<string, Route>([
   ['/api/embeddings', { dialect: OLLAMA }],
 ]);
 
-/** Inference routes only while no server has listed their path. A server that lists one may mean something else by it. */
+/**
+ * Inference routes only while no server has listed their path. A server that lists one may mean
+ * something else by it.
+ */
 export const OVERRIDABLE_ROUTES: ReadonlyMap<string, Route> = new Map<string, Route>([
   ['/api/show', { dialect: OLLAMA, modelAlias: 'name', isSlotless: true }],
   ['/v1/responses/input_tokens', { dialect: OPENAI, isSlotless: true }],
@@ -62,7 +65,10 @@ export function expandPaths(paths: readonly string[]): readonly string[] {
   );
 }
 
-/** Whether a path is one of the three that only servers with models have. No worker has a tag for these. */
+/**
+ * Whether a path is one of the three that only servers with models have. No worker has a tag for
+ * these.
+ */
 export function needsModels(path: string): boolean {
   return ROUTES.get(path)?.dialect === COMPLETIONS;
 }
@@ -72,5 +78,7 @@ export function dialectOf(path: string): Dialect {
   return ROUTES.get(path)?.dialect ?? (path.startsWith('/api/') ? OLLAMA : OPENAI);
 }
 
-/** The paths that llama.cpp also takes without `/v1`, so that clients work whose base URL lacks it. */
+/**
+ * The paths that llama.cpp also takes without `/v1`, so that clients work whose base URL lacks it.
+ */
 export const WITHOUT_V1: readonly string[] = ['/chat/completions', '/responses', '/models'];

@@ -18,16 +18,22 @@ export interface IncomingBody {
 }
 
 /**
- * The memory for the bodies of a gateway's requests, which it keeps until they have ended. Small bodies, large ones, and the beginnings of
- * those of unknown size each have a budget of their own, so that a chat never waits for uploads. Each budget is an eighth of the heap's
- * limit, and at most half of `maxBufferedBytes`.
+ * The memory for the bodies of a gateway's requests, which it keeps until they have ended. Small
+ * bodies, large ones, and the beginnings of those of unknown size each have a budget of their own,
+ * so that a chat never waits for uploads. Each budget is an eighth of the heap's limit, and at most
+ * half of `maxBufferedBytes`.
  */
 export class BodyMemory {
-  /** The most JSON that is parsed at once. As text and as values, it can take four times its size. */
+  /**
+   * The most JSON that is parsed at once. As text and as values, it can take four times its size.
+   */
   readonly maxParsedBytes: number;
   readonly #small: RequestMemory;
   readonly #large: RequestMemory;
-  /** Counts the first MiB of each body without a length while it is read, because it may turn out small. */
+  /**
+   * Counts the first MiB of each body without a length while it is read, because it may turn out
+   * small.
+   */
   readonly #undecided: RequestMemory;
   readonly #maxBodyBytes: number;
   readonly #runtime: Runtime;
@@ -42,7 +48,10 @@ export class BodyMemory {
     this.#runtime = runtime;
   }
 
-  /** Reads a body, which counts until {@link release}. `signal` aborts when the client leaves. @throws RpcError */
+  /**
+   * Reads a body, which counts until {@link release}. `signal` aborts when the client leaves.
+   * @throws RpcError
+   */
   async read(incoming: IncomingBody, signal: AbortSignal): Promise<Buffer> {
     const { chunks, length, encoding } = incoming;
     if (length !== undefined && length > this.#maxBodyBytes) throw tooLargeError(this.#maxBodyBytes);
@@ -70,7 +79,10 @@ export class BodyMemory {
     this.#undecided.release(signal);
   }
 
-  /** Returns a body that came together with its headers, and so needs neither an iterator nor a timeout. */
+  /**
+   * Returns a body that came together with its headers, and so needs neither an iterator nor a
+   * timeout.
+   */
   async #takeArrived({ buffer, length }: IncomingBody): Promise<Buffer | undefined> {
     if (buffer === undefined || !length) return undefined;
     // `node:http` announces a request before it parses the rest of the same packet.

@@ -3,8 +3,9 @@ import type { Clock } from '../../../base/interfaces/environment.ts';
 import { partitionPoint } from '../../../base/util/lists.ts';
 
 /**
- * Remembers which servers have failed a request whose client got the error. The client's retry would otherwise follow its cache back to them.
- * Each entry serves one retry, so that many clients with one prompt do not all shun a server.
+ * Remembers which servers have failed a request whose client got the error. The client's retry
+ * would otherwise follow its cache back to them. Each entry serves one retry, so that many clients
+ * with one prompt do not all shun a server.
  */
 export class BrokenPrompts {
   readonly #clock: Pick<Clock, 'now'>;
@@ -24,7 +25,10 @@ export class BrokenPrompts {
     entries.splice(index, 0, { length, hash: crc32(prompt), nodeIds, at: this.#clock.now() });
   }
 
-  /** Returns the node ids to avoid. A retry may be longer than the broken prompt: agents append what they had received. */
+  /**
+   * Returns the node ids to avoid. A retry may be longer than the broken prompt: agents append what
+   * they had received.
+   */
   take(prompt: Uint8Array): readonly string[] {
     if (this.#entries.length === 0) return [];
     const now = this.#clock.now();

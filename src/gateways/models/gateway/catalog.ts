@@ -34,15 +34,18 @@ export interface PathPool {
   readonly isIdempotent: boolean;
 }
 
-/** What a gateway was told of before any server has it. A model whose `ownName` differs renames that model of every server, unless its own name is declared too. */
+/**
+ * What a gateway was told of before any server has it. A model whose `ownName` differs renames that
+ * model of every server, unless its own name is declared too.
+ */
 export interface Declared {
   readonly models: readonly ListedModel[];
   readonly paths: readonly string[];
 }
 
 /**
- * The models and paths that a gateway takes requests for: those of its workers, those that it was told of, and for ten minutes those whose
- * last worker has gone, because it may be restarting.
+ * The models and paths that a gateway takes requests for: those of its workers, those that it was
+ * told of, and for ten minutes those whose last worker has gone, because it may be restarting.
  */
 export class Catalog {
   readonly #workers: ClusterClient;
@@ -85,7 +88,9 @@ export class Catalog {
     await Promise.all(this.#fetches);
   }
 
-  /** The models that a worker has now, or that the gateway was told of. `x` and `x:latest` are one. */
+  /**
+   * The models that a worker has now, or that the gateway was told of. `x` and `x:latest` are one.
+   */
   get models(): readonly ListedModel[] {
     const byKey = new Map<string, ListedModel>();
     for (const model of this.#allPresent().flatMap(({ models }) => models)) {
@@ -100,7 +105,10 @@ export class Catalog {
     return [...byKey.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
-  /** Returns the servers of a model; undefined if the gateway takes no requests for it. With `path`, only those that have listed that pattern. */
+  /**
+   * Returns the servers of a model; undefined if the gateway takes no requests for it. With `path`,
+   * only those that have listed that pattern.
+   */
   poolOf(requested: string, path?: string): ModelPool | undefined {
     const nameIn = (all: readonly Offers[]): string | undefined => {
       let shortest: string | undefined;
@@ -121,7 +129,10 @@ export class Catalog {
     return { name, filter, nameAt: ({ tags }) => this.#offersOf(tags).find(requested)?.sentName };
   }
 
-  /** Returns the servers that have listed a path, or only those of them without models; undefined if the gateway knows of none. */
+  /**
+   * Returns the servers that have listed a path, or only those of them without models; undefined if
+   * the gateway knows of none.
+   */
   serversOf(path: string, which: 'all' | 'withoutModels'): PathPool | undefined {
     const fits = (pattern: string): boolean => matchesPath(pattern, path);
     const isWanted = (offers: Offers): boolean => which === 'all' || (!offers.hasModels && offers !== this.#declared);

@@ -1,7 +1,10 @@
 import type { IncomingHttpHeaders, OutgoingHttpHeaders } from 'node:http';
 import { invalidArgument } from '../../../base/errors/expect.ts';
 
-/** Which web pages may call a gateway: those on loopback, those of desktop programs, and those of the origins that it was given. */
+/**
+ * Which web pages may call a gateway: those on loopback, those of desktop programs, and those of
+ * the origins that it was given.
+ */
 export class Cors {
   readonly #origins: ReadonlySet<string>;
 
@@ -32,7 +35,9 @@ export class Cors {
   }
 }
 
-/** As a browser writes it: without a default port or a slash. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * As a browser writes it: without a default port or a slash. @throws RpcError `INVALID_ARGUMENT`
+ */
 function toOrigin(text: string): string {
   if (text === '*') return text;
   const url = typeof text === 'string' && !text.includes('*') && URL.canParse(text) ? new URL(text) : undefined;
@@ -41,6 +46,9 @@ function toOrigin(text: string): string {
   return `${url.protocol}//${url.host}`;
 }
 
-/** The schemes that Ollama allows too. No web page can have them: a browser sends `null` for a file or a sandboxed page. */
+/**
+ * The schemes that Ollama allows too. No web page can have them: a browser sends `null` for a file
+ * or a sandboxed page.
+ */
 const DESKTOP = /^(?:app|file|tauri|vscode-file|vscode-webview):\/\//u;
 const LOOPBACK = /^https?:\/\/(?:(?:[\w-]+\.)*localhost|127(?:\.\d{1,3}){3}|\[::1\]|0\.0\.0\.0)(?::\d+)?$/u;

@@ -22,8 +22,9 @@ import type { ServerState } from '../upstream/server-watch.ts';
 import type { UpstreamCall } from '../upstream/upstream-call.ts';
 
 /**
- * A model server that a gateway calls itself, without a sidecar. It is a worker of the gateway's node alone, with the tags that a sidecar
- * would have, and it takes the place of the client for that worker. So the pool treats both kinds alike.
+ * A model server that a gateway calls itself, without a sidecar. It is a worker of the gateway's
+ * node alone, with the tags that a sidecar would have, and it takes the place of the client for
+ * that worker. So the pool treats both kinds alike.
  */
 export class DirectServer implements WorkerClient {
   readonly name: string;

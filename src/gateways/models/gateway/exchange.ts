@@ -16,7 +16,9 @@ export interface ExchangeSettings {
   readonly stallMs: number;
   /** Chooses how the body is read. */
   read(head: ResponseHead): ResponseReader;
-  /** Returns a worker's own error as a refusal, if it is one after which another server is asked. */
+  /**
+   * Returns a worker's own error as a refusal, if it is one after which another server is asked.
+   */
   toRefusal(error: RpcError): RpcError | undefined;
   /** Called once, without an error if the response was complete or the client left. */
   onEnd(error: RpcError | undefined): void;
@@ -30,8 +32,8 @@ export interface Opening {
 }
 
 /**
- * One request at one server, as the stream of an attempt: an {@link Opening}, and then outputs. It fails with `UNAVAILABLE` when the server
- * does, in whatever form. Ask for one item at a time.
+ * One request at one server, as the stream of an attempt: an {@link Opening}, and then outputs. It
+ * fails with `UNAVAILABLE` when the server does, in whatever form. Ask for one item at a time.
  */
 export class Exchange implements AsyncIterableIterator<Opening | Output> {
   readonly #parts: AsyncIterator<ResponsePart>;
@@ -182,7 +184,8 @@ function asServerError(error: RpcError): RpcError {
   // The worker does not pass this path, so its server never got the request.
   if (error.code === 'NOT_FOUND' && error.message.startsWith(UNLISTED_PATH))
     return changedError(error, { notTaken: true });
-  // A sidecar of commit 2dc8f708 reports a 503 as a refusal, although its server may have run the request.
+  // A sidecar of commit 2dc8f708 reports a 503 as a refusal, although its server may have run the
+  // request.
   if (!error.notTaken || error.message !== REFUSED_WITH_503) return error;
   return serverAnswered({ status: 503, headers: [], body: Buffer.from(REFUSED_WITH_503) });
 }

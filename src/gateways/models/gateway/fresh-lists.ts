@@ -5,7 +5,10 @@ import type { ClusterClient } from '../../../cluster/pool/cluster-client.ts';
 import type { Worker } from '../../../cluster/pool/routing/worker.ts';
 import { FRESH_LIST, LIST_TAG, listMethod, listTagOf } from '../relay/model-list.ts';
 
-/** Asks all servers for their models ahead of their next health check, so that a model which was just loaded is found. */
+/**
+ * Asks all servers for their models ahead of their next health check, so that a model which was
+ * just loaded is found.
+ */
 export class FreshLists {
   readonly #workers: ClusterClient;
   readonly #clock: Clock;
@@ -18,7 +21,10 @@ export class FreshLists {
     this.#clock = clock;
   }
 
-  /** Resolves when the tags of the workers show what their servers have now, except for those that are slow to respond. Never rejects. */
+  /**
+   * Resolves when the tags of the workers show what their servers have now, except for those that
+   * are slow to respond. Never rejects.
+   */
   fetch(): Promise<void> {
     this.#next ??= this.#runRound();
     return this.#next;

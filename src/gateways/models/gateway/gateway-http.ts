@@ -20,7 +20,10 @@ export interface HttpSettings {
   readonly maxBufferedBytes: number;
 }
 
-/** The HTTP side of a gateway: keys, browsers and the health probe. All else goes to its {@link ModelRouter}. */
+/**
+ * The HTTP side of a gateway: keys, browsers and the health probe. All else goes to its
+ * {@link ModelRouter}.
+ */
 export class GatewayHttp {
   readonly #router: ModelRouter;
   readonly #settings: HttpSettings;
@@ -39,7 +42,8 @@ export class GatewayHttp {
     const { origin, 'x-request-id': id } = request.headers;
     const allowed = origin !== undefined && cors.allows(origin) ? cors.headersFor(origin) : undefined;
     const isLeftToServer = origin !== undefined && allowed === undefined && this.#hasOwnCors(request);
-    // Browsers post forms and plain text without a preflight. So a gateway without keys must refuse those requests itself.
+    // Browsers post forms and plain text without a preflight. So a gateway without keys must refuse
+    // those requests itself.
     const isRefused =
       origin !== undefined && allowed === undefined && !isLeftToServer && (keys.isEmpty || isPreflight(request));
     const refusal = isRefused ? originError(origin) : undefined;
@@ -60,7 +64,8 @@ export class GatewayHttp {
       await sendResponse(response, { status: result.status, headers, body: result.body }, reader);
       if (!signal.aborted) status = result.status;
     } catch (error) {
-      // The client has left, or a response that is no stream of events broke off: it must not look complete.
+      // The client has left, or a response that is no stream of events broke off: it must not look
+      // complete.
       cutOff(response, error as Error);
     } finally {
       ended.abort(REQUEST_ENDED);
@@ -69,21 +74,28 @@ export class GatewayHttp {
     }
   }
 
-  /** Whether CORS is left to the model server: only if the gateway has no API keys, and the path is exposed but no inference route. */
+  /**
+   * Whether CORS is left to the model server: only if the gateway has no API keys, and the path is
+   * exposed but no inference route.
+   */
   #hasOwnCors({ url = '' }: IncomingMessage): boolean {
     const [path = ''] = url.split('?', 1);
     return this.#settings.keys.isEmpty && !ROUTES.has(path) && this.#router.hasPath(path);
   }
 
-  /** The gateway's own response to a CORS preflight or a health probe, which need no key and are not logged. Otherwise undefined. */
+  /**
+   * The gateway's own response to a CORS preflight or a health probe, which need no key and are not
+   * logged. Otherwise undefined.
+   */
   #ownResponse(request: IncomingMessage, refusal: RequestError | undefined): SentResponse | undefined {
     const { method, url = '', headers } = request;
     if (refusal !== undefined) return isPreflight(request) ? jsonResponse(403, toOpenAiError(refusal).body) : undefined;
     if (isPreflight(request))
       return { status: 204, headers: this.#settings.cors.preflightHeaders(headers), body: undefined };
     if (!/^\/health(?:\?|$)/u.test(url) || (method !== 'GET' && method !== 'HEAD')) return undefined;
-    // If a model server exposes `/health` itself, the request goes to that server, unless the gateway needs a key and the request has no
-    // `Authorization` header. Then it is taken for a probe of the gateway.
+    // If a model server exposes `/health` itself, the request goes to that server, unless the
+    // gateway needs a key and the request has no `Authorization` header. Then it is taken for a
+    // probe of the gateway.
     const isPassed =
       this.#router.hasPath('/health') && (this.#settings.keys.isEmpty || headers.authorization !== undefined);
     return isPassed ? undefined : jsonResponse(200, { status: 'ok' });
@@ -101,7 +113,8 @@ export class GatewayHttp {
     const { keys } = this.#settings;
     const { method = '', url: target = '' } = http;
     const { 'content-length': length, 'content-encoding': encoding } = http.headers;
-    // A key of this gateway is not meant for the servers, and Ollama and llama.cpp refuse pages that they do not know themselves.
+    // A key of this gateway is not meant for the servers, and Ollama and llama.cpp refuse pages
+    // that they do not know themselves.
     const isOwn = (name: string): boolean =>
       PAGE_HEADERS.includes(name) ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name);
     const headers = endToEndHeaders(http.rawHeaders).filter(([name]) => !isOwn(name));

@@ -30,28 +30,43 @@ import { warnOfSharedNames } from './setup-warnings.ts';
 /** How a gateway serves its pool, besides the options of `joinCluster`. */
 export interface GatewayOptions extends ModelNodeOptions, RoutingOptions {
   /**
-   * The URLs of model servers that the gateway calls itself. Without `listen` and `seeds`, it then joins no cluster: it needs no
-   * certificates, and opens no port but that for HTTP. Default: none.
+   * The URLs of model servers that the gateway calls itself. Without `listen` and `seeds`, it then
+   * joins no cluster: it needs no certificates, and opens no port but that for HTTP. Default: none.
    */
   readonly servers?: readonly (string | URL)[];
   /**
-   * Further `servers`, such as slow ones. They get requests only while no other server with the model has a free slot, so the others need
-   * known slots: see `capacity`. Default: none.
+   * Further `servers`, such as slow ones. They get requests only while no other server with the
+   * model has a free slot, so the others need known slots: see `capacity`. Default: none.
    */
   readonly fallbacks?: readonly (string | URL)[];
-  /** How many requests each of the `servers` gets at once from this gateway. Default: the slots of llama.cpp, else no limit. */
+  /**
+   * How many requests each of the `servers` gets at once from this gateway. Default: the slots of
+   * llama.cpp, else no limit.
+   */
   readonly capacity?: number | 'auto';
   /** The path that each of the `servers` is asked every second. Default `/v1/models`. */
   readonly health?: string;
-  /** Paths of the `servers` whose requests are safe to repeat, whatever their method. They count among `paths`. Default: none. */
+  /**
+   * Paths of the `servers` whose requests are safe to repeat, whatever their method. They count
+   * among `paths`. Default: none.
+   */
   readonly idempotentPaths?: readonly string[];
   /** Sent to the `servers` as a bearer token, in place of the client's. */
   readonly serverApiKey?: string;
-  /** The origins of web pages that may call the gateway, besides loopback and desktop programs; `*` is any. Default: none. */
+  /**
+   * The origins of web pages that may call the gateway, besides loopback and desktop programs; `*`
+   * is any. Default: none.
+   */
   readonly cors?: readonly string[];
-  /** `host:port` for HTTP. Any other host than loopback needs `apiKeys` or `open`. Default `127.0.0.1:8080`. */
+  /**
+   * `host:port` for HTTP. Any other host than loopback needs `apiKeys` or `open`. Default
+   * `127.0.0.1:8080`.
+   */
   readonly http?: string;
-  /** Clients must send one of these, as a bearer token or as `x-api-key`. Default: none is needed, and their `Authorization` is passed on. */
+  /**
+   * Clients must send one of these, as a bearer token or as `x-api-key`. Default: none is needed,
+   * and their `Authorization` is passed on.
+   */
   readonly apiKeys?: readonly ApiKey[];
   /** Serves everybody who reaches the address, without keys. Default false. */
   readonly open?: boolean;
@@ -64,17 +79,22 @@ export interface ModelGateway extends AsyncDisposable {
   readonly node: ClusterNode;
   /** The names of the models that it takes requests for now. */
   readonly models: readonly string[];
-  /** Takes no more requests, finishes those that it has, and leaves the cluster. After `graceMs`, streams end with an error event. */
+  /**
+   * Takes no more requests, finishes those that it has, and leaves the cluster. After `graceMs`,
+   * streams end with an error event.
+   */
   close(options?: AllowUndefined<CloseOptions>): Promise<void>;
 }
 
 /**
- * Serves the models of its `servers`, and of the workers of its cluster, at one address. It waits up to two seconds for the first health
- * checks of its `servers`.
+ * Serves the models of its `servers`, and of the workers of its cluster, at one address. It waits
+ * up to two seconds for the first health checks of its `servers`.
  *
- * A stream ends with `[DONE]` or an error event. Three servers at most run one request. A model stays known for ten minutes after its last server has gone.
+ * A stream ends with `[DONE]` or an error event. Three servers at most run one request. A model
+ * stays known for ten minutes after its last server has gone.
  *
- * @throws RpcError `INVALID_ARGUMENT` for a wrong option, `ALREADY_EXISTS` when a port is in use, otherwise as `joinCluster`
+ * @throws RpcError `INVALID_ARGUMENT` for a wrong option, `ALREADY_EXISTS` when a port is in use,
+ * otherwise as `joinCluster`
  *
  * @example
  * const gateway = await startGateway({ servers: ['http://10.0.0.5:8000', 'http://10.0.0.6:8000'] });
@@ -123,7 +143,10 @@ export async function startGateway(options: AllowUndefined<GatewayOptions> = {})
   };
 }
 
-/** The program counts as a gateway from the start, because a signal may come while it waits for its seeds. */
+/**
+ * The program counts as a gateway from the start, because a signal may come while it waits for its
+ * seeds.
+ */
 async function joinAsGateway(options: JoinOptions): Promise<ClusterNode> {
   const endServing = resolveRuntime(options).shutdown?.noteServing('gateway');
   try {

@@ -29,8 +29,9 @@ export class ModelDirectory {
   }
 
   /**
-   * Returns the route if the gateway answers this path itself, with {@link respond}, and otherwise undefined. It always answers
-   * `/v1/models`. It answers `/` and Ollama's status paths only if no model server exposes the path, which `isListed` tells.
+   * Returns the route if the gateway answers this path itself, with {@link respond}, and otherwise
+   * undefined. It always answers `/v1/models`. It answers `/` and Ollama's status paths only if no
+   * model server exposes the path, which `isListed` tells.
    */
   routeOf(path: string, isListed: boolean): string | undefined {
     if (/^\/v1\/models(?:\/|$)/u.test(path)) return '/v1/models';
@@ -60,7 +61,10 @@ export class ModelDirectory {
     return jsonResponse(200, toOpenAiModel({ name, ownName: name, details }));
   }
 
-  /** Waits until a model is known, or known not to exist. Without a name, any model will do. @throws RequestError with status 503 */
+  /**
+   * Waits until a model is known, or known not to exist. Without a name, any model will do. @throws
+   * RequestError with status 503
+   */
   async waitFor(name: string | undefined, signal: AbortSignal): Promise<void> {
     const catalog = this.#catalog;
     const isKnown = async (): Promise<boolean> => {

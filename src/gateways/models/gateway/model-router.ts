@@ -254,7 +254,10 @@ export class ModelRouter {
     };
   }
 
-  /** Passes any other request on as it is. It may change something, so it is repeated only if it reached no server, only reads, or is marked. */
+  /**
+   * Passes any other request on as it is. It may change something, so it is repeated only if it
+   * reached no server, only reads, or is marked.
+   */
   #forward(request: ReadRequest, { pattern, filter, isIdempotent }: PathPool): Promise<SentResponse> {
     const { method, target, headers, bytes, path, record } = request;
     const contentType = headerOf(headers, 'content-type');
@@ -278,7 +281,10 @@ export class ModelRouter {
     return new PoolRequest({ ...routed, dialect: OPENAI, read: readOpaque, bodyAt, isSlotless }, this.#pool).respond();
   }
 
-  /** Returns the error for a body that cannot be read, because a server that has listed the path may still take it. */
+  /**
+   * Returns the error for a body that cannot be read, because a server that has listed the path may
+   * still take it.
+   */
   #readBody({ bytes, headers }: ReadRequest, modelAlias?: string): ModelBody | RpcError {
     try {
       const body = readModelBody(bytes, headerOf(headers, 'content-type'), this.#memory.maxParsedBytes);

@@ -6,8 +6,9 @@ import type { WorkerRegistry } from '../../../cluster/pool/worker-registry.ts';
 import { LIST_TAG } from '../relay/model-list.ts';
 
 /**
- * Lets a request for an unknown model wait while that model may still come: while the gateway has just started, or a new server has not
- * listed its models yet. Clients retry the 503 that follows, and would take a 404 as final.
+ * Lets a request for an unknown model wait while that model may still come: while the gateway has
+ * just started, or a new server has not listed its models yet. Clients retry the 503 that follows,
+ * and would take a 404 as final.
  */
 export class ModelWait {
   readonly #clock: Clock;
@@ -52,7 +53,10 @@ export class ModelWait {
     }
   }
 
-  /** Asks `isKnown` after each change of the workers. Returns false if the time ran out while the model could still come. */
+  /**
+   * Asks `isKnown` after each change of the workers. Returns false if the time ran out while the
+   * model could still come.
+   */
   async until(
     isKnown: () => Promise<boolean>,
     { signal, timeoutMs }: { signal: AbortSignal; timeoutMs: number },

@@ -1,4 +1,5 @@
-// Ollama drops what does not fit its context, and responds with 200. So the gateway refuses in its place.
+// Ollama drops what does not fit its context, and responds with 200. So the gateway refuses in its
+// place.
 import { DONE } from '../../../rpc/streams/iteration.ts';
 import { withoutLatest } from '../relay/model-list.ts';
 import { isObject, type JsonObject, parseJson } from '../relay/openai-error.ts';
@@ -28,7 +29,9 @@ export interface GuardedRequest {
 
 type ListPath = '/api/ps' | '/api/tags';
 
-/** Ollama's response to the request if its context is known to be long enough, and else the refusal. */
+/**
+ * Ollama's response to the request if its context is known to be long enough, and else the refusal.
+ */
 export class OllamaGuard implements AsyncIterator<ResponsePart> {
   readonly #guarded: GuardedRequest;
   readonly #parts = this.#run();
@@ -58,7 +61,10 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
     yield* this.#call ?? [{ head: { status: refusal.status, headers: refusal.headers }, bytes: refusal.body }];
   }
 
-  /** 0 if it is unknown. Ollama tells it only of a loaded model, and another client may have loaded that with a context of its own. */
+  /**
+   * 0 if it is unknown. Ollama tells it only of a loaded model, and another client may have loaded
+   * that with a context of its own.
+   */
   async #contextLength(): Promise<number> {
     // Loading can take minutes, and is in vain at a server that does not list what it has loaded.
     if ((await this.#list('/api/ps')) === undefined) return 0;

@@ -8,7 +8,10 @@ import { ollamaStatusMethod, withoutLatest } from '../relay/model-list.ts';
 import { isObject, type JsonObject, parseJson } from '../relay/openai-error.ts';
 import type { Catalog } from './catalog.ts';
 
-/** Ollama's `/api/tags`, `/api/ps` and `/api/version` for a whole pool, put together from the responses of its Ollama servers. */
+/**
+ * Ollama's `/api/tags`, `/api/ps` and `/api/version` for a whole pool, put together from the
+ * responses of its Ollama servers.
+ */
 export class OllamaStatus {
   readonly #workers: ClusterClient;
   readonly #catalog: Catalog;

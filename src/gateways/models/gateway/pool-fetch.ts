@@ -20,11 +20,12 @@ import {
 } from './routing.ts';
 
 /**
- * Returns a standard `fetch` whose requests go to the exposed servers of a cluster, by the rules of a gateway. Only the path and the
- * query of a URL count, so a path alone will do. Make one for a node or for a pool of `createPool`, and keep it.
+ * Returns a standard `fetch` whose requests go to the exposed servers of a cluster, by the rules of
+ * a gateway. Only the path and the query of a URL count, so a path alone will do. Make one for a
+ * node or for a pool of `createPool`, and keep it.
  *
- * As with a gateway, a request that no server can take gets a response with an error status. Bodies of requests are buffered, up to
- * `maxBodyBytes`; those of responses stream.
+ * As with a gateway, a request that no server can take gets a response with an error status. Bodies
+ * of requests are buffered, up to `maxBodyBytes`; those of responses stream.
  *
  * @throws RpcError `INVALID_ARGUMENT` for a wrong option
  *
@@ -43,7 +44,10 @@ export function poolFetch(node: ClusterNode | Pool, options: AllowUndefined<Rout
     pool.fetch(new Request(typeof input === 'string' ? new URL(input, ANY_ORIGIN) : input, init));
 }
 
-/** A router reads its catalog before it makes a call, so an outside caller must first learn of the workers. */
+/**
+ * A router reads its catalog before it makes a call, so an outside caller must first learn of the
+ * workers.
+ */
 function routeFromOutside({ workers, host }: Pool, settings: RoutingSettings): FetchRouting {
   const server = { runtime: host.runtime, ...host.meters, settings: { maxBufferedBytes: DEFAULT_MAX_BUFFERED_BYTES } };
   const { router, log } = createRouting({ workers, server }, settings);

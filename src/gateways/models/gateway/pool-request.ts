@@ -76,7 +76,10 @@ export interface PoolSettings {
   readonly clock: Clock;
   readonly broken: BrokenPrompts;
   readonly stranded: StrandedRequests;
-  /** Whether the requests with this filter have a main server, even one that is down or still starting. */
+  /**
+   * Whether the requests with this filter have a main server, even one that is down or still
+   * starting.
+   */
   readonly expectsMain: (filter: TagFilterInput) => boolean;
   readonly isOllama: (worker: Worker) => boolean;
   readonly rescuers: RefusedRequest['rescuers'];
@@ -89,8 +92,9 @@ export interface PoolSettings {
 }
 
 /**
- * One request on its way through the servers of a pool. Until the client has something, the pool moves it like any call. After that, a
- * stream goes on in a further call, which has the same retry policy.
+ * One request on its way through the servers of a pool. Until the client has something, the pool
+ * moves it like any call. After that, a stream goes on in a further call, which has the same retry
+ * policy.
  */
 export class PoolRequest {
   /** Set when no server had the route. */
@@ -107,7 +111,10 @@ export class PoolRequest {
   #items: AsyncIterator<Opening | Output>;
   /** The reader of the server that the client has heard last. */
   #reader: ResponseReader | undefined;
-  /** The reader of the last server that has sent content. Until then, a stream can still turn out to be a refusal. */
+  /**
+   * The reader of the last server that has sent content. Until then, a stream can still turn out to
+   * be a refusal.
+   */
   #serving: ResponseReader | undefined;
   #lastFailure: RpcError | undefined;
   /** How many servers have failed with the request, other than by being busy. */
@@ -214,7 +221,10 @@ export class PoolRequest {
     return { error, answer, shown };
   }
 
-  /** A server's own answer tells the client more than the error that no further server was available. */
+  /**
+   * A server's own answer tells the client more than the error that no further server was
+   * available.
+   */
   #mostTelling(thrown: RpcError): RpcError {
     const isAnswered = thrown.code === 'UNAVAILABLE' && this.#lastFailure && answerOf(this.#lastFailure);
     const error = isAnswered ? (this.#lastFailure as RpcError) : thrown;
@@ -228,13 +238,19 @@ export class PoolRequest {
     return this.#refusals.isOutweighedBy(status) ? error : serverRefused(refusal);
   }
 
-  /** A request that has failed twice at one server has been through all of them, so its next try avoids only the latest. */
+  /**
+   * A request that has failed twice at one server has been through all of them, so its next try
+   * avoids only the latest.
+   */
   #failedServers(): readonly string[] {
     const latest = [...(this.#policy.avoided?.keys() ?? [])];
     return latest.some((nodeId) => this.#failedBefore.includes(nodeId)) ? latest : [...this.#failedBefore, ...latest];
   }
 
-  /** A stream of events ends with its last event or with an error event, never silently. Any other body breaks off with its server. */
+  /**
+   * A stream of events ends with its last event or with an error event, never silently. Any other
+   * body breaks off with its server.
+   */
   #stream(first: Output): Pick<Events, 'next' | 'return'> {
     let opening: Output | undefined = first;
     return {
@@ -274,7 +290,10 @@ export class PoolRequest {
     }
   };
 
-  /** A body that is passed on as it comes can still move while the client has only its headers. @throws RpcError */
+  /**
+   * A body that is passed on as it comes can still move while the client has only its headers.
+   * @throws RpcError
+   */
   async #repeat(error: RpcError): Promise<IteratorResult<Output, void>> {
     const { request, options } = this.#routed;
     try {
@@ -411,12 +430,18 @@ export class PoolRequest {
   }
 }
 
-/** Workers up to version 0.2.0 lack the method, and one of them may be the only server with the route. */
+/**
+ * Workers up to version 0.2.0 lack the method, and one of them may be the only server with the
+ * route.
+ */
 function haveSlotlessMethod(servers: readonly Worker[]): boolean {
   return servers.length > 0 && servers.every(({ tags }) => SLOTLESS_TAG in tags);
 }
 
-/** Whether a worker itself refuses the request: `serveModel` for its parameters, or a sidecar for its size. */
+/**
+ * Whether a worker itself refuses the request: `serveModel` for its parameters, or a sidecar for
+ * its size.
+ */
 function isWorkersRefusal({ code, retryable }: RpcError): boolean {
   return code === 'INVALID_ARGUMENT' || (code === 'RESOURCE_EXHAUSTED' && !retryable);
 }
@@ -425,7 +450,10 @@ function isStreamReader(reader: ResponseReader | undefined): reader is StreamRea
   return reader?.kind === 'events';
 }
 
-/** The error of a lost connection names an address, so only the words for a server's own failure are passed on. */
+/**
+ * The error of a lost connection names an address, so only the words for a server's own failure are
+ * passed on.
+ */
 function cannotContinue(error: RpcError, obstacle: string): RpcError {
   const what = error.details instanceof ServerFailure ? error.message.replace('The model server ', '') : 'failed';
   return changedError(badGateway(`${what}, and no other can continue the response: ${obstacle}`), { cause: error });

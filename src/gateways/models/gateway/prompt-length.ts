@@ -1,9 +1,13 @@
-// The length of a refused prompt in tokens. A gateway has no tokenizer, so it goes by the refusal, or else by the bytes.
+// The length of a refused prompt in tokens. A gateway has no tokenizer, so it goes by the refusal,
+// or else by the bytes.
 import { JsonBody } from '../dialects/json-body.ts';
 import { closingQuote } from '../responses/json-outline.ts';
 import type { ServerAnswer } from '../responses/server-failure.ts';
 
-/** The context that a request with a JSON body needs, given the answers with which servers have refused it. */
+/**
+ * The context that a request with a JSON body needs, given the answers with which servers have
+ * refused it.
+ */
 export function contextNeeded(
   request: { readonly target: string; readonly body: Buffer },
   refusals: readonly ServerAnswer[],

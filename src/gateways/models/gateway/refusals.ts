@@ -1,4 +1,5 @@
-// One server's 4xx is not the pool's: another server may have the model loaded, the right key, or a longer context.
+// One server's 4xx is not the pool's: another server may have the model loaded, the right key, or a
+// longer context.
 import { isMainServer, MODEL_SERVICE } from '../../../cluster/admin/model-tags.ts';
 import type { Patience } from '../../../cluster/pool/client-context.ts';
 import type { CandidatePool } from '../../../cluster/pool/routing/candidates.ts';
@@ -16,7 +17,10 @@ export interface RefusedRequest {
   /** Whether the request has a main server, even one that is down or still starting. */
   readonly expectsMain: () => boolean;
   readonly isOllama: (worker: Worker) => boolean;
-  /** The node ids of the servers that have served content which another had refused, the latest last. All requests share the set. */
+  /**
+   * The node ids of the servers that have served content which another had refused, the latest
+   * last. All requests share the set.
+   */
   readonly rescuers: Set<string>;
 }
 
@@ -30,9 +34,10 @@ export interface Refusal {
 /**
  * The refusals of one request.
  *
- * - Each ready server is asked once. From the second refusal on, the request waits for a slot only once more, unless a rescuer or a
- *   fallback has yet to be asked.
- * - Ollama drops what does not fit, so it is guarded from a request whose content another kind of server has refused.
+ * - Each ready server is asked once. From the second refusal on, the request waits for a slot only
+ *   once more, unless a rescuer or a fallback has yet to be asked.
+ * - Ollama drops what does not fit, so it is guarded from a request whose content another kind of
+ *   server has refused.
  * - A fallback's refusal changes nothing about how the main servers are asked.
  */
 export class Refusals {
@@ -50,7 +55,10 @@ export class Refusals {
     this.#request = request;
   }
 
-  /** The refusal that tells the client most, if no server serves the request. A main server's wins a tie. */
+  /**
+   * The refusal that tells the client most, if no server serves the request. A main server's wins a
+   * tie.
+   */
   get answer(): ServerAnswer | undefined {
     if (this.#refusals.length === 0) return undefined;
     const candidates = [...this.#ofMains, ...(this.#awaitsMain || this.#hasReadyMain ? [] : this.#refusals)];
@@ -71,7 +79,10 @@ export class Refusals {
     this.#waitedAfter = this.#count;
   }
 
-  /** Whether this refusal is kept from the client, because another server may serve the request or has a better answer. */
+  /**
+   * Whether this refusal is kept from the client, because another server may serve the request or
+   * has a better answer.
+   */
   skips(refusal: Refusal): boolean {
     return this.#goesOnAfter(refusal) || (!isMainServer(refusal.worker.tags) && this.#hasMainRefused);
   }
@@ -83,7 +94,9 @@ export class Refusals {
       .map(({ answer }) => answer);
   }
 
-  /** A server has refused the request. There is no answer if the server does not expose the path. */
+  /**
+   * A server has refused the request. There is no answer if the server does not expose the path.
+   */
   refused(worker: Worker, answer: ServerAnswer | undefined): void {
     const { servers, policy } = this.#request;
     this.#hasMainRefused ||= isMainServer(worker.tags);
@@ -95,20 +108,28 @@ export class Refusals {
     for (const { nodeId } of servers().matching) if (!policy.unfit?.has(nodeId)) policy.exclude(nodeId);
   }
 
-  /** A server has failed with the request. llama.cpp responds with 500 to an input that is too long to embed. */
+  /**
+   * A server has failed with the request. llama.cpp responds with 500 to an input that is too long
+   * to embed.
+   */
   failed(worker: Worker, answer: ServerAnswer | undefined): void {
     this.#hasFallbackFailedLast = !isMainServer(worker.tags);
     if (answer?.body.includes('is too large to process') !== true) return;
     this.#tooLarge.push({ worker, status: 413, body: answer.body, answer: { ...answer, status: 413 } });
   }
 
-  /** Whether the status with which the request has ended tells the client more than {@link answer}. */
+  /**
+   * Whether the status with which the request has ended tells the client more than {@link answer}.
+   */
   isOutweighedBy(status: number): boolean {
     if (this.#hasFallbackFailedLast && this.#ofMains.some(isAboutContent)) return false;
     return weightOf(status) > weightOf(this.answer?.status ?? 404);
   }
 
-  /** A server serves the request. Returns the refusals before that, which were about their servers and not about the request. */
+  /**
+   * A server serves the request. Returns the refusals before that, which were about their servers
+   * and not about the request.
+   */
   served({ nodeId }: Worker): readonly Refusal[] {
     const { rescuers } = this.#request;
     if (this.#refusals.some(isAboutContent)) {
@@ -125,7 +146,9 @@ export class Refusals {
     return this.#ready.some((server) => server.nodeId !== worker.nodeId);
   }
 
-  /** Ollama shortens a prompt that is too long, ignores `previous_response_id`, and responds with 200. */
+  /**
+   * Ollama shortens a prompt that is too long, ignores `previous_response_id`, and responds with 200.
+   */
   #mayCut(server: Worker, refusal: Refusal): boolean {
     const { worker } = refusal;
     const { isOllama, hasStoredHistory } = this.#request;
@@ -159,12 +182,18 @@ export class Refusals {
 
 type AnsweredRefusal = Refusal & { readonly answer: ServerAnswer };
 
-/** Whether the server has read the request. llama.cpp's router responds with 400 if it has not loaded the model. */
+/**
+ * Whether the server has read the request. llama.cpp's router responds with 400 if it has not
+ * loaded the model.
+ */
 function isAboutContent({ status, body }: Refusal): boolean {
   return weightOf(status) === ABOUT_CONTENT && status !== 405 && !body.includes('model is not loaded');
 }
 
-/** A server without the route or with another key has not read the request. A busy one may serve it when the client retries. */
+/**
+ * A server without the route or with another key has not read the request. A busy one may serve it
+ * when the client retries.
+ */
 function weightOf(status: number): number {
   if (status === 404) return 0;
   if (status === 401 || status === 403) return 1;

@@ -17,8 +17,8 @@ export interface GatewayLog {
 }
 
 /**
- * What an operator learns of one request: its line in the log, its moves, and its share of the metrics. A record holds no key, and no text
- * of a client or a server, which could quote a prompt.
+ * What an operator learns of one request: its line in the log, its moves, and its share of the
+ * metrics. A record holds no key, and no text of a client or a server, which could quote a prompt.
  */
 export class RequestRecord {
   /** The client's own `x-request-id` if that is one short word. */
@@ -113,7 +113,10 @@ export class RequestRecord {
     this.#countedTokens = tokens;
   }
 
-  /** The client gets an error: as its status, or as the last event of a stream. `error` is undefined for a fault of the request. */
+  /**
+   * The client gets an error: as its status, or as the last event of a stream. `error` is undefined
+   * for a fault of the request.
+   */
   failed(status: number, error: RpcError | undefined): void {
     this.#status = status;
     if (error === undefined) return;

@@ -15,31 +15,38 @@ import { warnOfUnknownSlots } from './setup-warnings.ts';
 /** How requests go to the servers of a pool; every one optional. */
 export interface RoutingOptions {
   /**
-   * Whether another server continues a streamed text when its server dies. All servers must be able to continue a last assistant message:
-   * one that ignores it begins a second answer. Default false.
+   * Whether another server continues a streamed text when its server dies. All servers must be able
+   * to continue a last assistant message: one that ignores it begins a second answer. Default
+   * false.
    *
-   * The gateway appends the text with `continue_final_message`, lowers `max_tokens` and `min_tokens`, keeps the first `id`, and corrects `usage`. It counts
-   * chunks as tokens, which is too few if a server merges them. The next server may split the text into other tokens, so the rest can
-   * differ from what the first would have written.
+   * The gateway appends the text with `continue_final_message`, lowers `max_tokens` and
+   * `min_tokens`, keeps the first `id`, and corrects `usage`. It counts chunks as tokens, which is
+   * too few if a server merges them. The next server may split the text into other tokens, so the
+   * rest can differ from what the first would have written.
    */
   readonly resume?: boolean;
   /** How long a request may take, with its wait for a slot. Default 0: until its client leaves. */
   readonly timeoutMs?: number;
-  /** A stream leaves a server that sends only comments and pings for this long, also before its first token. Default 0: never. */
+  /**
+   * A stream leaves a server that sends only comments and pings for this long, also before its
+   * first token. Default 0: never.
+   */
   readonly stallMs?: number;
   /**
-   * Models whose requests wait for a worker although none has had them yet, for pools that scale from zero. They are also the models of
-   * a gateway's own `servers` that list none. `PUBLIC=OWN` renames a model of all servers; name `OWN` too to keep both names.
+   * Models whose requests wait for a worker although none has had them yet, for pools that scale
+   * from zero. They are also the models of a gateway's own `servers` that list none. `PUBLIC=OWN`
+   * renames a model of all servers; name `OWN` too to keep both names.
    */
   readonly models?: readonly string[];
   /**
-   * Paths whose requests wait for a worker in the same way. Those that sidecars expose need not be named here. For a gateway's own
-   * `servers` they are the only paths, and `default` stands for all inference routes.
+   * Paths whose requests wait for a worker in the same way. Those that sidecars expose need not be
+   * named here. For a gateway's own `servers` they are the only paths, and `default` stands for all
+   * inference routes.
    */
   readonly paths?: readonly string[];
   /**
-   * Gets a line for each request and each server that becomes ready, at the level `info`, and warnings about moves and sick servers.
-   * Default: the logger of the node.
+   * Gets a line for each request and each server that becomes ready, at the level `info`, and
+   * warnings about moves and sick servers. Default: the logger of the node.
    */
   readonly logger?: Logger;
   /** The largest body of a request, in bytes. Raise it at the sidecars too. Default 32 MiB. */

@@ -13,7 +13,10 @@ export interface InferenceRequest {
   readonly listed: PathPool | undefined;
 }
 
-/** Where a request goes. A provisional choice may change when the lists of models that are being fetched have arrived. */
+/**
+ * Where a request goes. A provisional choice may change when the lists of models that are being
+ * fetched have arrived.
+ */
 export type ServerChoice = { readonly isProvisional?: boolean } & (
   | {
       readonly kind: 'model';
@@ -29,8 +32,9 @@ export type ServerChoice = { readonly isProvisional?: boolean } & (
 type KnownServers = Pick<Catalog, 'models' | 'poolOf' | 'serversOf'>;
 
 /**
- * A request goes to the servers of its model. A server that has listed the path takes it if it names no model. One without models also
- * takes it if its model is unknown, or as the `fallback` if none of the model's servers has the route.
+ * A request goes to the servers of its model. A server that has listed the path takes it if it
+ * names no model. One without models also takes it if its model is unknown, or as the `fallback` if
+ * none of the model's servers has the route.
  */
 export function chooseServers(request: InferenceRequest, catalog: KnownServers): ServerChoice {
   const { path, body, listed } = request;
@@ -46,7 +50,10 @@ export function chooseServers(request: InferenceRequest, catalog: KnownServers):
   return fallback ? { kind: 'path', pool: fallback, isProvisional } : { kind: 'unknownModel', model, isProvisional };
 }
 
-/** A server that has listed the path may take any body. But broken JSON may name a model, so no server of another model may get it. */
+/**
+ * A server that has listed the path may take any body. But broken JSON may name a model, so no
+ * server of another model may get it.
+ */
 function chooseForUnreadable(
   { path, bytes, listed }: InferenceRequest,
   error: RpcError,

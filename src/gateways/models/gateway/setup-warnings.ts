@@ -12,7 +12,9 @@ import { namesText } from '../upstream/server-log.ts';
 import type { Catalog } from './catalog.ts';
 import type { DirectServer } from './direct-server.ts';
 
-/** Warns once of each server that has a fallback and is never full, because its slots are unknown. */
+/**
+ * Warns once of each server that has a fallback and is never full, because its slots are unknown.
+ */
 export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, logger: Logger): void {
   const warned = new Map<string, true>();
   // A fallback that has not listed its models yet may have any.
@@ -37,7 +39,10 @@ export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, l
   registry.subscribe(check);
 }
 
-/** Warns once if several of a gateway's own servers list no models, and so each gets the requests for several. */
+/**
+ * Warns once if several of a gateway's own servers list no models, and so each gets the requests
+ * for several.
+ */
 export function warnOfSharedNames(registry: WorkerRegistry, servers: readonly DirectServer[], logger: Logger): void {
   const unsubscribe = registry.subscribe(() => {
     const [first, ...others] = servers.filter(({ assumedModels }) => assumedModels.length > 1);

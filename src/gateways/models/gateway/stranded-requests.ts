@@ -19,8 +19,9 @@ export interface RunningRequest {
 }
 
 /**
- * Takes requests away from a server that keeps their connections open and will not answer them, as vLLM does after SIGTERM. With `stallMs`,
- * that includes a frozen server. A request stays while no other server is ready, because its own may yet answer.
+ * Takes requests away from a server that keeps their connections open and will not answer them, as
+ * vLLM does after SIGTERM. With `stallMs`, that includes a frozen server. A request stays while no
+ * other server is ready, because its own may yet answer.
  */
 export class StrandedRequests {
   readonly #registry: WorkerRegistry;

@@ -1,4 +1,5 @@
-// The models of a server, as its worker tells them to gateways. Tags hold only so many names, and none of their details.
+// The models of a server, as its worker tells them to gateways. Tags hold only so many names, and
+// none of their details.
 import { invalidArgument } from '../../../base/errors/expect.ts';
 import { hashText } from '../../../base/util/hash-text.ts';
 import { type MethodDescriptor, rawUnaryMethod } from '../../../rpc/wire/method.ts';
@@ -14,13 +15,19 @@ export interface ListedModel {
   readonly details: JsonObject;
 }
 
-/** Responds with the JSON of a list of {@link ListedModel}. Its request is empty, or {@link FRESH_LIST}. */
+/**
+ * Responds with the JSON of a list of {@link ListedModel}. Its request is empty, or
+ * {@link FRESH_LIST}.
+ */
 export const listMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMethod('rpcnet.models.list');
 
 /** Has the worker ask its server first. Workers up to version 0.2.0 ignore that. */
 export const FRESH_LIST: Uint8Array = Uint8Array.of(1);
 
-/** Takes one of {@link OLLAMA_STATUS_PATHS}, and responds with what the server has there. It needs no slot, so a busy server answers too. */
+/**
+ * Takes one of {@link OLLAMA_STATUS_PATHS}, and responds with what the server has there. It needs
+ * no slot, so a busy server answers too.
+ */
 export const ollamaStatusMethod: MethodDescriptor<Uint8Array, Uint8Array> =
   rawUnaryMethod('rpcnet.models.ollamaStatus');
 
@@ -29,7 +36,9 @@ export const OLLAMA_STATUS_PATHS: readonly string[] = ['/api/tags', '/api/ps', '
 /** The tag of a worker that has {@link listMethod}. Its value changes with the list. */
 export const LIST_TAG = 'modelList';
 
-/** The value of {@link LIST_TAG} for a response of {@link listMethod}; undefined for an empty list. */
+/**
+ * The value of {@link LIST_TAG} for a response of {@link listMethod}; undefined for an empty list.
+ */
 export function listTagOf(bytes: Uint8Array): string | undefined {
   const text = Buffer.from(bytes).toString();
   return text === '[]' ? undefined : `${bytes.length}-${hashText(text)}`;
@@ -43,7 +52,9 @@ export function parseModelList(bytes: Uint8Array): readonly ListedModel[] {
   return Array.isArray(list) ? list.filter(isModel) : [];
 }
 
-/** Reads names as operators give them: `NAME`, or `PUBLIC=OWN`. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Reads names as operators give them: `NAME`, or `PUBLIC=OWN`. @throws RpcError `INVALID_ARGUMENT`
+ */
 export function parseModelNames(models: readonly string[]): readonly ListedModel[] {
   if (!Array.isArray(models)) throw invalidArgument('models', 'a list of names', models);
   return models.map((text: unknown) => {
@@ -68,8 +79,8 @@ export function modelsOfEntries(entries: readonly JsonObject[]): readonly Listed
 }
 
 /**
- * What two servers say of one model. The first one counts, unless only the second has loaded it. The context length is the smallest,
- * because a prompt may go to either.
+ * What two servers say of one model. The first one counts, unless only the second has loaded it.
+ * The context length is the smallest, because a prompt may go to either.
  */
 export function mergeDetails(first: JsonObject, second: JsonObject): JsonObject {
   const lengthsIn = (fields: unknown): [string, number][] =>

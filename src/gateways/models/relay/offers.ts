@@ -61,7 +61,9 @@ export class Offers {
   }
 }
 
-/** Ollama gives each model a tag after a colon. It takes a name in any case, and without `:latest`. */
+/**
+ * Ollama gives each model a tag after a colon. It takes a name in any case, and without `:latest`.
+ */
 export function isOllamas({ ownName, details: { owned_by: owner, parent } }: ListedModel): boolean {
   return (
     ownName.includes(':') &&
@@ -72,7 +74,10 @@ export function isOllamas({ ownName, details: { owned_by: owner, parent } }: Lis
   );
 }
 
-/** Whether the server is Ollama, and does not only name a model like it. Ollama lists a model's namespace as its owner. */
+/**
+ * Whether the server is Ollama, and does not only name a model like it. Ollama lists a model's
+ * namespace as its owner.
+ */
 export function isListedByOllama(model: ListedModel): boolean {
   const { owned_by: owner = 'library' } = model.details;
   return isOllamas(model) && (owner === 'library' || owner === 'ollama' || model.ownName.includes(`${owner}/`));

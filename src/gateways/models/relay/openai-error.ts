@@ -31,7 +31,10 @@ export class RequestError extends HttpError {
   }
 }
 
-/** A model server has failed. `what` completes "The model server …", and is shown to the client: it must name no address. */
+/**
+ * A model server has failed. `what` completes "The model server …", and is shown to the client: it
+ * must name no address.
+ */
 export function badGateway(what: string): RpcError {
   return peerError('UNAVAILABLE', `The model server ${what}`, { metadata: { [BAD_GATEWAY_KEY]: '1' } });
 }
@@ -63,7 +66,10 @@ function describe(error: RpcError): { readonly status: number; readonly message:
   return { status, message: body.message, code: status === 413 ? 'request_too_large' : body.code.toLowerCase() };
 }
 
-/** The body of a server's own error in OpenAI's shape: unchanged if it has that, else with the text that it has in any usual place. */
+/**
+ * The body of a server's own error in OpenAI's shape: unchanged if it has that, else with the text
+ * that it has in any usual place.
+ */
 export function toErrorBody(status: number, text: string): string {
   const body = parseJson(text);
   if (isObject(body) && isObject(body.error) && typeof body.error.message === 'string') return text;

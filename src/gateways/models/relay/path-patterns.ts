@@ -1,5 +1,6 @@
-// The paths that a server exposes. `{name}` stands for one segment or a part of it, and `*` as the last segment for everything below.
-// So do FastAPI's `{name:path}` and Go's `{name...}` in that place.
+// The paths that a server exposes. `{name}` stands for one segment or a part of it, and `*` as the
+// last segment for everything below. So do FastAPI's `{name:path}` and Go's `{name...}` in that
+// place.
 import { unescape as decodeEscapes } from 'node:querystring';
 
 /** Whether a pattern has no `*` but as its last segment. */
@@ -7,7 +8,10 @@ export function isPathPattern(pattern: string): boolean {
   return /^\/[^\s?#]*$/u.test(pattern) && !pattern.replace(/\/\*$/u, '').includes('*');
 }
 
-/** Returns what to write in place of a pattern that would not match the requests that it is meant for. */
+/**
+ * Returns what to write in place of a pattern that would not match the requests that it is meant
+ * for.
+ */
 export function adviceFor(pattern: string): string | undefined {
   const fixed = pattern.replace(/\{[^/]*\}/gu, '_');
   if (/,(?:\/|$|default$)/u.test(fixed)) return 'give each path separately, without commas';
@@ -17,7 +21,10 @@ export function adviceFor(pattern: string): string | undefined {
   return undefined;
 }
 
-/** Whether the path of a request fits a pattern. No path fits a variable part that a server could resolve to another path. */
+/**
+ * Whether the path of a request fits a pattern. No path fits a variable part that a server could
+ * resolve to another path.
+ */
 export function matchesPath(pattern: string, path: string): boolean {
   return (
     pattern === path ||
@@ -52,7 +59,10 @@ function fits(pattern: string, segment: string): boolean {
   return segment.length > before.length + after.length && segment.startsWith(before) && segment.endsWith(after);
 }
 
-/** Servers and proxies before them decode a path once or more, take a backslash for a slash, or cut a segment at a semicolon. */
+/**
+ * Servers and proxies before them decode a path once or more, take a backslash for a slash, or cut
+ * a segment at a semicolon.
+ */
 function isPlain(segment: string): boolean {
   for (let text = segment, rounds = 0; rounds < MAX_DECODINGS; rounds++) {
     if (/[/\\\p{Cc}]|^\.\.?(?:$|[;#?])/u.test(text) || (rounds === 0 && text.includes('#'))) return false;

@@ -1,6 +1,6 @@
 /**
- * This folder has what a gateway and its workers say to each other. Its main part is one method, which
- * carries an HTTP request and streams its response.
+ * This folder has what a gateway and its workers say to each other. Its main part is one method,
+ * which carries an HTTP request and streams its response.
  */
 
 import { RpcError } from '../../../base/errors/rpc-error.ts';
@@ -28,13 +28,19 @@ export interface ResponseHead {
   readonly headers: HeaderList;
 }
 
-/** A part of an HTTP response. The head travels with the first bytes, so that a call which breaks off before them can simply be repeated. */
+/**
+ * A part of an HTTP response. The head travels with the first bytes, so that a call which breaks
+ * off before them can simply be repeated.
+ */
 export interface ResponsePart {
   readonly head?: ResponseHead | undefined;
   readonly bytes: Uint8Array;
 }
 
-/** The method that relays an HTTP request to a model server. The wire layout is in `docs/internals/protocol.md`. */
+/**
+ * The method that relays an HTTP request to a model server. The wire layout is in
+ * `docs/internals/protocol.md`.
+ */
 export const relayMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
   name: `${MODEL_SERVICE}.send`,
   kind: 'serverStreaming',
@@ -67,7 +73,10 @@ export const relayMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
   },
 };
 
-/** As {@link relayMethod}, for the routes that run no model. It is no part of the service, so its calls take no slot. */
+/**
+ * As {@link relayMethod}, for the routes that run no model. It is no part of the service, so its
+ * calls take no slot.
+ */
 export const slotlessMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
   ...relayMethod,
   name: 'rpcnet.models.sendSlotless',
@@ -83,7 +92,10 @@ export function relayService(
   return { name: MODEL_SERVICE, methods: [{ kind: 'serverStreaming', method: relayMethod, handle }] };
 }
 
-/** The headers of a message, from `rawHeaders`, without those that belong to its connection (RFC 9110, 7.6.1) or to its encoding there. */
+/**
+ * The headers of a message, from `rawHeaders`, without those that belong to its connection (RFC
+ * 9110, 7.6.1) or to its encoding there.
+ */
 export function endToEndHeaders(raw: readonly string[]): HeaderList {
   const headers: [string, string][] = [];
   const named: string[] = [];
@@ -109,13 +121,17 @@ export function unlistedPath(path: string, paths: readonly string[]): RpcError {
 export const UNLISTED_PATH = 'The server of this model does not offer';
 
 /**
- * The metadata of a gateway that wants each response as it is. Those of commit 2dc8f708 expect a refusal in place of a 503, and would pass
- * a `Content-Length` on with a body that they have changed.
+ * The metadata of a gateway that wants each response as it is. Those of commit 2dc8f708 expect a
+ * refusal in place of a 503, and would pass a `Content-Length` on with a body that they have
+ * changed.
  */
 export const VERBATIM_KEY = 'rpcnet-verbatim';
 export const VERBATIM: Metadata = { [VERBATIM_KEY]: '1' };
 
-/** How the log names a worker. `node` is that of a sidecar: behind tunnels or in containers, several servers can have one address. */
+/**
+ * How the log names a worker. `node` is that of a sidecar: behind tunnels or in containers, several
+ * servers can have one address.
+ */
 export type ServerNames = { readonly server: string; readonly node: string | undefined };
 
 export function serverNames(worker: Pick<Worker, 'tags' | 'label' | 'nodeId'>): ServerNames {

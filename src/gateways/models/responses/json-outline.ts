@@ -2,8 +2,9 @@ import { ByteWriter } from '../../../base/util/byte-writer.ts';
 import { parseJson } from '../relay/openai-error.ts';
 
 /**
- * Reads a large JSON response chunk by chunk, and keeps only what can tell of its errors, aborts and usage. Every list but `choices`
- * becomes empty, and every long string becomes `"-"`. Those parts are only checked to have an end.
+ * Reads a large JSON response chunk by chunk, and keeps only what can tell of its errors, aborts
+ * and usage. Every list but `choices` becomes empty, and every long string becomes `"-"`. Those
+ * parts are only checked to have an end.
  */
 export class JsonOutline {
   readonly #kept = new ByteWriter();
@@ -31,7 +32,10 @@ export class JsonOutline {
     }
   }
 
-  /** Returns undefined if the text is cut or no JSON, and an empty object if it is complete and even its outline is too large. */
+  /**
+   * Returns undefined if the text is cut or no JSON, and an empty object if it is complete and even
+   * its outline is too large.
+   */
   parse(): unknown {
     if (this.#isInString || this.#depth !== 0 || this.#skippedDepth !== 0) return undefined;
     const text = this.#kept.view().toString();
@@ -82,7 +86,10 @@ export class JsonOutline {
   }
 }
 
-/** Returns the place of the quote that ends a JSON string, or the length of `bytes`. `from` is in the string, and not within an escape. */
+/**
+ * Returns the place of the quote that ends a JSON string, or the length of `bytes`. `from` is in
+ * the string, and not within an escape.
+ */
 export function closingQuote(bytes: Buffer, from: number): number {
   for (let at = from; ; at++) {
     const near = Math.min(at + NEAR_BYTES, bytes.length);
@@ -99,7 +106,10 @@ function isEscaped(bytes: Buffer, from: number, at: number): boolean {
   return (at - first) % 2 === 1;
 }
 
-/** Finds the quotes and square brackets of a chunk. It remembers the next one of each kind, so that no search is repeated. */
+/**
+ * Finds the quotes and square brackets of a chunk. It remembers the next one of each kind, so that
+ * no search is repeated.
+ */
 class ListMarks {
   readonly #bytes: Buffer;
   #quote = -1;
@@ -128,7 +138,9 @@ class ListMarks {
   }
 }
 
-/** The most JSON of a whole response that is parsed. As values, it can take twenty times its size. */
+/**
+ * The most JSON of a whole response that is parsed. As values, it can take twenty times its size.
+ */
 export const MAX_PARSED_BYTES = 4_194_304;
 const LONG_STRING_BYTES = 128;
 /** A native search pays off only beyond this distance. */

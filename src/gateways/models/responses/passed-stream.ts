@@ -6,9 +6,10 @@ import { dataOf, EventSplitter, isErrorEvent, isPing } from './server-events.ts'
 import { failureInEvent, type SkipsRefusal, serverFailed } from './server-failure.ts';
 
 /**
- * A stream of a route that cannot be resumed: server-sent events, or Ollama's lines of JSON. The client gets its bytes unchanged. The events
- * before the first content are held back, so that another server can still take the request. The progress of a prefill is no content, but
- * is passed on at once.
+ * A stream of a route that cannot be resumed: server-sent events, or Ollama's lines of JSON. The
+ * client gets its bytes unchanged. The events before the first content are held back, so that
+ * another server can still take the request. The progress of a prefill is no content, but is passed
+ * on at once.
  */
 export class PassedStream implements StreamReader {
   readonly kind = 'events';
@@ -126,7 +127,10 @@ export interface StreamFormat {
   isLast?(event: JsonObject): boolean;
   /** Returns the part of an event that has an `error`, if the API nests it. */
   nestedError?(event: JsonObject): JsonObject | undefined;
-  /** Returns what the client gets of an event in which the server reports its failure. Default: the event unchanged. */
+  /**
+   * Returns what the client gets of an event in which the server reports its failure. Default: the
+   * event unchanged.
+   */
   failureEvent?(event: JsonObject): string | undefined;
   /** Returns what ends a stream with this error. `sequence` is the number of events before it. */
   errorEvent(error: OpenAiError, sequence: number): string;

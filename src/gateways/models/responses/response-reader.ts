@@ -18,17 +18,28 @@ import {
 /** Bytes for the client. Empty: nothing yet. */
 export type Output = string | Uint8Array;
 
-/** Reads the body of one server's response: says what the client gets of it, and whether the server has failed. Readers are pure. */
+/**
+ * Reads the body of one server's response: says what the client gets of it, and whether the server
+ * has failed. Readers are pure.
+ */
 export interface ResponseReader {
   readonly kind: 'whole' | 'bytes' | 'events';
-  /** Returns what the client gets now. If these bytes show a {@link failure}, that is what came before it. */
+  /**
+   * Returns what the client gets now. If these bytes show a {@link failure}, that is what came
+   * before it.
+   */
   pass(bytes: Uint8Array): Output;
-  /** The body is over. Returns the rest for the client, or sets {@link failure} if the body is incomplete. */
+  /**
+   * The body is over. Returns the rest for the client, or sets {@link failure} if the body is
+   * incomplete.
+   */
   end(): Output;
   readonly failure: RpcError | undefined;
   /** Whether the client has its whole answer, so that a broken connection does no harm. */
   readonly isComplete: boolean;
-  /** Whether events are held back, so that the client needs comments to keep its connection open. */
+  /**
+   * Whether events are held back, so that the client needs comments to keep its connection open.
+   */
   readonly isHolding: boolean;
   /** Grows with everything that the server sends, except comments and pings. */
   readonly progress: number;
@@ -43,7 +54,9 @@ export interface StreamReader extends ResponseReader {
   readonly chunks: number;
   /** Why no other server can take over now; undefined if one can. */
   readonly obstacle: string | undefined;
-  /** The body of the request for what the client does not have yet; undefined for the original one. */
+  /**
+   * The body of the request for what the client does not have yet; undefined for the original one.
+   */
   rest(): Buffer | undefined;
   /** What ends the stream with an error. `answer` is the last server's own. */
   errorEvent(error: OpenAiError, answer: ServerAnswer | undefined): string;
@@ -52,13 +65,19 @@ export interface StreamReader extends ResponseReader {
 /** What a response that is read as a whole must be. */
 export interface WholeOptions {
   readonly maxBytes: number;
-  /** `object`: a JSON object, unless it is an error. `noChoices`: the same, and the client asked for a stream. `json`: any JSON. */
+  /**
+   * `object`: a JSON object, unless it is an error. `noChoices`: the same, and the client asked for
+   * a stream. `json`: any JSON.
+   */
   readonly expects: 'object' | 'noChoices' | 'json' | 'anything';
   /** Default: the client gets each refusal. */
   readonly skips?: SkipsRefusal;
 }
 
-/** A response that the client gets only when all of it is there, so that another server can still take the request. */
+/**
+ * A response that the client gets only when all of it is there, so that another server can still
+ * take the request.
+ */
 export class WholeResponse implements ResponseReader {
   readonly kind = 'whole';
   failure: RpcError | undefined;
@@ -66,7 +85,9 @@ export class WholeResponse implements ResponseReader {
   readonly isHolding = false;
   progress = 0;
   tokens: Partial<TokenCounts> = {};
-  /** The body for the client, which is no part of the output. Joining it would double its memory. */
+  /**
+   * The body for the client, which is no part of the output. Joining it would double its memory.
+   */
   readonly chunks: Uint8Array[] = [];
   readonly #head: ResponseHead;
   readonly #options: WholeOptions;
@@ -141,7 +162,10 @@ export class PassedResponse implements ResponseReader {
   }
 }
 
-/** The counts that a response or an event has: in `usage`, in Ollama's own fields, or in the `timings` that llama.cpp sends unasked. */
+/**
+ * The counts that a response or an event has: in `usage`, in Ollama's own fields, or in the
+ * `timings` that llama.cpp sends unasked.
+ */
 export function tokensIn({
   usage,
   timings,

@@ -1,4 +1,5 @@
-// The forms in which a model server fails. Each becomes an `UNAVAILABLE` error of the attempt, so the pool treats it like any sick worker.
+// The forms in which a model server fails. Each becomes an `UNAVAILABLE` error of the attempt, so
+// the pool treats it like any sick worker.
 
 import { changedError, peerError, type RpcError } from '../../../base/errors/rpc-error.ts';
 import type { RunOutcome } from '../../../rpc/meters/model-usage.ts';
@@ -22,7 +23,10 @@ export class ServerFailure {
   }
 }
 
-/** `what` completes "The model server …". It is logged and shown to the client, so it quotes nothing and names no address. */
+/**
+ * `what` completes "The model server …". It is logged and shown to the client, so it quotes nothing
+ * and names no address.
+ */
 export function serverFailed(outcome: RunOutcome, what: string): RpcError {
   return changedError(badGateway(what), { details: new ServerFailure(outcome) });
 }
@@ -34,7 +38,10 @@ export function serverAnswered(answer: ServerAnswer, what = `responded with ${an
   return changedError(badGateway(what), { details, retryAfterMs: seconds > 0 ? 1_000 * seconds : undefined });
 }
 
-/** The server has responded with a 4xx. That is no failure of it, and no run: the pool takes it as unfit, and asks another server. */
+/**
+ * The server has responded with a 4xx. That is no failure of it, and no run: the pool takes it as
+ * unfit, and asks another server.
+ */
 export function serverRefused(answer: ServerAnswer): RpcError {
   const details = new ServerFailure(`${answer.status}`, answer);
   return peerError('NOT_FOUND', `The model server responded with ${answer.status}`, { notTaken: true, details });
@@ -45,10 +52,15 @@ export function refusalOf(error: RpcError | undefined): ServerAnswer | undefined
   return error?.code === 'NOT_FOUND' ? answerOf(error) : undefined;
 }
 
-/** Whether a refusal with this status and body is kept from the client, so that another server can be asked. */
+/**
+ * Whether a refusal with this status and body is kept from the client, so that another server can
+ * be asked.
+ */
 export type SkipsRefusal = (status: number, body: Buffer) => boolean;
 
-/** How an error of an attempt counts for its server; undefined if the server never got the request. */
+/**
+ * How an error of an attempt counts for its server; undefined if the server never got the request.
+ */
 export function outcomeOf(error: RpcError | undefined): RunOutcome | undefined {
   if (error?.notTaken) return undefined;
   if (error?.details instanceof ServerFailure) return error.details.outcome;
@@ -71,7 +83,10 @@ export function isRefusalStatus(status: number): boolean {
   return status >= 400 && !isFailureStatus(status);
 }
 
-/** The failure or the skipped refusal that an error event reports; undefined if the client gets the event. `data` is its text. */
+/**
+ * The failure or the skipped refusal that an error event reports; undefined if the client gets the
+ * event. `data` is its text.
+ */
 export function failureInEvent(event: JsonObject, data: string | Buffer, skips?: SkipsRefusal): RpcError | undefined {
   const { code, type } = isObject(event.error) ? event.error : event;
   const status = /^[45]\d\d$/u.test(String(code))

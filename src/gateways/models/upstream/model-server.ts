@@ -58,14 +58,20 @@ interface RelayOptions {
   onEnd(error: RpcError | undefined): void;
 }
 
-/** A model server as a worker, whether a sidecar stands for it or a gateway calls it directly: its paths, its state, and its requests. */
+/**
+ * A model server as a worker, whether a sidecar stands for it or a gateway calls it directly: its
+ * paths, its state, and its requests.
+ */
 export class ModelServer {
   readonly upstream: Upstream;
   /** The tags that follow from the options alone. */
   readonly fixedTags: Tags;
   readonly #options: ModelServerOptions;
   readonly #paths: readonly string[];
-  /** The paths that were given by name, and whose requests a gateway may pass on without reading them. */
+  /**
+   * The paths that were given by name, and whose requests a gateway may pass on without reading
+   * them.
+   */
   readonly #listedPaths: readonly string[];
   readonly #models: readonly ListedModel[] | undefined;
   #watch: ServerWatch | undefined;
@@ -95,8 +101,8 @@ export class ModelServer {
   }
 
   /**
-   * Begins to ask the server how it is. The tags for each new state fit beside `otherTags`. Resolves after the first
-   * health check.
+   * Begins to ask the server how it is. The tags for each new state fit beside `otherTags`.
+   * Resolves after the first health check.
    */
   watch(clock: Clock, otherTags: Tags, listener: ServerListener): Promise<void> {
     const { health = MODELS_PATH, capacity, fallbackModels } = this.#options;
@@ -153,7 +159,9 @@ export class ModelServer {
     return Buffer.from(response?.status === 200 ? JSON.stringify(response.body ?? null) : '');
   }
 
-  /** Whether it takes neither chats, completions nor embeddings, and was given no models by name. */
+  /**
+   * Whether it takes neither chats, completions nor embeddings, and was given no models by name.
+   */
   get hasOnlyOtherRoutes(): boolean {
     return this.#models === undefined && ![...ROUTES.keys()].some((path) => needsModels(path) && this.#passes(path));
   }

@@ -7,9 +7,15 @@ import type { Upstream } from './upstream.ts';
 export interface ServerState {
   /** Why the server gets no requests; undefined while it is ready. */
   readonly fault: string | undefined;
-  /** The server has answered neither a health check nor a request for ten seconds. It may be frozen, or only computing. */
+  /**
+   * The server has answered neither a health check nor a request for ten seconds. It may be frozen,
+   * or only computing.
+   */
   readonly isSilent: boolean;
-  /** The server cannot be reached, and has sent nothing for ten seconds. It may still hold the connections of its requests open. */
+  /**
+   * The server cannot be reached, and has sent nothing for ten seconds. It may still hold the
+   * connections of its requests open.
+   */
   readonly isGone: boolean;
   readonly models: readonly ListedModel[];
   /** The models that the server itself has listed; undefined without a list. */
@@ -78,7 +84,10 @@ export class ServerWatch {
     this.firstCheck = this.#check;
   }
 
-  /** Asks the server now, or after the health check that runs. Resolves when the state has its answer. */
+  /**
+   * Asks the server now, or after the health check that runs. Resolves when the state has its
+   * answer.
+   */
   refresh(): Promise<void> {
     this.#refresh ??= this.#check.then(() => {
       this.#refresh = undefined;
@@ -108,7 +117,10 @@ export class ServerWatch {
     this.#onChange(this.#state);
   }
 
-  /** Counts ticks and not time, so that a blocked event loop of this process does not count against the server. */
+  /**
+   * Counts ticks and not time, so that a blocked event loop of this process does not count against
+   * the server.
+   */
   #tick(): void {
     const { heard } = this.#upstream;
     this.#silentTicks = heard === this.#heard ? this.#silentTicks + 1 : 0;
@@ -144,7 +156,8 @@ export class ServerWatch {
       return { fault: undefined, ...slots };
     const listed = health === MODELS_PATH ? checked : await this.#upstream.get(MODELS_PATH);
     const entries = modelsIn(listed.body);
-    // A server that has listed its models before still has those, and no others, when the list fails.
+    // A server that has listed its models before still has those, and no others, when the list
+    // fails.
     const hasFailed = this.#listed !== '' && ([401, 403, 429].includes(listed.status) || listed.status >= 500);
     const named = models ?? (entries === undefined && !hasFailed ? this.#options.fallbackModels : undefined);
     if (entries === undefined && !named?.length && (listing === 'needed' || hasFailed))
@@ -171,7 +184,10 @@ export class ServerWatch {
   }
 }
 
-/** The entries of a list as a text, without the fields that change with each response of vLLM, SGLang and llama.cpp. */
+/**
+ * The entries of a list as a text, without the fields that change with each response of vLLM,
+ * SGLang and llama.cpp.
+ */
 function lastingText(entries: readonly JsonObject[]): string {
   return `[${entries.map((entry) => JSON.stringify({ ...entry, created: undefined, permission: undefined })).sort()}]`;
 }

@@ -20,8 +20,9 @@ export interface UpstreamCallOptions {
 }
 
 /**
- * One HTTP request to a model server, as the parts of its response. It fails with `UNAVAILABLE`, as `notTaken` if no connection could be
- * opened. Written by hand, so that a part costs one promise. Ask for one part at a time.
+ * One HTTP request to a model server, as the parts of its response. It fails with `UNAVAILABLE`, as
+ * `notTaken` if no connection could be opened. Written by hand, so that a part costs one promise.
+ * Ask for one part at a time.
  */
 export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   readonly #options: UpstreamCallOptions;
@@ -70,7 +71,10 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
     return this;
   }
 
-  /** Ends the call with an error, unless it has ended. A closed connection is how a server learns to stop. */
+  /**
+   * Ends the call with an error, unless it has ended. A closed connection is how a server learns to
+   * stop.
+   */
   cancel(error: RpcError): void {
     if (this.#end) return;
     this.#finish(error);
@@ -105,7 +109,8 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   };
 
   readonly #onError = (error: Error): void => {
-    // A server may send a whole refusal and close the connection while the body is still being written.
+    // A server may send a whole refusal and close the connection while the body is still being
+    // written.
     if (this.#response?.complete && !this.#response.destroyed) return;
     this.cancel(error instanceof RpcError ? error : toRelayError(error));
   };
@@ -130,7 +135,9 @@ function toRelayError({ code = 'unknown', syscall }: NodeJS.ErrnoException): Rpc
   return badGateway(code.startsWith('HPE_') ? `sent something that is not HTTP (${code})` : `broke off (${code})`);
 }
 
-/** The message of a refusal that stands for a 503. Gateways recognize it, so it must stay as it is. */
+/**
+ * The message of a refusal that stands for a 503. Gateways recognize it, so it must stay as it is.
+ */
 export const REFUSED_WITH_503 = 'The model server responded with 503';
 
 /** The `cause` of a refusal by a server that is not there. */

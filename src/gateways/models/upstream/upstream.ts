@@ -20,7 +20,10 @@ export class Upstream {
   readonly #address: Pick<RequestOptions, 'hostname' | 'port'>;
   readonly #connections: Connections;
 
-  /** A key comes before a password in the URL. Either replaces the client's credentials. @throws RpcError `INVALID_ARGUMENT` */
+  /**
+   * A key comes before a password in the URL. Either replaces the client's credentials. @throws
+   * RpcError `INVALID_ARGUMENT`
+   */
   constructor(url: string | URL, apiKey: string | undefined) {
     if (!URL.canParse(String(url)) || !/^https?:$/u.test(new URL(url).protocol))
       throw invalidArgument(
@@ -43,7 +46,10 @@ export class Upstream {
     this.#connections = new Connections(protocol === 'https:');
   }
 
-  /** `host:port` for operators. `ownHost` stands in for a loopback address, which would be the same for the servers of all machines. */
+  /**
+   * `host:port` for operators. `ownHost` stands in for a loopback address, which would be the same
+   * for the servers of all machines.
+   */
   nameOn(ownHost: string | undefined): string {
     const { hostname, port, protocol } = this.#url;
     const isLocal = LOCAL_HOST.test(hostname);
@@ -60,7 +66,10 @@ export class Upstream {
     );
   }
 
-  /** Returns a `Location` that points at the server as a path, which leads a client back through the gateway. */
+  /**
+   * Returns a `Location` that points at the server as a path, which leads a client back through the
+   * gateway.
+   */
   publicLocation(location: string): string {
     const own = this.#url;
     const url =
@@ -75,7 +84,10 @@ export class Upstream {
     return path.replace(/^\/+/u, '/') + url.search + url.hash;
   }
 
-  /** The status of a `GET`, and its body if that is JSON. @throws Error with the `code` of the failure, `ABORT_ERR` after five seconds */
+  /**
+   * The status of a `GET`, and its body if that is JSON. @throws Error with the `code` of the
+   * failure, `ABORT_ERR` after five seconds
+   */
   async get(path: string): Promise<{ readonly status: number; readonly body: unknown }> {
     const signal = AbortSignal.timeout(GET_TIMEOUT_MS);
     const request = this.send({ method: 'GET', target: path, headers: [], body: NO_BYTES }, signal);
@@ -87,7 +99,10 @@ export class Upstream {
     return { status: response.statusCode as number, body };
   }
 
-  /** Starts a request. Only health checks have a `signal`. @throws Error for a target or a header that HTTP does not allow */
+  /**
+   * Starts a request. Only health checks have a `signal`. @throws Error for a target or a header
+   * that HTTP does not allow
+   */
   send({ method, target, headers, body }: RelayedRequest, signal?: AbortSignal): ClientRequest {
     // The target is never resolved against the URL, so it cannot name another server.
     const { hostname, port } = this.#address;
@@ -103,8 +118,9 @@ export class Upstream {
       request.destroy();
       throw error;
     }
-    // If Node.js knows the length before it writes `Content-Disposition`, it encodes that header again, which can make a line break of a
-    // letter. So the length is the last header, and the body does not go with `end`.
+    // If Node.js knows the length before it writes `Content-Disposition`, it encodes that header
+    // again, which can make a line break of a letter. So the length is the last header, and the
+    // body does not go with `end`.
     if (body.length > 0) request.write(body);
     return request.end();
   }

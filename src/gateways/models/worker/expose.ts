@@ -22,32 +22,51 @@ import type { UpstreamCall } from '../upstream/upstream-call.ts';
 
 /** How an HTTP server becomes a worker, besides the options of `joinCluster`. */
 export interface ExposeOptions extends ModelNodeOptions {
-  /** The path that is asked every second. The server gets requests while it responds with 2xx. Default `/v1/models`. */
+  /**
+   * The path that is asked every second. The server gets requests while it responds with 2xx.
+   * Default `/v1/models`.
+   */
   readonly health?: string;
-  /** How many requests the server gets at once, from all gateways. Default: `total_slots` of llama.cpp's `/props`, else no limit. */
+  /**
+   * How many requests the server gets at once, from all gateways. Default: `total_slots` of
+   * llama.cpp's `/props`, else no limit.
+   */
   readonly capacity?: number | 'auto';
-  /** Whether the server gets requests only while no other server with the model has a free slot. Default false. */
+  /**
+   * Whether the server gets requests only while no other server with the model has a free slot.
+   * Default false.
+   */
   readonly fallback?: boolean;
   /**
-   * The only paths that are passed on. `{name}` stands for one segment, and a last `*` for everything below. `default` stands for all
-   * inference routes, and is the default.
+   * The only paths that are passed on. `{name}` stands for one segment, and a last `*` for
+   * everything below. `default` stands for all inference routes, and is the default.
    */
   readonly paths?: readonly string[];
-  /** Paths whose requests are safe to repeat at another server, whatever their method. They count among `paths`. Default: none. */
+  /**
+   * Paths whose requests are safe to repeat at another server, whatever their method. They count
+   * among `paths`. Default: none.
+   */
   readonly idempotentPaths?: readonly string[];
-  /** The models that the server gets requests for, each as `NAME` or `PUBLIC=OWN`. Default: those that its `/v1/models` lists. */
+  /**
+   * The models that the server gets requests for, each as `NAME` or `PUBLIC=OWN`. Default: those
+   * that its `/v1/models` lists.
+   */
   readonly models?: readonly string[];
   /** Sent to the server as a bearer token, in place of the client's. */
   readonly apiKey?: string;
-  /** Gets a line when the server becomes ready, at the level `info`, and warnings when it does not. Default: the logger of the node. */
+  /**
+   * Gets a line when the server becomes ready, at the level `info`, and warnings when it does not.
+   * Default: the logger of the node.
+   */
   readonly logger?: Logger;
 }
 
 /**
- * Makes the HTTP server at a URL a worker, for the gateways of `startGateway`. The server need not run yet. Closing the node finishes its
- * requests.
+ * Makes the HTTP server at a URL a worker, for the gateways of `startGateway`. The server need not
+ * run yet. Closing the node finishes its requests.
  *
- * A server that answers nothing for ten seconds gets new requests only if no other one can take them. The models of one server share its slots, which the metrics of this node report: the
+ * A server that answers nothing for ten seconds gets new requests only if no other one can take
+ * them. The models of one server share its slots, which the metrics of this node report: the
  * servers of a model are `count(rpcnet_service_capacity{rpc_service="model:NAME"} > 0)`.
  *
  * @throws RpcError as `joinCluster`
@@ -120,7 +139,8 @@ function follow(server: ModelServer, { cluster, server: own }: ClusterNode, logg
   cluster.setTag(SERVER_TAG, name);
   const onChange = (state: ServerState, all: Tags): void => {
     const { fault, slots } = state;
-    // A gateway of commit 2dc8f708 sends chats to every worker with the tag of their model, so this one names its models only in its list.
+    // A gateway of commit 2dc8f708 sends chats to every worker with the tag of their model, so this
+    // one names its models only in its list.
     const tags = server.hasOnlyOtherRoutes
       ? Object.fromEntries(Object.entries(all).filter(([key]) => !key.startsWith(MODEL_TAG)))
       : all;

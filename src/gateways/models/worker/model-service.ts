@@ -26,7 +26,10 @@ export interface ChatMessage {
 export interface ChatRequest {
   readonly model: string;
   readonly messages: readonly ChatMessage[];
-  /** The beginning of the answer, which the client already has: continue it, and yield only the rest. Empty for a new answer. */
+  /**
+   * The beginning of the answer, which the client already has: continue it, and yield only the
+   * rest. Empty for a new answer.
+   */
   readonly answered: string;
   /** The generator is stopped after this many texts. */
   readonly maxTokens: number | undefined;
@@ -43,7 +46,10 @@ export interface ChatEnd {
   readonly finishReason?: 'stop' | 'length' | 'content_filter';
 }
 
-/** Yields the text of an answer; each text counts as one token. It should stop when `context.signal` aborts. */
+/**
+ * Yields the text of an answer; each text counts as one token. It should stop when `context.signal`
+ * aborts.
+ */
 export type Generate = (
   request: ChatRequest,
   context: CallContext,
@@ -53,9 +59,11 @@ export type Generate = (
 type Returned = ChatEnd | void;
 
 /**
- * Makes the service of a chat model: the default export of a module that `serveModel` runs in a thread.
+ * Makes the service of a chat model: the default export of a module that `serveModel` runs in a
+ * thread.
  *
- * The generator yields only the text after `answered`, and may return `{ promptTokens }` for `usage`.
+ * The generator yields only the text after `answered`, and may return `{ promptTokens }` for
+ * `usage`.
  *
  * @example
  * export default modelService(async function* ({ messages, answered }, { signal }) { … });
@@ -88,7 +96,9 @@ class Answer {
     };
   }
 
-  /** Nothing is sent before the first text, so that an error up to then gets a status of its own. */
+  /**
+   * Nothing is sent before the first text, so that an error up to then gets a status of its own.
+   */
   async *asEvents(): AsyncGenerator<ResponsePart, void> {
     let head: ResponseHead | undefined = EVENTS;
     const event = (rest: JsonObject): string =>
@@ -116,7 +126,10 @@ class Answer {
     };
   }
 
-  /** Asks once more after `maxTokens` texts: a generator that heeds the limit then ends, and can return its count of the prompt. */
+  /**
+   * Asks once more after `maxTokens` texts: a generator that heeds the limit then ends, and can
+   * return its count of the prompt.
+   */
   async *#texts(): AsyncGenerator<string, void> {
     for await (const text of this.#keepingEnd()) {
       if (typeof text !== 'string') throw new TypeError(`A chat model must yield strings, and yielded ${typeof text}`);

@@ -16,7 +16,10 @@ export interface ServeModelOptions extends ModelNodeOptions {
   readonly name: string;
   /** Runs on the event loop, so it should await its tokens and not compute them. */
   readonly generate?: Generate;
-  /** Runs in threads. Its default export is `modelService(generate)`. The worker is ready when it has loaded. */
+  /**
+   * Runs in threads. Its default export is `modelService(generate)`. The worker is ready when it
+   * has loaded.
+   */
   readonly module?: URL | string;
   /** How many threads load the `module`. Default 1. */
   readonly threads?: number;
@@ -46,7 +49,10 @@ export async function serveModel(options: AllowUndefined<ServeModelOptions>): Pr
   return node;
 }
 
-/** A chat model has no route that needs no slot. It says so at once, so that a request for one does not wait here. */
+/**
+ * A chat model has no route that needs no slot. It says so at once, so that a request for one does
+ * not wait here.
+ */
 function refuseRoute({ target }: RelayedRequest): never {
   throw unlistedPath(target.split('?', 1)[0] as string, [CHAT_PATH]);
 }

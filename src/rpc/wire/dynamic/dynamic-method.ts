@@ -15,12 +15,14 @@ import { ValueReader } from './value-reader.ts';
 import { ValueWriter } from './value-writer.ts';
 
 /**
- * Makes a method's descriptor from the layout that its server tells, so that programs without generated code can call it.
+ * Makes a method's descriptor from the layout that its server tells, so that programs without
+ * generated code can call it.
  *
- * This folder translates between JSON and the bytes of generated code. Bytes are base64 text in JSON, dates ISO 8601 text, bigints text,
- * NaN and the infinities text, a Set or typed array a list, a Map an object (with text keys) or a list of pairs, `undefined` null or
- * nothing. Members of a union that look alike in JSON are not told apart: the first that fits is written. A method without a layout takes
- * and returns bytes.
+ * This folder translates between JSON and the bytes of generated code. Bytes are base64 text in
+ * JSON, dates ISO 8601 text, bigints text, NaN and the infinities text, a Set or typed array a
+ * list, a Map an object (with text keys) or a list of pairs, `undefined` null or nothing. Members
+ * of a union that look alike in JSON are not told apart: the first that fits is written. A method
+ * without a layout takes and returns bytes.
  */
 export function toDynamicMethod({ method, layout }: ServedLayout): MethodDescriptor<unknown, unknown> {
   if (layout === undefined) return { ...method, request: bytesCodec as Codec<unknown>, response: bytesCodec };

@@ -24,7 +24,10 @@ export function toDate(value: unknown): unknown {
   return typeof value === 'string' && isIsoDate(value) ? new Date(value) : value;
 }
 
-/** `new Date` guesses at other text, takes a time without a zone as local time, and makes 3 March of 31 February. */
+/**
+ * `new Date` guesses at other text, takes a time without a zone as local time, and makes 3 March of
+ * 31 February.
+ */
 function isIsoDate(text: string): boolean {
   if (!ISO_DATE.test(text)) return false;
   const yearEnd = text.indexOf('-', 1);

@@ -80,7 +80,9 @@ export function isLiteralJson(literal: LayoutLiteral, value: unknown): boolean {
   );
 }
 
-/** The value that JSON has in place of a scalar, or the JSON itself if it stands for nothing else. */
+/**
+ * The value that JSON has in place of a scalar, or the JSON itself if it stands for nothing else.
+ */
 export function reviveScalar(name: string, json: unknown): unknown {
   if (isTypedArrayName(name)) return toTypedArray(json, name);
   if (name === 'bigint' || name === 'int64' || name === 'uint64') return toBigint(json, MAX_DIGITS);
@@ -197,7 +199,8 @@ function objectJson(value: object): unknown {
 /** Copies the object only if a field differs in JSON. */
 function recordJson(record: Record<string, unknown>): unknown {
   const keys = Object.keys(record);
-  // Keys that are indexes come first. A spread could allocate a long array for them, which `toObject` avoids.
+  // Keys that are indexes come first. A spread could allocate a long array for them, which
+  // `toObject` avoids.
   if (/^\d/u.test(keys[0] ?? '')) return toObject(keys.map((key) => [key, toJson(record[key])]));
   let json = record;
   for (const key of keys) {

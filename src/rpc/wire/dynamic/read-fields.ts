@@ -14,15 +14,19 @@ import { remembered } from '../values/type-parts.ts';
 import { layoutTypes } from './dynamic-method.ts';
 import { literalJson } from './json-scalars.ts';
 
-/** What is given for a field. A plain text stands for bytes in base64. `text` is an argument as it was typed; a file has none. */
+/**
+ * What is given for a field. A plain text stands for bytes in base64. `text` is an argument as it
+ * was typed; a file has none.
+ */
 export type FieldValue = string | { readonly text?: string; asText(): string; asBytes(): Buffer };
 
 type Field = readonly [name: string, value: FieldValue];
 
 /**
- * Makes a request of texts by the names of its fields, as in a command line or a query: `name` and `Ada`, `address.city` and `Rome`. The
- * type of each field says how its text is read: `1` is text for a string and a number for a number. Objects are JSON. A list is JSON, or a
- * field for each item.
+ * Makes a request of texts by the names of its fields, as in a command line or a query: `name` and
+ * `Ada`, `address.city` and `Rome`. The type of each field says how its text is read: `1` is text
+ * for a string and a number for a number. Objects are JSON. A list is JSON, or a field for each
+ * item.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readFields(fields: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
@@ -30,7 +34,8 @@ export function readFields(fields: Iterable<Field>, layout: MethodLayout): Reado
 }
 
 /**
- * As {@link readFields}, with the habits of HTTP clients: they write `tags[]` and `address[city]`, and nothing at all for an empty list.
+ * As {@link readFields}, with the habits of HTTP clients: they write `tags[]` and `address[city]`,
+ * and nothing at all for an empty list.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
@@ -41,8 +46,8 @@ export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonl
 }
 
 /**
- * As {@link readQuery}, with the fields of an HTML form too. A browser sends an empty input as empty text, a ticked checkbox as `on`, and
- * nothing for an unticked one.
+ * As {@link readQuery}, with the fields of an HTML form too. A browser sends an empty input as
+ * empty text, a ticked checkbox as `on`, and nothing for an unticked one.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readForm(
@@ -64,8 +69,8 @@ export function readForm(
 }
 
 /**
- * Reads a text as the whole request: a service without generated code may take one value, such as a string, instead of an object with
- * fields.
+ * Reads a text as the whole request: a service without generated code may take one value, such as a
+ * string, instead of an object with fields.
  * @returns undefined when the request has fields
  */
 export function readOneValue(
@@ -146,7 +151,10 @@ function absentValue(type: LayoutType, filling: Filling): unknown {
   return isForm || Object.keys(object).length > 0 ? object : undefined;
 }
 
-/** The fields that an object should have. In a union, those of the only member that its literal fields allow. */
+/**
+ * The fields that an object should have. In a union, those of the only member that its literal
+ * fields allow.
+ */
 function fieldsFor(
   object: Record<string, unknown>,
   type: LayoutType | undefined,
@@ -192,7 +200,10 @@ function toRequest(
   return { request, parents };
 }
 
-/** A single text that begins with `[` is always JSON. Otherwise a list with a mistake would silently become one item. */
+/**
+ * A single text that begins with `[` is always JSON. Otherwise a list with a mistake would silently
+ * become one item.
+ */
 function readField(
   type: LayoutType,
   types: LayoutTypes,
@@ -217,7 +228,10 @@ function isAlwaysList(type: LayoutType | undefined, types: LayoutTypes): boolean
   return items.length > 0 && !items.includes(undefined);
 }
 
-/** For a type, or for each member of a union: the type of its items, or `undefined` if it is no list in JSON. */
+/**
+ * For a type, or for each member of a union: the type of its items, or `undefined` if it is no list
+ * in JSON.
+ */
 function itemTypes(type: LayoutType | undefined, types: LayoutTypes): readonly (LayoutType | undefined)[] {
   const isUnion = type?.kind === 'composite' && (type.name === 'choice' || type.name === 'anyOf');
   return (isUnion ? type.parts.map((part) => resolveReference(part, types)) : [type]).map(
@@ -300,7 +314,9 @@ function fieldType(
   return type;
 }
 
-/** The type of a property in the first member that has it. The codec refuses a name that none has. */
+/**
+ * The type of a property in the first member that has it. The codec refuses a name that none has.
+ */
 function describedField(type: LayoutType, name: string, types: LayoutTypes): LayoutType | undefined {
   const members = new Set([type]);
   let wasRemoved = false;
@@ -320,7 +336,10 @@ function describedField(type: LayoutType, name: string, types: LayoutTypes): Lay
 
 const ANY: LayoutType = { kind: 'scalar', name: 'any' };
 
-/** Variants may have fields of the same name and different types, so those of the variant that was named come first. */
+/**
+ * Variants may have fields of the same name and different types, so those of the variant that was
+ * named come first.
+ */
 function fieldsOf(
   type: LayoutType | undefined,
   tagOf: (discriminant: string) => string | undefined,
@@ -348,7 +367,10 @@ function isNullable(type: LayoutType, types: LayoutTypes): boolean {
   return bare.name === 'nullable' || (bare.name === 'undefinable' && isNullable(bare.parts[0] as LayoutType, types));
 }
 
-/** Descends only into `parents`, the objects that it has made: in an array from JSON, one high index would make billions of items. */
+/**
+ * Descends only into `parents`, the objects that it has made: in an array from JSON, one high index
+ * would make billions of items.
+ */
 function setIn(request: Record<string, unknown>, path: readonly string[], value: unknown, parents: Set<unknown>): void {
   let object = request;
   path.forEach((name, index) => {
@@ -371,7 +393,8 @@ function readValue(type: LayoutType, types: LayoutTypes, given: FieldValue): unk
   if (bare?.kind === 'literals') return bare.values.map(literalJson).find((value) => String(value) === text) ?? text;
   const value = jsonOrText(text);
   const isFloat = bare?.kind === 'scalar' && (bare.name === 'number' || bare.name === 'float32');
-  // A long id would lose digits as a number. Either way, the codec takes it or says what it expected.
+  // A long id would lose digits as a number. Either way, the codec takes it or says what it
+  // expected.
   return typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && !isFloat ? text : value;
 }
 

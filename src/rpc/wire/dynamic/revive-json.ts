@@ -3,8 +3,8 @@ import { isRecord } from '../values/containers.ts';
 import { isLiteralJson, reviveScalar } from './json-scalars.ts';
 
 /**
- * Returns what a value of JSON stands for in a type, without looking into its parts: a Date for a text, a Set for a list. Returns the value
- * itself if it stands for nothing else.
+ * Returns what a value of JSON stands for in a type, without looking into its parts: a Date for a
+ * text, a Set for a list. Returns the value itself if it stands for nothing else.
  */
 export function reviveJson(json: unknown, type: LayoutType): unknown {
   if (type.kind === 'scalar') return reviveScalar(type.name, json);

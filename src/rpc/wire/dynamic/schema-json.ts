@@ -13,8 +13,9 @@ interface Place {
 }
 
 /**
- * Returns the value that JSON stands for, by the description of a schema of `defineService`: bytes, bigints and dates for their text, and
- * no field for `null` where only an absent one is allowed. All else is left for the schema to check.
+ * Returns the value that JSON stands for, by the description of a schema of `defineService`: bytes,
+ * bigints and dates for their text, and no field for `null` where only an absent one is allowed.
+ * All else is left for the schema to check.
  * @throws ValueMismatch
  */
 export function fromSchemaJson(type: LayoutType | undefined, json: unknown, resolve: Resolve): unknown {
@@ -77,7 +78,10 @@ function fromPart(
   }
 }
 
-/** The types that a value may have, with references followed and nested unions flattened. A peer's unions may form a circle. */
+/**
+ * The types that a value may have, with references followed and nested unions flattened. A peer's
+ * unions may form a circle.
+ */
 function membersOf(type: LayoutType, resolve: Resolve): readonly LayoutType[] {
   if (type.kind !== 'reference' && type.kind !== 'composite') return [type];
   const members: LayoutType[] = [];
@@ -97,7 +101,10 @@ function membersOf(type: LayoutType, resolve: Resolve): readonly LayoutType[] {
 const UNIONS: ReadonlySet<string> = new Set(['any', 'nullable', 'choice']);
 const NULL: LayoutType = { kind: 'scalar', name: 'null' };
 
-/** The first member of a union that the value looks like. One that takes it unchanged comes before one that would convert it. */
+/**
+ * The first member of a union that the value looks like. One that takes it unchanged comes before
+ * one that would convert it.
+ */
 function memberFor(members: readonly LayoutType[], json: unknown, resolve: Resolve): LayoutType | undefined {
   const others = members.includes(NULL) ? members.filter((member) => member !== NULL) : members;
   if (others.length === 1) return others[0];
@@ -105,7 +112,10 @@ function memberFor(members: readonly LayoutType[], json: unknown, resolve: Resol
   return fitting.find((member) => member.kind !== 'scalar' || !isSentAsText(member.name)) ?? fitting[0];
 }
 
-/** Whether a JSON value seems to be of a type. In an object, only the required fields and the literals count. */
+/**
+ * Whether a JSON value seems to be of a type. In an object, only the required fields and the
+ * literals count.
+ */
 function looksLike(type: LayoutType, json: unknown, resolve: Resolve): boolean {
   switch (type.kind) {
     case 'scalar':

@@ -6,8 +6,9 @@ import { layoutTypes, resolveIn } from './dynamic-method.ts';
 import { ValueReader } from './value-reader.ts';
 
 /**
- * Describes the first literal, member of a union or integer in a request that the layout does not have, with its field. Returns undefined
- * if it finds none. Generated code keeps no path while it reads, so this reads the request once more.
+ * Describes the first literal, member of a union or integer in a request that the layout does not
+ * have, with its field. Returns undefined if it finds none. Generated code keeps no path while it
+ * reads, so this reads the request once more.
  */
 export function describeUnknownValue(layout: MethodLayout, request: Uint8Array): string | undefined {
   let reader: ValueReader | undefined;

@@ -83,7 +83,8 @@ export class ValueReader {
   }
 
   #readFields(fields: readonly LayoutField[], object: Record<string, unknown>, depth: number): unknown {
-    // A byte for each field, also if it is absent: a layout with thousands of them must not make empty objects slow to read.
+    // A byte for each field, also if it is absent: a layout with thousands of them must not make
+    // empty objects slow to read.
     this.#reader.take(fields.length);
     for (const { name, type, optional } of fields)
       if (!optional) this.#set(object, name, this.#readField(name, type, depth));

@@ -21,7 +21,10 @@ import { findScalar, isLiteralJson, type JsonScalar, tryWriteScalar, writeScalar
 import { reviveJson } from './revive-json.ts';
 import { fromSchemaJson } from './schema-json.ts';
 
-/** Writes a value of JSON as generated code writes the value that it stands for. Methods throw a `ValueMismatch`. */
+/**
+ * Writes a value of JSON as generated code writes the value that it stands for. Methods throw a
+ * `ValueMismatch`.
+ */
 export class ValueWriter {
   readonly #writer: ByteWriter;
   readonly #resolve: (type: LayoutType) => ResolvedType;
@@ -253,7 +256,10 @@ export class ValueWriter {
       .sort((a, b) => this.#breadth(a.part) - this.#breadth(b.part));
   }
 
-  /** Avoids errors where it can: one for each item of a long list would block the event loop for seconds. */
+  /**
+   * Avoids errors where it can: one for each item of a long list would block the event loop for
+   * seconds.
+   */
   #tryWrite(type: LayoutType, value: unknown, depth: number): boolean | ValueMismatch {
     const bare = this.#resolve(type);
     if (bare.kind === 'literals' && findLiteral(bare.values, value) < 0) return false;
@@ -305,7 +311,10 @@ function needsObject(type: ResolvedType): boolean {
   return type.kind === 'struct' || type.kind === 'union' || (type.kind === 'composite' && type.name === 'record');
 }
 
-/** A union, with the outcomes of its attempts. Without those, each union around it could double the attempts. */
+/**
+ * A union, with the outcomes of its attempts. Without those, each union around it could double the
+ * attempts.
+ */
 interface Choice {
   readonly members: readonly Member[];
   /** For objects that did not fit the first member: the one that they fit, or none. */

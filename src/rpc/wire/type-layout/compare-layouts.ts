@@ -14,8 +14,9 @@ import {
 import { acceptsAll, type UnionConflict } from './subtypes.ts';
 
 /**
- * Returns every difference between two descriptions of a method; none when both mean the same bytes. Only the generator passes
- * `losesProperties`: its work has no limit, and it refuses no call.
+ * Returns every difference between two descriptions of a method; none when both mean the same
+ * bytes. Only the generator passes `losesProperties`: its work has no limit, and it refuses no
+ * call.
  */
 export function compareLayouts(
   first: MethodSchema,
@@ -223,8 +224,9 @@ class Comparison {
   }
 
   /**
-   * Objects and unions are shown by their kind: their fields would fill pages, and their names may be numbers. Inside of another type, so
-   * is what is referred to: a peer could describe a type that contains itself, or one that doubles with each reference.
+   * Objects and unions are shown by their kind: their fields would fill pages, and their names may
+   * be numbers. Inside of another type, so is what is referred to: a peer could describe a type
+   * that contains itself, or one that doubles with each reference.
    */
   #shown(type: LayoutType, types: LayoutTypes, isPart = false): string {
     const bare = resolveReference(type, types);
@@ -301,8 +303,9 @@ interface FieldReport {
 }
 
 /**
- * Compares the fields of an object. Required fields follow each other without a gap, so both sides must have the same ones in the same
- * order. Optional fields have a bit each, so one side may have more of them, as long as the common ones have the same bits.
+ * Compares the fields of an object. Required fields follow each other without a gap, so both sides
+ * must have the same ones in the same order. Optional fields have a bit each, so one side may have
+ * more of them, as long as the common ones have the same bits.
  */
 function compareFields(first: readonly LayoutField[], second: readonly LayoutField[], report: FieldReport): void {
   const sides = { first: new FieldList(first), second: new FieldList(second) };
@@ -394,7 +397,10 @@ function comparePlaces({ first, second }: Sides, report: FieldReport): void {
   }
 }
 
-/** Whether the other side requires an optional field. A reserved position is no field: both sides may require one of its name. */
+/**
+ * Whether the other side requires an optional field. A reserved position is no field: both sides
+ * may require one of its name.
+ */
 function isRequiredIn(other: FieldList, field: LayoutField): boolean {
   return !field.isReserved && other.requiredNames.has(field.name);
 }
@@ -406,7 +412,10 @@ export interface LayoutDifference {
   readonly path: string;
   /** The name of the enclosing object or union, if it has one in either description. */
   readonly type: string | undefined;
-  /** The path from that type, for example `limit`. Empty when the type itself differs; the whole path without a type. */
+  /**
+   * The path from that type, for example `limit`. Empty when the type itself differs; the whole
+   * path without a type.
+   */
   readonly within: string;
   /** The field, literal or member that differs. */
   readonly subject: string;
@@ -451,12 +460,16 @@ export type LayoutChange =
  * What a change means for an old and a new program:
  *
  * - `compatible`: they understand each other in both directions.
- * - `partly`: a call fails only if it carries a value that the other side does not know. Caused by removing what others may still use.
+ * - `partly`: a call fails only if it carries a value that the other side does not know. Caused by
+ *   removing what others may still use.
  * - `breaking`: they cannot read each other's messages, so calls are refused.
  */
 export type Verdict = 'compatible' | 'partly' | 'breaking';
 
-/** The verdict for each change from the first description (the old one, or the client's) to the second (the new one, or the server's). */
+/**
+ * The verdict for each change from the first description (the old one, or the client's) to the
+ * second (the new one, or the server's).
+ */
 export const LAYOUT_CHANGES: Readonly<Record<LayoutChange, Verdict>> = {
   optionalAdded: 'compatible',
   optionalRemoved: 'compatible',

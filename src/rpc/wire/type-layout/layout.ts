@@ -1,7 +1,9 @@
 /**
- * Describes a type on the wire. Two programs compare these descriptions when their definitions differ, and lock files store them.
+ * Describes a type on the wire. Two programs compare these descriptions when their definitions
+ * differ, and lock files store them.
  *
- * The folder holds the description, its text form in both directions, and the comparison. It knows neither bytes nor TypeScript.
+ * The folder holds the description, its text form in both directions, and the comparison. It knows
+ * neither bytes nor TypeScript.
  */
 export type LayoutType =
   | { readonly kind: 'scalar'; readonly name: string }
@@ -14,8 +16,8 @@ export type LayoutType =
   | { readonly kind: 'reference'; readonly name: string };
 
 /**
- * A type made of others: `list`, `set`, `map`, `record`, `tuple`, `nullable`, `undefinable`, `choice`, within a tuple `optional` and
- * `rest`, and those of {@link isDescribed}.
+ * A type made of others: `list`, `set`, `map`, `record`, `tuple`, `nullable`, `undefinable`,
+ * `choice`, within a tuple `optional` and `rest`, and those of {@link isDescribed}.
  */
 export interface LayoutComposite {
   readonly kind: 'composite';
@@ -24,9 +26,9 @@ export interface LayoutComposite {
 }
 
 /**
- * Whether values of a type describe themselves on the wire, because it has no compact layout: `anyOf(A,B)`, a union whose members only
- * their content tells apart, and `open({id:string},V)`, an object whose other properties have the type `V`. As objects do, they begin with
- * their length.
+ * Whether values of a type describe themselves on the wire, because it has no compact layout:
+ * `anyOf(A,B)`, a union whose members only their content tells apart, and `open({id:string},V)`, an
+ * object whose other properties have the type `V`. As objects do, they begin with their length.
  */
 export function isDescribed(
   type: LayoutType | undefined,
@@ -51,7 +53,10 @@ export interface LayoutField {
   readonly name: string;
   readonly type: LayoutType;
   readonly optional: boolean;
-  /** An optional field that was removed: its bit stays reserved, and what old programs send there is skipped. */
+  /**
+   * An optional field that was removed: its bit stays reserved, and what old programs send there is
+   * skipped.
+   */
   readonly isReserved: boolean;
 }
 
@@ -93,7 +98,10 @@ export function resolveReference(
   return current;
 }
 
-/** A copy of the type whose references have other names. `rename` is called in the order of the type's text. */
+/**
+ * A copy of the type whose references have other names. `rename` is called in the order of the
+ * type's text.
+ */
 export function renameReferences(type: LayoutType, rename: (name: string) => string): LayoutType {
   const renameIn = (fields: readonly LayoutField[]): readonly LayoutField[] =>
     fields.map((field) => ({ ...field, type: renameReferences(field.type, rename) }));
@@ -111,7 +119,10 @@ export function renameReferences(type: LayoutType, rename: (name: string) => str
   }
 }
 
-/** Usually one step is enough, because references refer to objects and unions. A circle of references has no type. */
+/**
+ * Usually one step is enough, because references refer to objects and unions. A circle of
+ * references has no type.
+ */
 const MAX_STEPS = 8;
 
 /**
@@ -179,7 +190,9 @@ const REFERENCE = /^\d+$/u;
 /** Names that need no quotes. */
 const LAYOUT_NAME = /^[A-Za-z_$][\w$]*$/u;
 
-/** A text does not describe a type. It comes from a peer, or from a file that was edited by hand. */
+/**
+ * A text does not describe a type. It comes from a peer, or from a file that was edited by hand.
+ */
 export class LayoutSyntaxError extends Error {
   override readonly name = 'LayoutSyntaxError';
 }
@@ -326,10 +339,16 @@ class LayoutReader {
   }
 }
 
-/** How deep a description may be nested: far more than any definition needs, far less than the stack allows. */
+/**
+ * How deep a description may be nested: far more than any definition needs, far less than the stack
+ * allows.
+ */
 export const MAX_LAYOUT_DEPTH = 200;
 
-/** Enough for 256 bits. Turning a bigint into text takes quadratic time, and a literal may be used for every byte of a message. */
+/**
+ * Enough for 256 bits. Turning a bigint into text takes quadratic time, and a literal may be used
+ * for every byte of a message.
+ */
 const MAX_NUMBER_LENGTH = 100;
 
 const NAME = /[A-Za-z_$][\w$]*/uy;

@@ -13,12 +13,16 @@ export interface TypeInTable {
   readonly types: LayoutTypes;
 }
 
-/** Whether two versions of a union, given as their members, do not fit although one accepts all values of the other. */
+/**
+ * Whether two versions of a union, given as their members, do not fit although one accepts all
+ * values of the other.
+ */
 export type UnionConflict = (first: readonly TypeInTable[], second: readonly TypeInTable[]) => boolean;
 
 /**
- * Whether a receiver accepts every self-describing value that a sender can send, and keeps its required properties. Such values name their
- * properties, so no order counts. A pair of types that is too large to compare is not accepted.
+ * Whether a receiver accepts every self-describing value that a sender can send, and keeps its
+ * required properties. Such values name their properties, so no order counts. A pair of types that
+ * is too large to compare is not accepted.
  */
 export function acceptsAll(receiver: TypeInTable, sender: TypeInTable, conflict?: UnionConflict): boolean {
   return new SubtypeCheck(receiver.types, sender.types, conflict).accepts(receiver.type, sender.type, 0);
@@ -27,7 +31,10 @@ export function acceptsAll(receiver: TypeInTable, sender: TypeInTable, conflict?
 class SubtypeCheck {
   readonly #receiverTypes: LayoutTypes;
   readonly #senderTypes: LayoutTypes;
-  /** By pairs of references. A pair is assumed to fit while it is being compared: types may contain themselves. */
+  /**
+   * By pairs of references. A pair is assumed to fit while it is being compared: types may contain
+   * themselves.
+   */
   readonly #known = new Map<string, boolean>();
   readonly #conflict: UnionConflict | undefined;
   #steps = 0;
@@ -63,7 +70,10 @@ class SubtypeCheck {
     return match !== undefined && (sent.kind !== 'struct' || !this.#refusesOptional(members, match, sent, depth + 1));
   }
 
-  /** Whether `match` would drop an optional property, which another member has with another type. A union refuses such a value. */
+  /**
+   * Whether `match` would drop an optional property, which another member has with another type. A
+   * union refuses such a value.
+   */
   #refusesOptional(members: readonly LayoutType[], match: LayoutType, sent: LayoutStruct, depth: number): boolean {
     const fieldsOf = (type: LayoutType): ObjectParts['fields'] | undefined => {
       const fields = objectParts(resolveReference(type, this.#receiverTypes) ?? type)?.fields;

@@ -1,6 +1,6 @@
 /**
- * The typed arrays besides `Uint8Array`: each is a scalar of this name. A self-describing value names one by its index, so new ones come
- * last.
+ * The typed arrays besides `Uint8Array`: each is a scalar of this name. A self-describing value
+ * names one by its index, so new ones come last.
  */
 export const TYPED_ARRAY_NAMES: readonly TypedArrayName[] = [
   'Int8Array',

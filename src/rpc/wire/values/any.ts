@@ -24,17 +24,22 @@ import { readText, writeText } from './text.ts';
 import { readTypedArray, typedArrayNameOf, writeTypedArray } from './typed-arrays.ts';
 
 /**
- * Values that describe themselves: all that services without generated code send, and the JSON values of definitions.
+ * Values that describe themselves: all that services without generated code send, and the JSON
+ * values of definitions.
  *
- * A value is a byte for its kind, then its content. An object is its keys, then its values. If one of the latest objects had the same keys,
- * it refers to them instead: a list of alike objects has their keys once.
+ * A value is a byte for its kind, then its content. An object is its keys, then its values. If one
+ * of the latest objects had the same keys, it refers to them instead: a list of alike objects has
+ * their keys once.
  *
- * `json` are the values that JSON has, where properties that are `undefined` are left out. `all` are also `undefined`, bigints, dates,
- * bytes, typed arrays, sets and maps.
+ * `json` are the values that JSON has, where properties that are `undefined` are left out. `all`
+ * are also `undefined`, bigints, dates, bytes, typed arrays, sets and maps.
  */
 export type AnyKinds = 'json' | 'all';
 
-/** Writes a value. @throws ValueMismatch for functions, class instances, and values that are nested too deep or contain themselves */
+/**
+ * Writes a value. @throws ValueMismatch for functions, class instances, and values that are nested
+ * too deep or contain themselves
+ */
 export function writeAny(writer: ByteWriter, value: unknown, kinds: AnyKinds = 'all'): void {
   writeValue(writer, value, new Progress(kinds));
 }
@@ -44,7 +49,10 @@ export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: 
   return readValue(reader, new Progress(kinds, mapBytes));
 }
 
-/** As {@link writeAny} and {@link readAny}, for one message after another. It is faster if their objects have the same keys. */
+/**
+ * As {@link writeAny} and {@link readAny}, for one message after another. It is faster if their
+ * objects have the same keys.
+ */
 export class AnyCodec {
   readonly #known = new KnownKeys(writeKeys, (reader) => decodeKeys(reader, 'all'));
 
@@ -95,8 +103,8 @@ class Progress {
   }
 
   /**
-   * An empty object for so many fields. Objects that are alike are cheap only while they share hidden classes, so many get a tree that no
-   * peer has filled.
+   * An empty object for so many fields. Objects that are alike are cheap only while they share
+   * hidden classes, so many get a tree that no peer has filled.
    */
   createRecord(fields: number): Record<string, unknown> {
     this.#fields += fields;
@@ -318,7 +326,10 @@ function readRecord(reader: ByteReader, slot: number, progress: Progress): Recor
   return record;
 }
 
-/** In bytes. Keys are sent once for all objects that are alike, but each object pays for their text: a handler may turn it into JSON. */
+/**
+ * In bytes. Keys are sent once for all objects that are alike, but each object pays for their text:
+ * a handler may turn it into JSON.
+ */
 function costOfRecord(keys: readonly string[], kinds: AnyKinds): number {
   const fieldMemory = keys.length > FAST_KEYS ? SLOW_FIELD_MEMORY : FAST_FIELD_MEMORY;
   let bytes = RECORD_MEMORY;
@@ -399,6 +410,8 @@ const FAST_FIELD_MEMORY = 8;
 const SLOW_FIELD_MEMORY = 72;
 const SLOT_MEMORY = 12;
 
-/** V8 makes a hash table of an object with more keys, and of its indexes if the first is this high. */
+/**
+ * V8 makes a hash table of an object with more keys, and of its indexes if the first is this high.
+ */
 const FAST_KEYS = 16;
 const MAX_INDEX_GAP = 1_024;

@@ -1,4 +1,7 @@
-/** Tests for built-in classes that also hold for values of another realm, such as those of Node.js in a test that Jest runs. */
+/**
+ * Tests for built-in classes that also hold for values of another realm, such as those of Node.js
+ * in a test that Jest runs.
+ */
 
 /** Whether a value is a Date. */
 export function isDate(value: unknown): value is Date {

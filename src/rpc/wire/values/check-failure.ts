@@ -25,7 +25,10 @@ export class Failure {
     return new Failure(this.value, this.expected, { path: [step, ...this.path], createError: this.#createError });
   }
 
-  /** How near the value came to its type. A wrong literal or a missing property suggests that another member of a union was meant. */
+  /**
+   * How near the value came to its type. A wrong literal or a missing property suggests that
+   * another member of a union was meant.
+   */
   get closeness(): number {
     const isOtherMember = this.path.length > 0 && (this.value === undefined || typeof this.expected !== 'string');
     const adjustment =
@@ -33,7 +36,9 @@ export class Failure {
     return this.path.length + adjustment;
   }
 
-  /** Whether the part has another type, and does not merely exceed a limit or have an unknown name. */
+  /**
+   * Whether the part has another type, and does not merely exceed a limit or have an unknown name.
+   */
   get isWrongType(): boolean {
     return this.#createError === undefined;
   }
@@ -44,7 +49,10 @@ export class Failure {
   }
 }
 
-/** The failure of the member that was probably meant. Members that fail at the same place are named together. */
+/**
+ * The failure of the member that was probably meant. Members that fail at the same place are named
+ * together.
+ */
 export function closestFailure(value: unknown, failures: readonly Failure[]): Failure {
   const [closest = new Failure(value, 'no value')] = [...failures].sort((a, b) => b.closeness - a.closeness);
   const alike = failures.filter(

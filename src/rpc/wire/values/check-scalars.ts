@@ -16,7 +16,10 @@ export function checkScalar(value: unknown, name: string): unknown {
   return check[1](value) ? value : new Failure(value, check[0]);
 }
 
-/** Whether TypeScript takes the value for a scalar that allows less than its declared type, as `int8` does of `number`. */
+/**
+ * Whether TypeScript takes the value for a scalar that allows less than its declared type, as
+ * `int8` does of `number`.
+ */
 export function hasDeclaredType(value: unknown, name: string): boolean {
   if (name === 'json') return value !== undefined;
   if (name === 'date') return isDate(value);

@@ -3,10 +3,11 @@ import { type ByteReader, LOW, MalformedBytesError } from '../../../base/util/by
 /**
  * Protects against items of a Set and keys of a Map that were chosen to collide.
  *
- * V8 puts each key into one of many chains, by a hash, and compares it with all others of its chain. It hashes numbers, bigints and, before
- * Node 20.20.2 and 22.22.2, text such as `'65536'` without a secret. So a peer can choose keys that all share one chain: 40,000 of them, in
- * 320 KB, block a process for seconds. This class calculates the same hashes and takes every comparison from the message's budget before V8
- * makes it.
+ * V8 puts each key into one of many chains, by a hash, and compares it with all others of its
+ * chain. It hashes numbers, bigints and, before Node 20.20.2 and 22.22.2, text such as `'65536'`
+ * without a secret. So a peer can choose keys that all share one chain: 40,000 of them, in 320 KB,
+ * block a process for seconds. This class calculates the same hashes and takes every comparison
+ * from the message's budget before V8 makes it.
  */
 export class Collisions {
   readonly #reader: ByteReader;
@@ -20,7 +21,9 @@ export class Collisions {
     this.#hashes = new Int32Array(count);
   }
 
-  /** Call it with every key before it is added. @throws MalformedBytesError when too many collide */
+  /**
+   * Call it with every key before it is added. @throws MalformedBytesError when too many collide
+   */
   check(key: unknown): void {
     checkKey(key);
     if (this.#size === this.#chains.length * 2) this.#grow();
@@ -43,7 +46,10 @@ export class Collisions {
   }
 }
 
-/** Watches over the keys of a Set or Map with `count` entries. A few cannot collide much with each other. */
+/**
+ * Watches over the keys of a Set or Map with `count` entries. A few cannot collide much with each
+ * other.
+ */
 export function watchCollisions(reader: ByteReader, count: number): Pick<Collisions, 'check'> | undefined {
   if (count === 0) return undefined;
   return count <= FEW_KEYS ? LENGTH_ONLY : new Collisions(reader, count);
@@ -51,7 +57,10 @@ export function watchCollisions(reader: ByteReader, count: number): Pick<Collisi
 
 const LENGTH_ONLY = { check: checkKey };
 
-/** Call it before a received value is used as a key of any kind. @throws MalformedBytesError for a text that is too long */
+/**
+ * Call it before a received value is used as a key of any kind. @throws MalformedBytesError for a
+ * text that is too long
+ */
 export function checkKey(key: unknown): void {
   if (typeof key === 'string' && key.length > MAX_KEY_LENGTH) throw keyTooLong(key.length);
 }
@@ -64,8 +73,8 @@ export function keyTooLong(length: number): MalformedBytesError {
 }
 
 /**
- * V8 hashes longer text by its length alone, in a table of the whole process. So such keys collide with those of earlier messages, which no
- * budget sees.
+ * V8 hashes longer text by its length alone, in a table of the whole process. So such keys collide
+ * with those of earlier messages, which no budget sees.
  */
 export const MAX_KEY_LENGTH = 16_383;
 
@@ -128,7 +137,9 @@ function hashLong(lowWord: number, highWord: number): number {
   return (low ^ ((low >>> 22) | (high << 10))) & 0x3fff_ffff;
 }
 
-/** Text that could be the index of an array has its length and the low bits of its value for a hash. */
+/**
+ * Text that could be the index of an array has its length and the low bits of its value for a hash.
+ */
 function hashIndex(key: string): number {
   const { length } = key;
   if (length === 0 || length > MAX_INDEX_DIGITS || (length > 1 && key.charCodeAt(0) === ZERO)) return SECRET;

@@ -8,11 +8,13 @@ import { DroppedProperties, droppedNames } from './dropped-properties.ts';
 import { tupleParts } from './type-parts.ts';
 
 /**
- * Checks a value against a layout, and returns it without the properties that its type does not have. What fits as it is, is not copied.
+ * Checks a value against a layout, and returns it without the properties that its type does not
+ * have. What fits as it is, is not copied.
  *
- * In a union, the first member counts that takes the value as it is. If there is none, the value keeps every property, at any depth,
- * that one of the matching members has. It fails instead if another member would have kept more, and refuses the value only for a limit,
- * or for what is in the properties that would be dropped. docs/internals/generator.md has the exact rule.
+ * In a union, the first member counts that takes the value as it is. If there is none, the value
+ * keeps every property, at any depth, that one of the matching members has. It fails instead if
+ * another member would have kept more, and refuses the value only for a limit, or for what is in
+ * the properties that would be dropped. docs/internals/generator.md has the exact rule.
  *
  * @throws ValueMismatch with the path to the first wrong part
  */
@@ -27,20 +29,24 @@ export interface TypeTable {
   /** Follows a reference; returns other types as they are. */
   readonly resolve: (type: LayoutType) => LayoutType;
   /**
-   * Set for values that were parsed from JSON: returns what one stands for in a type, such as a Date for a text. People write JSON, so a
-   * property that the type has never had is an error there, and `null` for an optional property means that it is absent.
+   * Set for values that were parsed from JSON: returns what one stands for in a type, such as a
+   * Date for a text. People write JSON, so a property that the type has never had is an error
+   * there, and `null` for an optional property means that it is absent.
    */
   readonly fromJson?: (value: unknown, type: LayoutType) => unknown;
   /**
-   * Set for the values that a program sends. TypeScript lets those have further properties of any type, so a property of another type than
-   * a union's member has for it counts as unknown.
+   * Set for the values that a program sends. TypeScript lets those have further properties of any
+   * type, so a property of another type than a union's member has for it counts as unknown.
    */
   readonly isOutgoing?: boolean;
 }
 
 type Properties = Readonly<Record<string, unknown>>;
 
-/** Its methods return the value, or a {@link Failure}: unions try their members, and an exception for each would be slow. */
+/**
+ * Its methods return the value, or a {@link Failure}: unions try their members, and an exception
+ * for each would be slow.
+ */
 class Conformer {
   readonly #table: TypeTable;
   /** By union and object. Without them, each union around an object could double the work. */
@@ -232,7 +238,10 @@ class Conformer {
     return meant.length === 0 ? kept : closestFailure(value, meant.map(failureOf));
   }
 
-  /** The members that have refused a value, although they were meant and have a property that `kept` lacks. */
+  /**
+   * The members that have refused a value, although they were meant and have a property that `kept`
+   * lacks.
+   */
   #keepingMore(refusals: readonly Refusal[], value: unknown, kept: unknown, depth: number): readonly Refusal[] {
     const { isOutgoing = false } = this.#table;
     if (refusals.length === 0 || this.#leniency !== undefined || (isOutgoing && !this.#hasExceededLimit)) return [];
@@ -262,7 +271,10 @@ function failureOf({ failure }: Refusal): Failure {
   return failure;
 }
 
-/** Of two copies of one value that lack different properties, one with the properties of both. Where they differ otherwise, the first counts. */
+/**
+ * Of two copies of one value that lack different properties, one with the properties of both. Where
+ * they differ otherwise, the first counts.
+ */
 function unite(first: unknown, second: unknown): unknown {
   if (Object.is(first, second)) return first;
   if (Array.isArray(first) && Array.isArray(second)) return first.map((item, index) => unite(item, second[index]));

@@ -5,10 +5,11 @@ import { checkKey } from './collisions.ts';
 import { tooDeep } from './mismatch.ts';
 
 /**
- * Begins a struct inside a message: its byte length, then its body. A reader that knows fewer fields skips the rest.
+ * Begins a struct inside a message: its byte length, then its body. A reader that knows fewer
+ * fields skips the rest.
  *
- * The length is unknown before the body is written. One byte is reserved for it, which is enough for most. A body of 128 bytes or more is
- * moved to make room for a longer length.
+ * The length is unknown before the body is written. One byte is reserved for it, which is enough
+ * for most. A body of 128 bytes or more is moved to make room for a longer length.
  */
 export function openStruct(writer: ByteWriter): number {
   writer.ensure(1);
@@ -23,7 +24,10 @@ export function closeStruct(writer: ByteWriter, start: number): void {
   else moveForLength(writer, start, length);
 }
 
-/** Reads the length of a struct and narrows the reader to its body. Returns the previous end, for {@link leaveStruct}. */
+/**
+ * Reads the length of a struct and narrows the reader to its body. Returns the previous end, for
+ * {@link leaveStruct}.
+ */
 export function enterStruct(reader: ByteReader): number {
   const length = reader.readVarint();
   const { position, end } = reader;
@@ -84,10 +88,12 @@ function moveForLength(writer: ByteWriter, start: number, length: number): void 
 export type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
 
 /**
- * Reads which optional fields are present. They come last in a struct's body: a word of presence bits, then the fields. Without any,
- * nothing is written. A word is a varint with 28 bits for fields, least significant first; {@link MORE} means that another word follows.
+ * Reads which optional fields are present. They come last in a struct's body: a word of presence
+ * bits, then the fields. Without any, nothing is written. A word is a varint with 28 bits for
+ * fields, least significant first; {@link MORE} means that another word follows.
  *
- * A missing, a shorter and a longer word are all readable, so optional fields can be appended to any struct.
+ * A missing, a shorter and a longer word are all readable, so optional fields can be appended to
+ * any struct.
  */
 export function readPresence(reader: ByteReader): number {
   const word = readWord(reader);
@@ -117,7 +123,10 @@ function readWord(reader: ByteReader): number {
   return word;
 }
 
-/** V8 makes hidden classes for each new combination of optional fields. Uncounted, those of a 4 MiB message can take over 200 MB. */
+/**
+ * V8 makes hidden classes for each new combination of optional fields. Uncounted, those of a 4 MiB
+ * message can take over 200 MB.
+ */
 function chargeCombination(reader: ByteReader, previous: number, word: number): void {
   reader.combinations ??= new Map();
   // Text, because a peer could choose numbers that collide.
@@ -139,15 +148,19 @@ function countBits(word: number): number {
 
 const FIELD_MEMORY = 8;
 const CLASS_MEMORY = 64;
-/** Combinations are not counted for the first eight optional fields, nor before a message has taken so much of its budget. */
+/**
+ * Combinations are not counted for the first eight optional fields, nor before a message has taken
+ * so much of its budget.
+ */
 const FEW_COMBINATIONS = 2 ** 8;
 const SMALL_MESSAGE_MEMORY = 1024 * 1024;
 
 /**
  * Makes empty objects like `{}`, but with a tree of hidden classes of their own.
  *
- * A class remembers only 1,536 that follow it, and any peer can fill those of `{}` with the keys of a record. After that, each object gets
- * new classes for all its properties, and takes several times the memory that it is charged.
+ * A class remembers only 1,536 that follow it, and any peer can fill those of `{}` with the keys of
+ * a record. After that, each object gets new classes for all its properties, and takes several
+ * times the memory that it is charged.
  */
 export function createObjectMaker(): ObjectMaker {
   function Plain(): void {}
@@ -161,7 +174,10 @@ export function createObjectMaker(): ObjectMaker {
 /** See {@link createObjectMaker}. */
 export type ObjectMaker = new () => Record<string, unknown>;
 
-/** Begins a struct that has only optional fields. Its tree of hidden classes has only names from definitions. */
+/**
+ * Begins a struct that has only optional fields. Its tree of hidden classes has only names from
+ * definitions.
+ */
 export function emptyStruct<T>(): T {
   return new Struct() as T;
 }
@@ -181,19 +197,28 @@ export function isMap(value: unknown): boolean {
   return isMapObject(value);
 }
 
-/** Whether the items of a Set or the keys of a Map still differ after numbers are rounded to float32. */
+/**
+ * Whether the items of a Set or the keys of a Map still differ after numbers are rounded to
+ * float32.
+ */
 export function areDistinctFloats(collection: ReadonlySet<unknown> | ReadonlyMap<unknown, unknown>): boolean {
   const rounded = new Set<unknown>();
   for (const key of collection.keys()) rounded.add(typeof key === 'number' ? Math.fround(key) : key);
   return rounded.size === collection.size;
 }
 
-/** Rejects a received Set or Map with a duplicate item or key: it would have fewer entries than were sent. */
+/**
+ * Rejects a received Set or Map with a duplicate item or key: it would have fewer entries than were
+ * sent.
+ */
 export function checkDistinct(size: number, count: number): void {
   if (size !== count) throw new MalformedBytesError(`${count} entries were sent, but only ${size} of them differ`);
 }
 
-/** Whether a value is a plain object: a literal or one without a prototype, not a Map, Date or other class instance. */
+/**
+ * Whether a value is a plain object: a literal or one without a prototype, not a Map, Date or other
+ * class instance.
+ */
 export function isRecord(value: unknown): boolean {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return false;
   const prototype: unknown = Object.getPrototypeOf(value);
@@ -202,8 +227,8 @@ export function isRecord(value: unknown): boolean {
 }
 
 /**
- * Sets a property of a received record, also one named `__proto__`, which an assignment would turn into its prototype. `reader` is charged
- * for it.
+ * Sets a property of a received record, also one named `__proto__`, which an assignment would turn
+ * into its prototype. `reader` is charged for it.
  */
 export function setEntry<T>(record: Record<string, T>, key: string, value: T, reader?: ByteReader): void {
   checkKey(key);
@@ -215,7 +240,10 @@ export function setEntry<T>(record: Record<string, T>, key: string, value: T, re
   else record[key] = value;
 }
 
-/** Whether V8 may keep this key in an array with a slot for each lower number: `{ 1023: true }` takes 12 KB. */
+/**
+ * Whether V8 may keep this key in an array with a slot for each lower number: `{ 1023: true }`
+ * takes 12 KB.
+ */
 export function isSmallIndex(key: string): boolean {
   return key.length > 0 && key.length <= 4 && key.charCodeAt(0) <= NINE && Number(key) >= 0 && Number(key) < 10_000;
 }
@@ -232,7 +260,10 @@ function makeSparse(record: Record<string, unknown>): void {
   delete record[HIGHEST_INDEX];
 }
 
-/** What a property with a new name costs: V8 makes a hidden class for it, or an entry in a hash table. */
+/**
+ * What a property with a new name costs: V8 makes a hidden class for it, or an entry in a hash
+ * table.
+ */
 export const ENTRY_MEMORY = 96;
 
 /** What a property costs whose name is a small number. */

@@ -20,7 +20,10 @@ interface DeclaredProperty {
   readonly isDeletable: boolean;
 }
 
-/** Names a property in all versions of a schema. `parent` is the nearest declared property around it, or empty. */
+/**
+ * Names a property in all versions of a schema. `parent` is the nearest declared property around
+ * it, or empty.
+ */
 export function labelOf(parent: string, name: string): string {
   return `${parent}.${name}`;
 }

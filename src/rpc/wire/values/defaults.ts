@@ -1,10 +1,11 @@
 /**
- * Adds the defaults of a caller's schema to a response that lacks them, because its server has an older schema.
+ * Adds the defaults of a caller's schema to a response that lacks them, because its server has an
+ * older schema.
  *
- * The server has transformed the value already, so the result of the caller's schema cannot replace it. Nor does Standard Schema say what
- * in that result is a default. So a property counts as one if the schema looks for it in the received value, and then has it in its result.
- * A transformation can have the same effect, so `staysAbsent` also consults the schema's
- * declarations.
+ * The server has transformed the value already, so the result of the caller's schema cannot replace
+ * it. Nor does Standard Schema say what in that result is a default. So a property counts as one if
+ * the schema looks for it in the received value, and then has it in its result. A transformation
+ * can have the same effect, so `staysAbsent` also consults the schema's declarations.
  */
 import { isCollection, isDate, isMapObject } from './built-ins.ts';
 import { isRecord, setEntry } from './containers.ts';
@@ -13,12 +14,18 @@ import type { StaysAbsent, ValuePath } from './deletable-defaults.ts';
 /** The caller's schema. */
 export interface DefaultSource {
   readonly check: (value: unknown) => unknown;
-  /** Whether an `undefined` that the server has sent stays, because a transformation may have made it. */
+  /**
+   * Whether an `undefined` that the server has sent stays, because a transformation may have made
+   * it.
+   */
   readonly keepsUndefined: boolean;
   readonly staysAbsent: StaysAbsent;
 }
 
-/** Returns `value` with its defaults, or a promise of that if `check` returns one. `checked` is what `check` has made of the value. */
+/**
+ * Returns `value` with its defaults, or a promise of that if `check` returns one. `checked` is what
+ * `check` has made of the value.
+ */
 export function withDefaults(
   value: unknown,
   checked: unknown,
@@ -134,7 +141,10 @@ function fill(value: unknown, checked: unknown, gaps: Gaps): void {
   }
 }
 
-/** What has become of each item. A transformation may sort or filter a list, so items are matched by the properties that have not changed. */
+/**
+ * What has become of each item. A transformation may sort or filter a list, so items are matched by
+ * the properties that have not changed.
+ */
 function pairItems(items: readonly unknown[], others: readonly unknown[]): readonly unknown[] {
   const keys = new Set(
     items.flatMap((item) => (isRecord(item) || Array.isArray(item) ? Object.keys(item as object) : [])),

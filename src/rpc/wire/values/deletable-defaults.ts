@@ -12,9 +12,10 @@ export type StaysAbsent = (parents: ValuePath, name: string) => boolean;
 export type ValuePath = readonly (string | undefined)[];
 
 /**
- * The properties with a default that a transformation of a response can delete. Such a response looks like one of an older schema, so the
- * server lists these properties after the value, and the caller does not add their defaults.
- * Nor does the caller add a property that its own schema declares without a default.
+ * The properties with a default that a transformation of a response can delete. Such a response
+ * looks like one of an older schema, so the server lists these properties after the value, and the
+ * caller does not add their defaults. Nor does the caller add a property that its own schema
+ * declares without a default.
  */
 export class DeletableDefaults {
   readonly #schema: object;
@@ -36,7 +37,10 @@ export class DeletableDefaults {
     for (const hash of this.#hashes) writer.writeUint32(hash);
   }
 
-  /** Reads the server's list. A server before 0.4.0 sends none, and counts as having the caller's schema. */
+  /**
+   * Reads the server's list. A server before 0.4.0 sends none, and counts as having the caller's
+   * schema.
+   */
   read(reader: ByteReader): StaysAbsent {
     const hashes =
       this.#hashes.length === 0 || reader.remaining === 0

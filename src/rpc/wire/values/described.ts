@@ -6,14 +6,16 @@ import { conform, type TypeTable } from './conform.ts';
 import { formatPath, ValueMismatch } from './mismatch.ts';
 
 /**
- * Writes and reads the types of a service that have no compact layout. Their values describe themselves (`any.ts`), and both sides check
- * them against their type (`conform.ts`).
+ * Writes and reads the types of a service that have no compact layout. Their values describe
+ * themselves (`any.ts`), and both sides check them against their type (`conform.ts`).
  */
 export class DescribedTypes {
   readonly #texts: readonly string[];
   readonly #types: LayoutType[] = [];
 
-  /** @param texts the layout of each type, with its limits; they refer to each other by their index */
+  /**
+   * @param texts the layout of each type, with its limits; they refer to each other by their index
+   */
   constructor(texts: readonly string[]) {
     this.#texts = texts;
   }
@@ -48,8 +50,8 @@ export class DescribedTypes {
 }
 
 /**
- * The type of values inside a generated codec whose definition has types that only the compiler can relate, such as enums and brands. The
- * codec checks them at run time.
+ * The type of values inside a generated codec whose definition has types that only the compiler can
+ * relate, such as enums and brands. The codec checks them at run time.
  */
 // biome-ignore lint/suspicious/noExplicitAny: generated code reads and builds values of every type through it
 export type Untyped = any;

@@ -7,13 +7,17 @@ import type { Codec } from '../method.ts';
 import { readAny, writeAny } from './any.ts';
 import { keyTooLong, MAX_KEY_LENGTH } from './collisions.ts';
 
-/** A self-describing value: the type of `Json` and `unknown` in a definition. Unlike in JSON text, numbers can be NaN, infinite or -0. */
+/**
+ * A self-describing value: the type of `Json` and `unknown` in a definition. Unlike in JSON text,
+ * numbers can be NaN, infinite or -0.
+ */
 export type Json = null | boolean | number | string | readonly Json[] | { readonly [key: string]: Json };
 
 /**
  * Writes a JSON value. Omits properties that are `undefined`.
  *
- * @throws ValueMismatch for functions, class instances, dates, bytes, bigints, and values that are nested too deep or contain themselves
+ * @throws ValueMismatch for functions, class instances, dates, bytes, bigints, and values that are
+ * nested too deep or contain themselves
  */
 export function writeJson(writer: ByteWriter, value: unknown): void {
   writeAny(writer, value, 'json');
@@ -25,10 +29,12 @@ export function readJson(reader: ByteReader): Json {
 }
 
 /**
- * Encodes values as JSON text, for the few methods that tools without generated code also call. An empty message means an empty object.
+ * Encodes values as JSON text, for the few methods that tools without generated code also call. An
+ * empty message means an empty object.
  *
- * `write` returns what is written. `read` checks the parsed JSON and throws when it is invalid. JSON text takes much memory and time to
- * parse, and no budget limits that, so only responses may have more than the 4,096 bytes that are the default of `limits`.
+ * `write` returns what is written. `read` checks the parsed JSON and throws when it is invalid.
+ * JSON text takes much memory and time to parse, and no budget limits that, so only responses may
+ * have more than the 4,096 bytes that are the default of `limits`.
  */
 export function jsonCodec<T>(
   write: (value: T) => unknown,
@@ -55,7 +61,10 @@ export function jsonCodec<T>(
   };
 }
 
-/** How large JSON text may be. V8 needs seconds for some thousand objects with a hundred new keys each. */
+/**
+ * How large JSON text may be. V8 needs seconds for some thousand objects with a hundred new keys
+ * each.
+ */
 export interface JsonLimits {
   readonly maxBytes?: number;
   /** Properties of all objects. */
@@ -64,7 +73,10 @@ export interface JsonLimits {
   readonly maxWidth?: number;
 }
 
-/** Refuses JSON that would take seconds to read, or overflow the stack when it is written again. @throws MalformedBytesError */
+/**
+ * Refuses JSON that would take seconds to read, or overflow the stack when it is written again.
+ * @throws MalformedBytesError
+ */
 function expectModest(bytes: Buffer, { maxKeys = bytes.length, maxWidth = maxKeys }: JsonLimits): void {
   const { depth, containers, keys, width, keyBytes } = measureJson(bytes);
   if (keys > maxKeys) throw new MalformedBytesError(`the JSON has more than ${maxKeys} keys`);
@@ -79,14 +91,20 @@ const MAX_DEPTH = 16;
 /** A view of a cluster has two for each node, a report some dozens for each method. */
 const MAX_CONTAINERS = 100_000;
 
-/** Returns a property of a JSON object; undefined when it is missing. @throws TypeError when the value is not an object. */
+/**
+ * Returns a property of a JSON object; undefined when it is missing. @throws TypeError when the
+ * value is not an object.
+ */
 export function jsonProperty(json: unknown, name: string): unknown {
   if (typeof json !== 'object' || json === null || Array.isArray(json))
     throw new TypeError(`expected an object, got ${describe(json)}`);
   return Object.hasOwn(json, name) ? (json as Record<string, unknown>)[name] : undefined;
 }
 
-/** Returns a string property. @throws TypeError when it is another type, or missing without a `fallback`. */
+/**
+ * Returns a string property. @throws TypeError when it is another type, or missing without a
+ * `fallback`.
+ */
 export function jsonText(json: unknown, name: string, fallback?: string): string {
   const value = jsonProperty(json, name) ?? fallback;
   if (typeof value === 'string') return value;

@@ -11,8 +11,9 @@ export interface KeyList {
 }
 
 /**
- * The lists of keys in the last message of a codec, by their order in it. The next message usually has the same, and comparing them costs
- * a fraction of encoding or decoding them. Results and limits are the same either way.
+ * The lists of keys in the last message of a codec, by their order in it. The next message usually
+ * has the same, and comparing them costs a fraction of encoding or decoding them. Results and
+ * limits are the same either way.
  */
 export class KnownKeys {
   readonly #written: { readonly keys: readonly string[]; readonly bytes: Uint8Array }[] = [];

@@ -12,7 +12,9 @@ export function matchesPattern(
   return pattern.test(text);
 }
 
-/** @deprecated Run `rpcnet-gen` again: `readPresence` charges for combinations of optional fields. */
+/**
+ * @deprecated Run `rpcnet-gen` again: `readPresence` charges for combinations of optional fields.
+ */
 export function takeCombination(_reader: ByteReader, previous: number, _word: number): number {
   return previous;
 }

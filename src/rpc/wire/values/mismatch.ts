@@ -8,7 +8,10 @@ import { isBytes, isMapObject, isSetObject } from './built-ins.ts';
 import type { LiteralValue } from './scalars.ts';
 import { countCodePoints } from './text.ts';
 
-/** A value does not match its type. Collects the path to the value as it is rethrown; {@link toEncodeError} turns it into an RpcError. */
+/**
+ * A value does not match its type. Collects the path to the value as it is rethrown;
+ * {@link toEncodeError} turns it into an RpcError.
+ */
 export class ValueMismatch extends Error {
   override readonly name = 'ValueMismatch';
   /** From the outside in: field names and indexes. */
@@ -39,7 +42,10 @@ export function within(error: unknown, ...path: (string | number)[]): unknown {
   return error;
 }
 
-/** The error of a codec's `encode`: names the method, the path to the value, what was expected and what was passed. */
+/**
+ * The error of a codec's `encode`: names the method, the path to the value, what was expected and
+ * what was passed.
+ */
 export function toEncodeError(method: string, root: string, error: unknown): RpcError {
   if (error instanceof ValueMismatch) {
     return new RpcError('INVALID_ARGUMENT', `${method}: ${formatPath(root, error.path)}: ${error.message}`);
@@ -50,7 +56,9 @@ export function toEncodeError(method: string, root: string, error: unknown): Rpc
   });
 }
 
-/** The error of a codec's `decode`: names the method, the part, and what is wrong with the bytes. */
+/**
+ * The error of a codec's `decode`: names the method, the part, and what is wrong with the bytes.
+ */
 export function toDecodeError(method: string, root: string, error: unknown): MalformedBytesError {
   const { message } = RpcError.from(error);
   const text = `${method}: ${root || 'request'}: ${message}`;
@@ -149,7 +157,10 @@ export function createTypedError<T>(
   return new RpcError(code, message, { ...rest, details }) as TypedError<T>;
 }
 
-/** Whether an error is an RpcError from a handler with details of this type, that is, details that can be encoded. */
+/**
+ * Whether an error is an RpcError from a handler with details of this type, that is, details that
+ * can be encoded.
+ */
 export function hasDetails(error: unknown, codec: Codec<unknown>): boolean {
   // If the call reached no handler, the details are the server's own, for example why it refused.
   if (!(error instanceof RpcError) || error.details === undefined || error.notTaken) return false;

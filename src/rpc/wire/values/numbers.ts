@@ -8,8 +8,9 @@ import {
 import type { ByteWriter } from '../../../base/util/byte-writer.ts';
 
 /**
- * Writes a bigint as its byte length and the fewest bytes of two's complement, least significant first; 0 has none.
- * Returns `false` when the value is not a bigint or has more than {@link MAX_BIGINT_BYTES}.
+ * Writes a bigint as its byte length and the fewest bytes of two's complement, least significant
+ * first; 0 has none. Returns `false` when the value is not a bigint or has more than
+ * {@link MAX_BIGINT_BYTES}.
  */
 export function writeBigint(writer: ByteWriter, value: unknown): boolean {
   if (typeof value !== 'bigint') return false;
@@ -33,7 +34,10 @@ export function readBigint(reader: ByteReader): bigint {
   return BigInt.asIntN(length * 8, BigInt(`0x${digits.toString('hex')}`));
 }
 
-/** The longest bigint that can be sent. Arithmetic on longer ones is so slow that a peer could block a process with them. */
+/**
+ * The longest bigint that can be sent. Arithmetic on longer ones is so slow that a peer could block
+ * a process with them.
+ */
 export const MAX_BIGINT_BYTES = 65_536;
 
 function writeShort(writer: ByteWriter, value: bigint): void {
@@ -74,7 +78,8 @@ const BY_WORDS_BYTES = 64;
 
 function writeDigits(writer: ByteWriter, value: bigint): boolean {
   const negative = value < 0n;
-  // ~value inverts the bits and is not negative: its digits, inverted again, are the two's complement.
+  // ~value inverts the bits and is not negative: its digits, inverted again, are the two's
+  // complement.
   const magnitude = negative ? ~value : value;
   const hex = magnitude.toString(16);
   if (hex.length / 2 > MAX_BIGINT_BYTES) return false;
@@ -92,9 +97,8 @@ function writeDigits(writer: ByteWriter, value: bigint): boolean {
 const LONG = Buffer.alloc(8);
 
 /**
- * Writes an integer from `-max - 1` to `max`, which is at most 2^31 - 1, as a zigzag varint: 0, -1, 1, -2 are 0, 1, 2, 3. Returns `false`
- * for anything else.
- * -0 arrives as 0.
+ * Writes an integer from `-max - 1` to `max`, which is at most 2^31 - 1, as a zigzag varint: 0, -1,
+ * 1, -2 are 0, 1, 2, 3. Returns `false` for anything else. -0 arrives as 0.
  */
 export function writeSigned(writer: ByteWriter, value: unknown, max: number): boolean {
   // The type comes first: `| 0` would turn nested arrays into text, which can take seconds.
@@ -111,7 +115,10 @@ export function readSigned(reader: ByteReader, max: number): number {
   return value;
 }
 
-/** Writes an integer from 0 to `max`, which is at most 2^32 - 1, as a varint. Returns `false` for anything else. */
+/**
+ * Writes an integer from 0 to `max`, which is at most 2^32 - 1, as a varint. Returns `false` for
+ * anything else.
+ */
 export function writeUnsigned(writer: ByteWriter, value: unknown, max: number): boolean {
   if (typeof value !== 'number' || value >>> 0 !== value || value > max) return false;
   writeVarint32(writer, value);
@@ -142,7 +149,10 @@ function outOfRange(min: number, max: number): MalformedBytesError {
   return new UnknownValueError(`expected an integer from ${min} to ${max}, found one out of range`);
 }
 
-/** Appends the low 64 bits of a bigint, least significant byte first. Much faster than Buffer's methods, which calculate with bigints. */
+/**
+ * Appends the low 64 bits of a bigint, least significant byte first. Much faster than Buffer's
+ * methods, which calculate with bigints.
+ */
 function writeLong(writer: ByteWriter, value: bigint): void {
   writer.ensure(8);
   SIGNED[0] = value;
@@ -203,7 +213,10 @@ export function readUint64(reader: ByteReader): bigint {
   return readUnsignedLong(reader.bytes, reader.skip(8));
 }
 
-/** Writes a number as 8 bytes, also NaN, infinities and -0. Returns `false` when the value is not a number. */
+/**
+ * Writes a number as 8 bytes, also NaN, infinities and -0. Returns `false` when the value is not a
+ * number.
+ */
 export function writeNumber(writer: ByteWriter, value: unknown): boolean {
   if (typeof value !== 'number') return false;
   writer.writeFloat64(value);
@@ -228,7 +241,8 @@ export function readNumbers(reader: ByteReader): number[] {
 
 /**
  * Writes a number in 4 bytes, rounded to the nearest value that fits, also NaN, infinities and -0.
- * Returns `false` when the value is not a number, or a finite one beyond ±3.4e38, which would become infinite.
+ * Returns `false` when the value is not a number, or a finite one beyond ±3.4e38, which would
+ * become infinite.
  */
 export function writeFloat32(writer: ByteWriter, value: unknown): boolean {
   if (typeof value !== 'number') return false;

@@ -11,8 +11,9 @@ export function writeBytes(writer: ByteWriter, value: unknown): boolean {
 }
 
 /**
- * Reads what {@link writeBytes} wrote. Short values are copied. From {@link COPY_BELOW_BYTES} on the result is a view of the received
- * memory, which is never overwritten: that saves a copy and keeps the memory alive as long as the view.
+ * Reads what {@link writeBytes} wrote. Short values are copied. From {@link COPY_BELOW_BYTES} on
+ * the result is a view of the received memory, which is never overwritten: that saves a copy and
+ * keeps the memory alive as long as the view.
  */
 export function readBytes(reader: ByteReader): Uint8Array {
   const length = reader.readVarint();
@@ -87,7 +88,10 @@ const VIEW_MEMORY = 200;
 /** A view keeps a whole chunk of input in memory: below this size a copy is cheaper. */
 export const COPY_BELOW_BYTES = 1024;
 
-/** Up to here V8 keeps the bytes in its own heap, and a loop beats the native copy (measured on Node 20 and 26). */
+/**
+ * Up to here V8 keeps the bytes in its own heap, and a loop beats the native copy (measured on Node
+ * 20 and 26).
+ */
 const LOOP_UP_TO_BYTES = 64;
 
 const SLAB_BYTES = 8_192;
@@ -145,14 +149,20 @@ export function writeBoolean(writer: ByteWriter, value: unknown): boolean {
   return true;
 }
 
-/** Reads what {@link writeBoolean} wrote, or whether a nullable value follows. Bytes other than 0 and 1 are malformed. */
+/**
+ * Reads what {@link writeBoolean} wrote, or whether a nullable value follows. Bytes other than 0
+ * and 1 are malformed.
+ */
 export function readBoolean(reader: ByteReader): boolean {
   const byte = reader.readUint8();
   if (byte > 1) throw new MalformedBytesError(`expected 0 or 1, found ${byte}`);
   return byte === 1;
 }
 
-/** Writes `null` as a zero byte: if it took no bytes, a count could claim any number of them. Returns `false` for anything else. */
+/**
+ * Writes `null` as a zero byte: if it took no bytes, a count could claim any number of them.
+ * Returns `false` for anything else.
+ */
 export function writeNull(writer: ByteWriter, value: unknown): boolean {
   if (value !== null) return false;
   writer.writeUint8(0);
@@ -166,7 +176,10 @@ export function readNull(reader: ByteReader): null {
   return null;
 }
 
-/** For requests without parameters and responses without a value: no bytes. Skips bytes from newer peers. */
+/**
+ * For requests without parameters and responses without a value: no bytes. Skips bytes from newer
+ * peers.
+ */
 export const emptyCodec: Codec<void> = {
   encode() {},
   decode(reader) {

@@ -4,8 +4,9 @@ import { type ByteWriter, varintBytes } from '../../../base/util/byte-writer.ts'
 /**
  * Writes a string as its byte length and UTF-8. Returns `false` when the value is not a string.
  *
- * Text that was cut in the middle of an emoji has half of a surrogate pair. UTF-8 has no such character, so the half is written as the
- * three bytes that its number would have: the receiver gets the same string and can put the halves together again.
+ * Text that was cut in the middle of an emoji has half of a surrogate pair. UTF-8 has no such
+ * character, so the half is written as the three bytes that its number would have: the receiver
+ * gets the same string and can put the halves together again.
  */
 export function writeText(writer: ByteWriter, value: unknown): boolean {
   if (typeof value !== 'string') return false;
@@ -23,12 +24,16 @@ export function readText(reader: ByteReader): string {
   reader.take(TEXT_MEMORY);
   if (length <= SHORT_ASCII) return readShortAscii(bytes, start, length) ?? readUtf8(reader, start, end);
   if (length > LONGEST_TO_CUT || !isAscii(bytes, start, end)) return readUtf8(reader, start, end);
-  // Cut out of a larger piece that was decoded at once: this takes a third of the time of a native call for each string.
+  // Cut out of a larger piece that was decoded at once: this takes a third of the time of a native
+  // call for each string.
   if (start < reader.latin1Start || end > reader.latin1End) reader.moveLatin1(start);
   return reader.latin1.substring(start - reader.latin1Start, end - reader.latin1Start);
 }
 
-/** Whether a text has more code points than `limit`. JSON Schema and databases count those, and `length` counts two for an emoji. */
+/**
+ * Whether a text has more code points than `limit`. JSON Schema and databases count those, and
+ * `length` counts two for an emoji.
+ */
 export function isLongerThan(text: string, limit: number): boolean {
   return text.length > limit && (text.length > 2 * limit || countCodePoints(text) > limit);
 }
@@ -48,7 +53,8 @@ export function countCodePoints(text: string): number {
 function readUtf8(reader: ByteReader, start: number, end: number): string {
   const text = decodeText(reader, start, end);
   const length = end - start;
-  // One character above U+00FF makes V8 use two bytes for each. Looking for it would take time, so all but ASCII counts.
+  // One character above U+00FF makes V8 use two bytes for each. Looking for it would take time, so
+  // all but ASCII counts.
   if (text.length !== length) reader.wideTextBytes += Math.max(0, text.length * 2 - length);
   return text;
 }
@@ -62,7 +68,10 @@ function decodeText(reader: ByteReader, start: number, end: number): string {
   return text.includes(REPLACEMENT) ? readHalves(reader, bytes.subarray(start, end)) : text;
 }
 
-/** Returns undefined for invalid UTF-8. Slower for short text, but it validates first, so long text is never decoded twice. */
+/**
+ * Returns undefined for invalid UTF-8. Slower for short text, but it validates first, so long text
+ * is never decoded twice.
+ */
 export function decodeUtf8(bytes: Buffer): string | undefined {
   try {
     if (bytes.length <= LONG_TEXT || isAscii(bytes, 0, bytes.length)) return STRICT_UTF8.decode(bytes);
@@ -75,8 +84,8 @@ export function decodeUtf8(bytes: Buffer): string | undefined {
 }
 
 /**
- * Reads text that may have halves of surrogate pairs. Two that belong together must have come as one character, so that a text has only one
- * form.
+ * Reads text that may have halves of surrogate pairs. Two that belong together must have come as
+ * one character, so that a text has only one form.
  */
 function readHalves(reader: ByteReader, bytes: Buffer): string {
   const first = bytes.indexOf(HALF);
@@ -105,13 +114,14 @@ function checkedText(bytes: Buffer): string {
 }
 
 /**
- * Where `value` was written as UTF-8, puts the halves of surrogate pairs in the place of the U+FFFD that stand for them. Both have three
- * bytes.
+ * Where `value` was written as UTF-8, puts the halves of surrogate pairs in the place of the U+FFFD
+ * that stand for them. Both have three bytes.
  */
 function patchHalves(buffer: Buffer, start: number, value: string): void {
   let at = start;
   let afterHigh = 0;
-  // Arithmetic instead of conditions: in mixed text the processor cannot predict them, and the loop takes several times as long.
+  // Arithmetic instead of conditions: in mixed text the processor cannot predict them, and the loop
+  // takes several times as long.
   for (let index = 0; index < value.length; index++) {
     const code = value.charCodeAt(index);
     const isLow = isBelow(code ^ 0xdc00, 0x400);
@@ -148,7 +158,10 @@ function isAscii(bytes: Buffer, start: number, end: number): boolean {
   return rest < 0x80;
 }
 
-/** For short ASCII text a loop is faster than the native call. False for any other text: the caller starts again. */
+/**
+ * For short ASCII text a loop is faster than the native call. False for any other text: the caller
+ * starts again.
+ */
 function writeAscii(writer: ByteWriter, value: string): boolean {
   const { buffer, position } = writer;
   const { length } = value;
@@ -164,7 +177,10 @@ function writeAscii(writer: ByteWriter, value: string): boolean {
   return true;
 }
 
-/** Writes the text after room for the prefix that ASCII would need, then the prefix. Other text may need a longer one and is moved. */
+/**
+ * Writes the text after room for the prefix that ASCII would need, then the prefix. Other text may
+ * need a longer one and is moved.
+ */
 function writeUtf8(writer: ByteWriter, value: string): true {
   const { buffer, position } = writer;
   const { length } = value;
@@ -182,7 +198,10 @@ function writeUtf8(writer: ByteWriter, value: string): true {
 /** Below this many characters the loop is faster than `utf8Write` (measured on Node 20). */
 const SHORT_TO_WRITE = 28;
 
-/** For longer strings the cost of a native call hardly matters, and such a string keeps no other text in memory. */
+/**
+ * For longer strings the cost of a native call hardly matters, and such a string keeps no other
+ * text in memory.
+ */
 const LONGEST_TO_CUT = 64;
 
 /** The longest length prefix of a string that fits in memory. */
@@ -198,10 +217,12 @@ const REPLACEMENT = '\ufffd';
 const HALF = 0xed;
 
 /**
- * Reads up to {@link SHORT_ASCII} bytes of ASCII as text. Returns `undefined` for longer or other text.
+ * Reads up to {@link SHORT_ASCII} bytes of ASCII as text. Returns `undefined` for longer or other
+ * text.
  *
- * A single call with a character for each byte takes a third of the time of the native call (measured on Node 20). Text that is
- * concatenated from parts would have to be flattened when it is used.
+ * A single call with a character for each byte takes a third of the time of the native call
+ * (measured on Node 20). Text that is concatenated from parts would have to be flattened when it is
+ * used.
  */
 export function readShortAscii(bytes: Buffer, start: number, length: number): string | undefined {
   if (length === 0) return '';

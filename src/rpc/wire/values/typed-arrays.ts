@@ -5,7 +5,10 @@ import { isTypedArrayName, type TypedArrayName } from '../type-layout/typed-arra
 /** An instance of the class with this name. */
 export type TypedArrayOf<TName extends TypedArrayName = TypedArrayName> = InstanceType<(typeof globalThis)[TName]>;
 
-/** The name of a value's class, if it is a typed array other than `Uint8Array`. It may belong to another realm. */
+/**
+ * The name of a value's class, if it is a typed array other than `Uint8Array`. It may belong to
+ * another realm.
+ */
 export function typedArrayNameOf(value: unknown): TypedArrayName | undefined {
   const name = ArrayBuffer.isView(value) ? (value as Float32Array)[Symbol.toStringTag] : undefined;
   return isTypedArrayName(name) ? name : undefined;
@@ -16,7 +19,10 @@ export function isTypedArray(value: unknown, name: TypedArrayName): boolean {
   return typedArrayNameOf(value) === name;
 }
 
-/** Writes a byte length and the items, little-endian. Returns `false` when the value is of another class. */
+/**
+ * Writes a byte length and the items, little-endian. Returns `false` when the value is of another
+ * class.
+ */
 export function writeTypedArray(writer: ByteWriter, value: unknown, name: TypedArrayName): boolean {
   if (!isTypedArray(value, name)) return false;
   const { buffer, byteOffset, byteLength, BYTES_PER_ELEMENT } = value as Float32Array;
@@ -25,7 +31,10 @@ export function writeTypedArray(writer: ByteWriter, value: unknown, name: TypedA
   return true;
 }
 
-/** Reads what {@link writeTypedArray} wrote. The result has memory of its own, because items must be aligned. */
+/**
+ * Reads what {@link writeTypedArray} wrote. The result has memory of its own, because items must be
+ * aligned.
+ */
 export function readTypedArray<TName extends TypedArrayName>(reader: ByteReader, name: TName): TypedArrayOf<TName> {
   const Class = globalThis[name] as Float32ArrayConstructor;
   const length = reader.readVarint();
