@@ -16,12 +16,15 @@ import {
 } from 'oxc-parser';
 import type { Diagnostics, SourceFile, SourceRange } from './diagnostic.ts';
 
-/** One parsed file. Syntax errors are reported, and what a definition may not hold. */
+/**
+ * One parsed TypeScript file: a definition (`*.rpc.ts`), or a file that a definition imports. The
+ * constructor reports syntax errors, and statements that are not allowed in a definition.
+ */
 export class DefinitionFile {
   readonly source: SourceFile;
-  /** Whether this is a definition, and not a file that one imports. */
+  /** True for a definition that was passed to the generator, and false for an imported file. */
   readonly isInput: boolean;
-  /** Whether the text is valid TypeScript; otherwise declarations may be missing. */
+  /** Whether the text parsed without errors. If it did not, declarations may be missing. */
   readonly isValid: boolean;
   readonly comments: readonly Comment[];
   readonly statements: readonly Statement[] = [];
@@ -31,11 +34,11 @@ export class DefinitionFile {
     this.source = source;
     this.isInput = isInput;
     this.scope = new Scope(this, diagnostics);
-    const tooDeep = deepBracket(source.text);
-    if (tooDeep !== undefined) {
+    const excessOffset = findExcessiveNesting(source.text);
+    if (excessOffset !== undefined) {
       this.isValid = false;
       this.comments = [];
-      const range = rangeOf(this, { start: tooDeep, end: tooDeep + 1 });
+      const range = rangeOf(this, { start: excessOffset, end: excessOffset + 1 });
       diagnostics.report(
         range,
         `more than ${MAX_BRACKETS} brackets are open here`,
@@ -55,27 +58,28 @@ export class DefinitionFile {
     for (const statement of this.statements) this.scope.add(statement);
   }
 
-  /** Whether this is a declaration file. */
+  /** Whether this is a declaration file, such as `index.d.ts`. */
   get isAmbient(): boolean {
     return /\.d\.[cm]?ts$/u.test(this.source.path);
   }
 
-  /** The paths of its `/// <reference path="…" />` comments. */
+  /** The paths in the file's `/// <reference path="…" />` comments. */
   get references(): readonly string[] {
     return this.comments.flatMap(({ value }) => /^\/\s*<reference\s+path=["']([^"']+)/u.exec(value)?.[1] ?? []);
   }
 
-  /** Whether it belongs to an installed package, which users cannot edit. */
+  /** Whether the file belongs to an installed package, which users cannot edit. */
   get isInstalled(): boolean {
     return !this.isInput && this.source.path.includes('/node_modules/');
   }
 }
 
 /**
- * Where too many brackets are open at once: the parser would overflow its stack and end the
- * process.
+ * Returns the offset at which more than `MAX_BRACKETS` brackets are open at once, or `undefined` if
+ * that never happens. Such a file must not be parsed, because the native parser would overflow its
+ * stack and crash the process.
  */
-function deepBracket(text: string): number | undefined {
+function findExcessiveNesting(text: string): number | undefined {
   let open = 0;
   for (const { 0: token, index } of text.matchAll(
     /\/\*[\s\S]*?\*\/|\/\/.*|'[^'\n]*'|"[^"\n]*"|=>|\s[<>]=?\s|[([{<)\]}>]/gu,
@@ -90,31 +94,34 @@ function deepBracket(text: string): number | undefined {
 const MAX_BRACKETS = 1_000;
 
 /**
- * The names of a file or of a namespace in it. As in TypeScript, one name can be a type, a
- * namespace and a value at once.
+ * The symbol table of a file, or of a namespace in a file. As in TypeScript, one name can be a
+ * type, a namespace and a value at once.
  */
 export class Scope {
   readonly file: DefinitionFile;
-  /** Around a namespace. */
+  /** The enclosing scope of a namespace; `undefined` for the scope of a file. */
   readonly parent: Scope | undefined;
   /** Interfaces, type aliases and enums, in the order of the file. */
   readonly declarations: Map<string, Declaration> = new Map();
   readonly namespaces: Map<string, Scope> = new Map();
-  /** The blocks of `declare module 'name'`. */
+  /** The scopes of the `declare module 'name'` blocks, by module name. */
   readonly declaredModules: Map<string, Scope> = new Map();
   readonly constants: Map<string, Constant> = new Map();
-  /** Names that no type can be read from. */
+  /** Classes, functions and other variables, whose types the generator cannot read from syntax. */
   readonly others: Map<string, OtherStatement> = new Map();
-  /** Names whose declaration says `export`. */
+  /** The names whose declaration begins with `export`. */
   readonly exported: Set<string> = new Set();
   /** Names that come from other modules, by their local name. */
   readonly imports: Map<string, ImportedName> = new Map();
-  /** Names that are exported apart from their declaration. `export =` is the name `=`. */
+  /**
+   * The names that a separate statement exports, such as `export { A as B }`, by their exported
+   * name. `export = A` is stored under the name `=`.
+   */
   readonly reexports: Map<string, ImportedName> = new Map();
-  /** The modules whose every export is exported: `export type * from './more.ts'`. */
+  /** The specifiers of the modules that are re-exported whole: `export type * from './more.ts'`. */
   readonly exportedModules: string[] = [];
   readonly #diagnostics: Diagnostics;
-  /** The names of the namespaces around, joined. */
+  /** The names of this namespace and the enclosing ones, concatenated; empty for a file. */
   readonly #prefix: string;
 
   constructor(
@@ -128,7 +135,11 @@ export class Scope {
     this.#prefix = namespace === undefined ? '' : `${namespace.parent.#prefix}${namespace.name}`;
   }
 
-  /** @param exportStart where the `export` before a declaration stands */
+  /**
+   * Adds the names that a statement declares, imports or exports.
+   *
+   * @param exportStart the offset of the `export` keyword, if the declaration has one
+   */
   add(statement: Statement, exportStart?: number): void {
     for (const name of exportStart === undefined ? [] : declaredNames(statement)) this.exported.add(name);
     switch (statement.type) {
@@ -221,7 +232,7 @@ export class Scope {
     for (const statement of statements) scope.add(statement);
   }
 
-  /** `path` has several names for `namespace A.B`. */
+  /** Adds a namespace. The first parameter has several names for a nested one: `namespace A.B`. */
   #addNamespace([name, ...inner]: readonly string[], statements: readonly Statement[]): void {
     if (name === undefined) return;
     const scope = this.namespaces.get(name) ?? new Scope(this.file, this.#diagnostics, { parent: this, name });
@@ -263,58 +274,62 @@ export class Scope {
   }
 }
 
+/** The hint of the error about a class that is used as a type. */
 export const CLASS_HINT = 'declare an interface with the properties to send';
 
 /** An interface, type alias or enum. */
 export interface Declaration {
-  /** In a namespace, its name comes first: `ChatUsage` for `Chat.Usage`. */
+  /** The name, prefixed with those of the enclosing namespaces: `ChatUsage` for `Chat.Usage`. */
   readonly name: string;
   readonly file: DefinitionFile;
   readonly scope: Scope;
   readonly node: TSInterfaceDeclaration | TSTypeAliasDeclaration | TSEnumDeclaration;
-  /** Where the statement begins, `export` included: doc comments stand before it. */
+  /**
+   * The offset at which the statement begins, including `export`. Its doc comment precedes this.
+   */
   readonly statementStart: number;
 }
 
-/** A `const`, whose type `typeof` can ask for. */
+/** A `const` declaration, whose type a definition can use through `typeof`. */
 export interface Constant {
   readonly scope: Scope;
   readonly node: VariableDeclarator;
 }
 
-/** What declares a class, a function or a variable that only a type checker can read. */
+/** The declaration of a class, a function or a variable that only a type checker can read. */
 export interface OtherStatement {
   readonly scope: Scope;
   readonly node: Statement | VariableDeclarator;
 }
 
-/** A name that is declared elsewhere. */
+/** The target of an import or a re-export. */
 export interface ImportedName {
-  /** Its name over there; `undefined` for the whole module. */
+  /** The name in the module that it comes from; `undefined` stands for the whole module. */
   readonly name: string | undefined;
-  /** The module; `undefined` for a name of the same file. */
+  /** The specifier of that module; `undefined` if the name is declared in the same file. */
   readonly specifier: string | undefined;
 }
 
-/** Whether other modules can import a name of a scope as it is. */
+/** Whether a scope exports a name without renaming it, so that other modules can import it. */
 export function isExported({ exported, reexports }: Scope, name: string): boolean {
   const clause = reexports.get(name);
   return exported.has(name) || (clause !== undefined && clause.specifier === undefined && clause.name === name);
 }
 
-/** Anything with a place in the source. */
+/** Anything that has a start and an end offset in a source file, such as a syntax node. */
 export interface Spanned {
   readonly start: number;
   readonly end: number;
 }
 
-/** The range of a syntax node. */
+/** Returns the source range of a syntax node, for use in a diagnostic. */
 export function rangeOf(file: DefinitionFile, { start, end }: Spanned): SourceRange {
   return { file: file.source, start, end };
 }
 
 /**
- * The parts of a name such as `A.B.C`, in a type or an expression; `undefined` for other syntax.
+ * Splits a dotted name such as `A.B.C`, in a type or an expression, into its parts. Returns
+ * `undefined` for any other syntax.
  */
 export function namePath(node: { readonly type: string }): readonly string[] | undefined {
   const { type, name, left, right, object, property, computed } = node as NameSyntax;
@@ -329,7 +344,10 @@ type NameSyntax = { readonly type: string; readonly name: string; readonly compu
   readonly [Part in 'left' | 'right' | 'object' | 'property']?: NameSyntax;
 };
 
-/** A property that both declare has the same type in both. */
+/**
+ * Merges two declarations of the same interface. TypeScript requires a property that appears in
+ * both to have the same type, so only its first declaration is kept.
+ */
 function mergeInterfaces(first: TSInterfaceDeclaration, second: TSInterfaceDeclaration): TSInterfaceDeclaration {
   const keyOf = (member: TSSignature): unknown =>
     'key' in member && !member.computed ? nameOf(member.key as Named) : member;

@@ -1,7 +1,7 @@
 import type { Comment } from 'oxc-parser';
 import type { Declaration, DefinitionFile, Spanned } from './definition-files.ts';
 
-/** A doc comment, without its stars. */
+/** The content of a doc comment, without its delimiters and leading asterisks. */
 export interface DocComment {
   /** The text, tags included. */
   readonly lines: readonly string[];
@@ -11,15 +11,16 @@ export interface DocComment {
 /** One `@name text` of a doc comment. */
 export interface DocTag extends Spanned {
   readonly name: string;
-  /** What follows the name up to the next tag on the same line. */
+  /** The text after the tag's name, up to the next tag or the end of the line. */
   readonly text: string;
   readonly commentStart: number;
-  /** Whether it stands in a `//` comment, where no tag has an effect. */
+  /** Whether the tag is in a `//` comment, where tags have no effect. */
   readonly isInLineComment: boolean;
 }
 
 /**
- * The doc comment before `offset`, with at most other comments in between; empty if there is none.
+ * Returns the doc comment that precedes `offset`, with only white space and other comments in
+ * between. If there is no such comment, the result is empty.
  */
 export function docCommentBefore(file: DefinitionFile, offset: number): DocComment {
   const doc = commentsBefore(file, offset).find((comment) => isDoc(comment) && !isTrailing(file, comment));
@@ -27,8 +28,9 @@ export function docCommentBefore(file: DefinitionFile, offset: number): DocComme
 }
 
 /**
- * The tags in and before a declaration that belong to no declaration, property or method: on a
- * parameter, say, or before another doc comment.
+ * Returns the tags inside and before a declaration that are not attached to the declaration, a
+ * property or a method. Examples are a tag on a parameter, and a tag in a doc comment that another
+ * doc comment follows.
  */
 export function strayTags({ file, node, statementStart }: Declaration): readonly DocTag[] {
   const used = new Set(
@@ -53,7 +55,7 @@ function memberStarts(root: object): readonly number[] {
   return starts;
 }
 
-/** The comments with only white space between them and `offset`, the nearest first. */
+/** Returns the run of consecutive comments that directly precedes `offset`, the nearest first. */
 function commentsBefore({ source: { text }, comments }: DefinitionFile, offset: number): readonly Comment[] {
   const run: Comment[] = [];
   for (let index = countUpTo(comments, offset) - 1; index >= 0; index--) {
@@ -65,8 +67,8 @@ function commentsBefore({ source: { text }, comments }: DefinitionFile, offset: 
 }
 
 /**
- * How many comments end at or before an offset, by binary search: a declaration file may have tens
- * of thousands.
+ * Returns how many comments end at or before an offset. It uses binary search, because a
+ * declaration file can have tens of thousands of comments.
  */
 function countUpTo(comments: readonly Comment[], offset: number): number {
   let [low, high] = [0, comments.length];
@@ -78,7 +80,10 @@ function countUpTo(comments: readonly Comment[], offset: number): number {
   return low;
 }
 
-/** Whether it ends a line that has a property or method: then it is not meant for the next one. */
+/**
+ * Whether a comment follows a property or method at the end of a line. Such a comment describes
+ * that member, and must not be attached to the member on the next line.
+ */
 function isTrailing({ source: { text } }: DefinitionFile, { start, end }: Comment): boolean {
   const line = text.slice(text.lastIndexOf('\n', start) + 1, start).trim();
   return line !== '' && !/(\{|\*\/)$/u.test(line) && /^[ \t]*[\r\n]/u.test(text.slice(end, end + 200));
@@ -88,7 +93,10 @@ function isDoc({ type, value }: Comment): boolean {
   return type === 'Block' && value.startsWith('*');
 }
 
-/** A comment that begins with a tag was meant as a doc comment. */
+/**
+ * Whether an ordinary comment begins with a tag, which suggests that its author meant a doc
+ * comment.
+ */
 function beginsWithTag({ value }: Comment): boolean {
   return /^\/?\s*@/u.test(value);
 }
@@ -121,8 +129,9 @@ function tagsOf({ source }: DefinitionFile, comment: Comment): DocTag[] {
 }
 
 /**
- * A tag and what follows it up to the next one, unless it is in backticks or names a package; a
- * pattern may have an `@` in it and ends with its line, or before a tag after white space.
+ * Matches a doc tag and its text, up to the next tag or the end of the line. An `@` in backticks or
+ * in a scoped package name is not a tag. The text of `@pattern` may itself contain `@`, so it ends
+ * only at the end of the line or at a tag that follows white space.
  */
 export const TAG: RegExp =
   /(?<![\w@{]|\W`(?=[^`\n]*`))@(?:pattern\b(?<pattern>(?:(?!\s@[A-Za-z]+\b)[^\n\r])*)|(?![\w-]+\/)(?<name>[A-Za-z]\w*)(?<text>[^@\n\r]*))/gu;

@@ -1,25 +1,34 @@
+/**
+ * Static detection of ReDoS (regular expression denial of service) in `@pattern` tags. Patterns run
+ * on text from peers, and catastrophic backtracking would block the event loop. The analysis looks
+ * for ambiguity in the pattern's Glushkov automaton.
+ */
 import { MAX_PATTERN_LENGTH } from './model.ts';
 
 /**
- * How long a regular expression can search in text that does not match: the time grows with a power
- * of the length, or doubles with every few characters.
+ * How the time that a regular expression needs to reject a text can grow with the text's length.
+ * `unknown` means that the pattern is too large to analyze.
  */
 export type PatternRisk = 'polynomial' | 'exponential' | 'unknown';
 
 /**
- * Finds patterns that can take very long. Returns `undefined` for others. If a pattern is too large
- * to tell, its risk is `unknown` if it repeats a group.
+ * Estimates whether a pattern can backtrack catastrophically, and returns `undefined` if it cannot.
+ * A pattern that is too large to analyze is `unknown` if it repeats a group, and otherwise counts
+ * as safe.
  *
  * JavaScript tries every way to match before it gives up. So a pattern is dangerous if a text can
- * pass a loop in more than one way (`(\w+\s?)+`), or can be split between two loops in many ways
- * (`\s+$`, because the search begins anew at every character). Both are found in the automaton of
- * the pattern, whose states are its characters. It is an estimate: what lookarounds and
- * back-references demand is ignored, `{2,9}` counts as up to two times unless that hides an
- * explosion, and a long repetition of more than one character as endless. Some harmless patterns
- * are reported, and some rare dangerous ones are not.
+ * pass through a loop in more than one way (`(\w+\s?)+`), or can be split between two loops in many
+ * ways (`\s+$`, because the search restarts at every character). Both cases are found in the
+ * pattern's automaton, which has a state for each character or character class.
+ *
+ * The result is an estimate. The conditions of lookarounds and back-references are ignored. A
+ * bounded repetition such as `{2,9}` counts as at most two rounds, unless that would hide
+ * exponential behavior, and a long repetition of more than one character counts as unbounded. So
+ * some harmless patterns are reported, and some rare dangerous ones are not.
  */
 export function riskOfPattern(pattern: string): PatternRisk | undefined {
-  // Ten rounds of `(\w+\s?){1,10}` are as bad as endless ones.
+  // A bounded repetition of a group, as in `(\w+\s?){1,10}`, can be as slow as an unbounded one. So
+  // the pattern is first analyzed with such repetitions treated as loops.
   const risk =
     riskOf(new Automaton(pattern, 'groupLoops')) === 'exponential' ? 'exponential' : riskOf(new Automaton(pattern));
   return risk === 'unknown' && !/(?<!\\)\)(?:[*+]|\{\d+,)/u.test(pattern) ? undefined : risk;
@@ -35,8 +44,8 @@ function riskOf(automaton: Automaton): PatternRisk | undefined {
 }
 
 /**
- * The `@maxLength` to recommend for a polynomial pattern: the longest text that its loops can split
- * in at most {@link MAX_SPLITS} ways.
+ * Returns the `@maxLength` to recommend for a polynomial pattern: the length of the longest text
+ * that can be split between the pattern's loops in at most {@link MAX_SPLITS} ways.
  */
 export function longestSafeText(pattern: string): number {
   const degree = degreeOf(new Automaton(pattern));
@@ -58,44 +67,55 @@ function degreeOf(automaton: Automaton): number {
 }
 
 /**
- * How a repetition of a group from three times on counts: as twice, or as a loop. Long ones always
- * count as loops.
+ * How the automaton models a group that is repeated three or more times: as two copies (`twice`),
+ * or as a loop (`groupLoops`). More than `MANY_TIMES` repetitions are a loop in both modes.
  */
 type Repeats = 'twice' | 'groupLoops';
 
 class TooLarge extends Error {}
 
-/** A part of the pattern: the states it can begin and end with, and whether it matches nothing. */
+/**
+ * A part of the pattern: its possible first and last states, and whether it matches the empty
+ * string.
+ */
 interface Part {
   readonly first: readonly number[];
   readonly last: readonly number[];
   readonly isNullable: boolean;
 }
 
-const NOTHING: Part = { first: [], last: [], isNullable: true };
+const EMPTY_PART: Part = { first: [], last: [], isNullable: true };
 
 /**
- * The automaton of Glushkov: a state for each character class in the pattern, and an edge to each
- * that may follow.
+ * The Glushkov automaton of a pattern. It has a state for each character or character class in the
+ * pattern, and an edge from that state to each state that can follow it.
  */
 class Automaton {
   readonly #tokens: readonly string[];
   readonly #samples: readonly string[];
-  /** The characters that lead to a state, as bits: see {@link #charactersOf}. */
+  /**
+   * For each state, the bit set of the sample characters that it matches. See
+   * {@link #charactersOf}.
+   */
   readonly #characters: bigint[] = [];
-  readonly #next: Set<number>[] = [];
-  /** Edges that two loops have in common: each time round there is a choice. */
-  readonly #doubled: [from: number, to: number][] = [];
-  /** What is known of the degree so far. */
+  readonly #edges: Set<number>[] = [];
+  /**
+   * Edges that were added twice, as in `(a+)+`. Each round of such a loop can match in two ways.
+   */
+  readonly #duplicateEdges: [from: number, to: number][] = [];
+  /**
+   * The highest degree found so far. It serves as the result if the analysis has to be abandoned.
+   */
   minDegree = 1;
   readonly #repeats: Repeats;
   /**
-   * Reaching the end is not enough for a match: an assertion has or follows a repetition, or a
-   * group has to be repeated.
+   * Whether a match can still fail after the automaton has reached a final state. That is the case
+   * if an assertion contains or follows a repetition, or if a group must be repeated more than
+   * twice.
    */
   #canFailLate = false;
   #hasRepeat = false;
-  #at = 0;
+  #tokenIndex = 0;
   #steps = 0;
 
   constructor(pattern: string, repeats: Repeats = 'twice') {
@@ -112,11 +132,15 @@ class Automaton {
       : undefined;
   }
 
-  /** The most loops in a row that a text can be split between. */
+  /**
+   * Returns the degree of the polynomial: the most loops in a row that one text can be split
+   * between.
+   */
   degree(): number {
     const loops = this.#build();
     if (this.#isExponential(loops)) return 1;
-    // Later loops are done first. They lead to fewer states.
+    // The degree of a loop depends on those of the loops after it. Later loops reach fewer states,
+    // so sorting by that number handles them first.
     const ordered = loops.toReversed().map((from) => ({ from, reached: this.#reachable(from) }));
     ordered.sort((a, b) => a.reached.size - b.reached.size);
     const degrees = new Map<number, number>();
@@ -134,14 +158,15 @@ class Automaton {
 
   #isExponential(loops: readonly number[]): boolean {
     return (
-      this.#doubled.some(([from, to]) => this.#next[from]?.has(to) === true) ||
+      this.#duplicateEdges.some(([from, to]) => this.#edges[from]?.has(to) === true) ||
       loops.some((loop) => this.#hasTwoWays(loop))
     );
   }
 
-  /** Reads the pattern, and returns the states that are in loops. */
+  /** Builds the automaton from the pattern, and returns the states that are in loops. */
   #build(): readonly number[] {
-    // Without ^, a match may begin anywhere: that is a loop over any character before the pattern.
+    // Without `^`, a match may begin anywhere. That is modeled as a loop over any character before
+    // the pattern.
     const start = this.#state(ANY | START);
     const whole = this.#alternatives();
     if (whole.isNullable && !this.#canFailLate) return [];
@@ -150,16 +175,17 @@ class Automaton {
       { first: [start, ...whole.first], last: [], isNullable: false },
     );
     if (this.#canFailLate) return this.#loops();
-    // Once the end of the pattern is reached, nothing can fail anymore.
-    for (const next of this.#next) for (const end of whole.last) next.delete(end);
-    for (const end of whole.last) this.#next[end]?.clear();
+    // Reaching a final state means a match, which ends the backtracking. So those states are cut
+    // off.
+    for (const next of this.#edges) for (const end of whole.last) next.delete(end);
+    for (const end of whole.last) this.#edges[end]?.clear();
     return this.#loops();
   }
 
   #alternatives(): Part {
     let whole = this.#sequence();
-    while (this.#tokens[this.#at] === '|') {
-      this.#at++;
+    while (this.#tokens[this.#tokenIndex] === '|') {
+      this.#tokenIndex++;
       const other = this.#sequence();
       whole = {
         first: [...whole.first, ...other.first],
@@ -171,13 +197,13 @@ class Automaton {
   }
 
   #sequence(): Part {
-    let whole = NOTHING;
+    let whole = EMPTY_PART;
     for (
-      let token = this.#tokens[this.#at];
+      let token = this.#tokens[this.#tokenIndex];
       token !== undefined && token !== '|' && token !== ')';
-      token = this.#tokens[this.#at]
+      token = this.#tokens[this.#tokenIndex]
     ) {
-      const from = this.#next.length;
+      const from = this.#edges.length;
       const part = this.#atom(token);
       whole = this.#join(whole, this.#repeat(part, from));
     }
@@ -185,11 +211,12 @@ class Automaton {
   }
 
   #atom(token: string): Part {
-    this.#at++;
+    this.#tokenIndex++;
     if (token.startsWith('(')) {
       const inner = this.#alternatives();
-      this.#at++;
-      // A lookaround is a dead end that is tried each time the search gets here.
+      this.#tokenIndex++;
+      // A lookaround is modeled as a dead-end branch, which is tried each time the search gets
+      // here.
       return /^\(\?<?[=!]/u.test(token) ? { ...this.#assertion(), first: inner.first } : inner;
     }
     if (/^\\(?:[bBk]|[1-9])/u.test(token)) return this.#assertion();
@@ -199,15 +226,18 @@ class Automaton {
 
   #assertion(): Part {
     this.#canFailLate ||= this.#hasRepeat;
-    return NOTHING;
+    return EMPTY_PART;
   }
 
-  /** Applies the quantifier that follows a part, whose states begin at `from`. */
+  /**
+   * Applies the quantifier after a part, if there is one. `from` is the index of the part's first
+   * state.
+   */
   #repeat(part: Part, from: number): Part {
     const [, sign, least = '', comma, most = ''] =
-      /^(?:([*+?])|\{(\d+)(,?)(\d*)\})\??$/u.exec(this.#tokens[this.#at] ?? '') ?? [];
+      /^(?:([*+?])|\{(\d+)(,?)(\d*)\})\??$/u.exec(this.#tokens[this.#tokenIndex] ?? '') ?? [];
     if (sign === undefined && least === '') return part;
-    this.#at++;
+    this.#tokenIndex++;
     const isOptional = part.isNullable || sign === '*' || sign === '?' || (sign === undefined && Number(least) === 0);
     const max =
       sign === '?'
@@ -215,11 +245,11 @@ class Automaton {
         : sign !== undefined || (comma !== '' && most === '')
           ? Infinity
           : Number(comma === '' ? least : most);
-    if (max === 0) return NOTHING;
+    if (max === 0) return EMPTY_PART;
     if (max === 1) return { ...part, isNullable: isOptional };
-    const isSingle = this.#next.length === from + 1 && !part.isNullable;
+    const isSingle = this.#edges.length === from + 1 && !part.isNullable;
     this.#hasRepeat = true;
-    const isGroup = this.#tokens[this.#at - 2] === ')';
+    const isGroup = this.#tokens[this.#tokenIndex - 2] === ')';
     const isGroupLoop = this.#repeats === 'groupLoops' && max > 2 && isGroup;
     this.#canFailLate ||= isGroup && Number(least) > 2;
     if (max === Infinity || isGroupLoop || (max > MANY_TIMES && !isSingle)) {
@@ -243,30 +273,30 @@ class Automaton {
   #connect({ last }: Part, { first }: Part): void {
     for (const from of last) {
       for (const to of first) {
-        if (this.#next[from]?.has(to) === true) this.#doubled.push([from, to]);
-        this.#next[from]?.add(to);
-        this.#spend();
+        if (this.#edges[from]?.has(to) === true) this.#duplicateEdges.push([from, to]);
+        this.#edges[from]?.add(to);
+        this.#countStep();
       }
     }
   }
 
   #state(characters: bigint): number {
-    if (this.#next.length === MAX_STATES) throw new TooLarge();
+    if (this.#edges.length === MAX_STATES) throw new TooLarge();
     this.#characters.push(characters);
-    return this.#next.push(new Set()) - 1;
+    return this.#edges.push(new Set()) - 1;
   }
 
-  /** Adds a copy of all states from `from` on. */
+  /** Duplicates a part, which consists of all states from index `from` on, and returns the copy. */
   #copy({ first, last, isNullable }: Part, from: number): Part {
-    const offset = this.#next.length - from;
+    const offset = this.#edges.length - from;
     for (let state = from; state < from + offset; state++) this.#state(this.#characters[state] as bigint);
     for (let state = from; state < from + offset; state++)
-      for (const to of this.#next[state] ?? []) this.#next[state + offset]?.add(to + offset);
+      for (const to of this.#edges[state] ?? []) this.#edges[state + offset]?.add(to + offset);
     const moved = (states: readonly number[]): number[] => states.map((state) => state + offset);
     return { first: moved(first), last: moved(last), isNullable };
   }
 
-  /** A bit for each sample that a character, an escape or a class matches. */
+  /** Returns a bit set of the sample characters that a character, an escape or a class matches. */
   #charactersOf(token: string): bigint {
     const expression = new RegExp(`^${token}$`, 'u');
     return this.#samples.reduce(
@@ -277,36 +307,43 @@ class Automaton {
 
   /** The states that can be reached again from themselves. */
   #loops(): readonly number[] {
-    return this.#next.flatMap((_, state) => (this.#reaches([state], ([at]) => at === state) ? [state] : []));
+    return this.#edges.flatMap((_, state) => (this.#reaches([state], ([at]) => at === state) ? [state] : []));
   }
 
   #reachable(from: number): ReadonlySet<number> {
     const reached = new Set([from]);
-    for (const state of reached) for (const next of this.#next[state] ?? []) reached.add(next);
+    for (const state of reached) for (const next of this.#edges[state] ?? []) reached.add(next);
     return reached;
   }
 
-  /** Whether the same text can lead from a state back to it in two ways. */
+  /**
+   * Whether one text can lead from a state back to itself along two different paths. If so, the
+   * backtracking takes exponential time.
+   */
   #hasTwoWays(state: number): boolean {
     const isBack = (states: readonly number[]): boolean => states.every((other) => other === state);
     return this.#reaches([state, state], (states) => states[0] !== states[1] && this.#reaches(states, isBack));
   }
 
   /**
-   * Whether the same text can stay in one loop, lead from it to another, and stay there: then there
-   * are many places to change over.
+   * Whether one text can loop at `from`, lead from `from` to `to`, and also loop at `to`. If so, a
+   * repetition of that text can be split between the two loops at many positions, and the
+   * backtracking takes polynomial time.
    */
   #sharesText(from: number, to: number): boolean {
     return this.#reaches([from, from, to], ([a, b, c]) => a === from && b === to && c === to);
   }
 
-  /** Whether a text leads from some states, each on its own way, to others that pass the test. */
+  /**
+   * Searches the product automaton: follows the same text from each of the `start` states at once,
+   * and returns whether that can lead to a combination of states that satisfies `isGoal`.
+   */
   #reaches(start: readonly number[], isGoal: (states: readonly number[]) => boolean): boolean {
     const seen = new Set<string>();
     const open = [start];
     for (let states = open.pop(); states !== undefined; states = open.pop()) {
-      for (const next of this.#after(states)) {
-        this.#spend();
+      for (const next of this.#successors(states)) {
+        this.#countStep();
         if (isGoal(next)) return true;
         const key = next.join();
         if (!seen.has(key)) open.push(next);
@@ -316,12 +353,12 @@ class Automaton {
     return false;
   }
 
-  /** Where one more character can lead from each of some states. */
-  #after(states: readonly number[]): readonly (readonly number[])[] {
+  /** Returns every combination of next states that a single character can lead to from `states`. */
+  #successors(states: readonly number[]): readonly (readonly number[])[] {
     let ways: { readonly to: readonly number[]; readonly characters: bigint }[] = [{ to: [], characters: -1n }];
     for (const state of states) {
       ways = ways.flatMap(({ to, characters }) =>
-        [...(this.#next[state] ?? [])].flatMap((next) => {
+        [...(this.#edges[state] ?? [])].flatMap((next) => {
           const common = characters & (this.#characters[next] as bigint);
           return common === 0n ? [] : [{ to: [...to, next], characters: common }];
         }),
@@ -330,14 +367,15 @@ class Automaton {
     return ways.map(({ to }) => to);
   }
 
-  #spend(): void {
+  #countStep(): void {
     if (++this.#steps > MAX_STEPS) throw new TooLarge();
   }
 }
 
 /**
- * A character for each escape such as `\uAC00` and `\p{Script=Hebrew}`, which may match no other
- * sample, and one for each two properties that overlap.
+ * Returns additional sample characters for a pattern. There is one for each escape such as `\uAC00`
+ * or `\p{Script=Hebrew}`, which may match none of the standard samples, and one for each pair of
+ * Unicode properties that overlap.
  */
 function escapedMembers(pattern: string): string[] {
   const escapes = [...new Set(pattern.match(/\\(?:[up]\{[^}]*\}|u[\da-fA-F]{4}|x[\da-fA-F]{2}|\\)/gu))];
@@ -350,17 +388,21 @@ function escapedMembers(pattern: string): string[] {
 
 const SAMPLED_CHARACTERS = 0x2_0001;
 
-/** Groups and their kind, classes, escapes, quantifiers, and single characters. */
+/**
+ * Splits a pattern into tokens: group openers, classes, escapes, quantifiers and single characters.
+ */
 const TOKEN =
   /\((?:\?(?:<?[=!]|<[^>]*>|[a-z-]*:))?|\[(?:\\.|[^\]\\])*\]|\\(?:u\{[^}]*\}|u[dD][89abAB]..\\u[dD][c-fC-F]..|u....|x..|c.|[pP]\{[^}]*\}|k<[^>]*>|[1-9]\d*|.)|(?:[*+?]|\{\d+,?\d*\})\??|./gsu;
 
-/** The bits of what comes before and after the text, and of its characters. */
+/**
+ * The bits of a character set: the start of the text, its end, and then one bit for each sample.
+ */
 const START = 1n;
 const END = 2n;
 const FIRST_SAMPLE = 4n;
 const ANY = ~(START | END);
 
-/** Characters that tell usual classes apart. */
+/** Sample characters that are enough to tell the common character classes apart. */
 const SAMPLES = `${String.fromCharCode(...Array(128).keys())}éßЖλ٣中あ\u00a0\u0301\u2028😀`;
 
 const MANY_TIMES = 10;

@@ -2,17 +2,23 @@ import { TYPED_ARRAY_NAMES, type TypedArrayName } from '../rpc/wire/type-layout/
 import type { Declaration } from './definition-files.ts';
 import type { AliasModel, Field, LiteralValue, Scalar, Shape, TypeModel, WrittenType } from './model.ts';
 
-/** What a type's text names: generated files import it. */
+/**
+ * Callbacks for the names that appear in the text of a type, so that a generated file can import
+ * them.
+ */
 export interface TypeNames {
   /** Called for every declared type in the text. */
   declared(declaration: Declaration): void;
   /** Returns the text of a scalar. */
   scalar(type: Extract<TypeModel, { kind: 'scalar' }>): string;
-  /** Returns the text of a type in a signature. Default: that of its model. */
+  /**
+   * Returns the text for a type from a method signature. Default: the type is printed from its
+   * model.
+   */
   written?(type: WrittenType): string;
 }
 
-/** A type as TypeScript: declared types by name, inline ones written out. */
+/** Prints a type as TypeScript. Declared types appear by name, and inline types are written out. */
 export function typeText(type: TypeModel, names: TypeNames): string {
   const text = (part: TypeModel): string => typeText(part, names);
   switch (type.kind) {
@@ -59,7 +65,7 @@ export function namedText(type: AliasModel | Shape, names: TypeNames): string | 
   return expression?.text?.(expression.parts.map((part) => typeText(part, names))) ?? named?.name;
 }
 
-/** The fields of a shape, whether or not it has a name. */
+/** Prints the fields or members of a shape, even if the shape has a name. */
 export function bodyText({ body }: Shape, names: TypeNames): string {
   if (body?.kind === 'anyOf') return body.members.map((member) => typeText(member, names)).join(' | ') || 'never';
   if (body?.kind === 'open') return structText(body.fields, names, `[key: string]: ${typeText(body.rest, names)}`);
@@ -69,7 +75,9 @@ export function bodyText({ body }: Shape, names: TypeNames): string {
     .join(' | ');
 }
 
-/** An inline object type; `first` comes before the fields. */
+/**
+ * Prints an inline object type. `first` is the text of an extra member to put before the fields.
+ */
 export function structText(fields: readonly Field[], names: TypeNames, first?: string): string {
   const members = fields.map(
     (field) => `${propertyKey(field.name)}${field.optional ? '?' : ''}: ${fieldText(field, names)}`,
@@ -78,12 +86,14 @@ export function structText(fields: readonly Field[], names: TypeNames, first?: s
   return members.length === 0 ? 'Record<string, never>' : `{ ${members.join('; ')} }`;
 }
 
-/** The type of a field. */
+/** Prints the type of a field, with `| undefined` if an optional field allows it. */
 export function fieldText({ type, optional, allowsUndefined }: Field, names: TypeNames): string {
   return `${typeText(type, names)}${optional && allowsUndefined ? ' | undefined' : ''}`;
 }
 
-/** An item type, in parentheses where `|` or `readonly` would reach beyond it. */
+/**
+ * Parenthesizes an item type where needed, so that a following `[]` or `?` applies to all of it.
+ */
 function itemText(text: string): string {
   return text.includes(' ') && !/^\{[^{}]*\}$/u.test(text) ? `(${text})` : text;
 }
@@ -94,32 +104,35 @@ export function quote(text: string): string {
   return `'${escaped.replace(/[\u2028\u2029]/gu, (character) => `\\u${character.charCodeAt(0).toString(16)}`)}'`;
 }
 
-/** A literal as TypeScript. */
+/** Prints a literal value as TypeScript. */
 export function literalText(value: LiteralValue): string {
   if (typeof value === 'string') return quote(value);
   if (typeof value === 'bigint') return `${value}n`;
   return Object.is(value, -0) ? '-0' : String(value);
 }
 
-/** A property name, quoted if it must be. */
+/** Prints a property name, in quotes if it is not an identifier. */
 export function propertyKey(name: string): string {
   return IDENTIFIER.test(name) ? name : quote(name);
 }
 
-/** A property access, with brackets if it must be. */
+/** Prints `object.name`, or `object['name']` if the name is not an identifier. */
 export function propertyAccess(object: string, name: string): string {
   return IDENTIFIER.test(name) ? `${object}.${name}` : `${object}[${quote(name)}]`;
 }
 
 const IDENTIFIER = /^[A-Za-z_$][\w$]*$/u;
 
-/** `dataItems` or `data-items` as `DataItems`. */
+/** Converts a name such as `dataItems` or `data-items` to `DataItems`. */
 export function toPascalCase(text: string): string {
   const joined = text.replace(/[^A-Za-z0-9]+(.)?/gu, (_, next: string | undefined) => next?.toUpperCase() ?? '');
   return joined.slice(0, 1).toUpperCase() + joined.slice(1);
 }
 
-/** The first free name among `base`, `base2`, `base3` and so on, which is taken then. */
+/**
+ * Returns the first of `base`, `base2`, `base3` and so on that is not in `taken`, and adds it
+ * there.
+ */
 export function claimName(taken: Set<string>, base: string): string {
   let name = base;
   for (let i = 2; taken.has(name); i++) name = `${base}${i}`;
@@ -128,8 +141,8 @@ export function claimName(taken: Set<string>, base: string): string {
 }
 
 /**
- * Writes types for people: sized numbers are named as in definitions, because that says how they
- * are encoded.
+ * Prints types for human readers. Sized numbers keep the names that definitions use, such as
+ * `int32`, because those names say how the numbers are encoded.
  */
 export const AS_DEFINED: TypeNames = {
   declared: () => undefined,
@@ -140,8 +153,8 @@ export const AS_DEFINED: TypeNames = {
 };
 
 /**
- * How scalars are written in TypeScript: sized numbers as what they are there. `Json` has to be
- * imported.
+ * The TypeScript type of each scalar; sized numbers are plain `number` or `bigint`. `json` is
+ * missing, because its type `Json` has to be imported.
  */
 export const SCALAR_TEXTS: Readonly<Record<Exclude<Scalar, 'json'>, string>> = {
   string: 'string',

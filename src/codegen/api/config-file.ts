@@ -21,17 +21,17 @@ export type GeneratorConfig = Partial<
 
 /** The contents of a configuration file. */
 export interface LoadedConfig {
-  /** The file, absolute. */
+  /** The absolute path of the file. */
   readonly path: string;
-  /** Its options, with paths relative to `cwd`. */
+  /** The options in the file, with their paths made relative to `cwd`. */
   readonly settings: GeneratorConfig;
 }
 
 /** Options of {@link loadConfig}. */
 export interface LoadConfigOptions {
   /**
-   * The file. Default: one of {@link CONFIG_NAMES} in `cwd` or above, up to the package's root,
-   * which has a `package.json`.
+   * The path of the configuration file. Default: one of {@link CONFIG_NAMES} in `cwd` or above, up
+   * to the package's root, which has a `package.json`.
    */
   readonly path?: string;
   /** Default: the working directory of the process. */
@@ -57,12 +57,13 @@ export async function loadConfig(options: AllowUndefined<LoadConfigOptions> = {}
   return { path, settings: withPathsFrom(dirname(path), cwd, toSettings(value, path)) };
 }
 
-/** The names of a configuration file. */
+/** The file names under which a configuration file is found automatically. */
 export const CONFIG_NAMES = ['rpcnet.config.json', 'rpcnet.config.js', 'rpcnet.config.mjs'] as const;
 
 /**
- * A configuration file may be a program, so one outside of the package is not run unless it is
- * named.
+ * Searches for a configuration file from `cwd` upwards. The search stops at the package's root,
+ * because the file may be JavaScript, and code from outside the package must not run unless the
+ * user names it.
  */
 function findConfig(cwd: string): string | undefined {
   const root = packageRoot(cwd);
@@ -76,8 +77,8 @@ function findConfig(cwd: string): string | undefined {
 }
 
 /**
- * The nearest folder with a `package.json`; the folder itself if there is none, or the way there
- * leads through a shared folder.
+ * Returns the nearest folder at or above `cwd` that has a `package.json`. Returns `cwd` itself if
+ * there is none, or if the search reaches a shared folder such as `/tmp` first.
  */
 function packageRoot(cwd: string): string {
   for (let folder = cwd; ; folder = dirname(folder)) {
@@ -88,13 +89,14 @@ function packageRoot(cwd: string): string {
 }
 
 /**
- * Whether it is a folder such as /tmp, where other users may create files but cannot change yours.
+ * Whether a folder has the sticky bit, as `/tmp` does. Other users can create files in such a
+ * folder.
  */
 function isShared(folder: string): boolean {
-  return ((statSync(folder, { throwIfNoEntry: false })?.mode ?? 0) & STICKY) !== 0;
+  return ((statSync(folder, { throwIfNoEntry: false })?.mode ?? 0) & STICKY_BIT) !== 0;
 }
 
-const STICKY = 0o1000;
+const STICKY_BIT = 0o1000;
 
 function readJson(path: string): unknown {
   try {
@@ -106,8 +108,8 @@ function readJson(path: string): unknown {
 
 async function importConfig(path: string): Promise<unknown> {
   const url = pathToFileURL(path);
-  // Node caches modules: to read a changed one again, an ES module needs another URL, and a
-  // CommonJS one must leave the cache.
+  // Node.js caches modules. To load a changed file again, a CommonJS module must be removed from
+  // the cache, and an ES module must be imported under a new URL.
   delete createRequire(path).cache[path];
   url.searchParams.set('changed', String(statSync(path).mtimeMs));
   let exports: { readonly default?: unknown };
@@ -137,7 +139,7 @@ function toSettings(value: unknown, path: string): GeneratorConfig {
   }
   const settings: Record<string, unknown> = {};
   for (const [key, setting] of Object.entries(value)) {
-    const check = Object.hasOwn(CHECKS, key) ? CHECKS[key as keyof GeneratorConfig] : undefined;
+    const check = Object.hasOwn(VALIDATORS, key) ? VALIDATORS[key as keyof GeneratorConfig] : undefined;
     if (check === undefined)
       throw new RpcError(
         'INVALID_ARGUMENT',
@@ -154,7 +156,10 @@ function toSettings(value: unknown, path: string): GeneratorConfig {
   return settings;
 }
 
-/** The file's paths are relative to its folder; those of a run are relative to `cwd`. */
+/**
+ * Converts the paths in a configuration, which are relative to the file's folder, to paths relative
+ * to `cwd`.
+ */
 function withPathsFrom(
   folder: string,
   cwd: string,
@@ -170,17 +175,17 @@ function withPathsFrom(
   };
 }
 
-interface Check {
+interface OptionValidator {
   readonly expected: string;
   isValid(value: unknown): boolean;
 }
 
-const text: Check = {
+const text: OptionValidator = {
   expected: 'a string that is not empty',
   isValid: (value) => typeof value === 'string' && value !== '',
 };
 
-const CHECKS: Readonly<Record<keyof GeneratorConfig, Check>> = {
+const VALIDATORS: Readonly<Record<keyof GeneratorConfig, OptionValidator>> = {
   input: {
     expected: 'a path or pattern, or a list of them',
     isValid: (value) => text.isValid(value) || (Array.isArray(value) && value.length > 0 && value.every(text.isValid)),
@@ -194,10 +199,10 @@ const CHECKS: Readonly<Record<keyof GeneratorConfig, Check>> = {
   libraryModule: text,
 };
 
-/** The options of a configuration file. */
-export const CONFIG_KEYS: readonly string[] = Object.keys(CHECKS);
+/** The names of the options that a configuration file can contain. */
+export const CONFIG_KEYS: readonly string[] = Object.keys(VALIDATORS);
 
-function oneOf(...values: readonly string[]): Check {
+function oneOf(...values: readonly string[]): OptionValidator {
   return {
     expected: values.map((value) => `'${value}'`).join(', '),
     isValid: (value) => typeof value === 'string' && values.includes(value),

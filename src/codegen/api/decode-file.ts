@@ -2,9 +2,9 @@ import { isUtf8 } from 'node:buffer';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 
 /**
- * Returns the text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes
- * it. Other encodings cannot be told apart, so they are refused.
- * @param name what an error calls the file
+ * Decodes a file that is in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it.
+ * Other encodings cannot be detected reliably, so they are refused.
+ * @param name how error messages refer to the file
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function decodeFile(bytes: Buffer, name: string): string {
@@ -23,7 +23,7 @@ export function decodeFile(bytes: Buffer, name: string): string {
   return text;
 }
 
-/** What the byte order mark says. */
+/** Detects the encoding from the byte order mark. Without a UTF-16 mark, the result is UTF-8. */
 export function encodingOf([first, second]: Uint8Array): 'utf-8' | 'utf-16le' | 'utf-16be' {
   if (first === 0xff && second === 0xfe) return 'utf-16le';
   return first === 0xfe && second === 0xff ? 'utf-16be' : 'utf-8';

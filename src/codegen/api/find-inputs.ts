@@ -3,9 +3,10 @@ import { dirname, isAbsolute, join, relative, resolve, sep } from 'node:path';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 
 /**
- * Finds definition files. An input is a file, a directory with `*.rpc.ts` files in it or below, or
- * a pattern that matches such files or directories. Inputs with `!` first are left out. Hidden
- * folders, `node_modules` and links to folders are skipped.
+ * Expands the inputs to the paths of definition files. An input is a file, a directory that is
+ * searched recursively for `*.rpc.ts` files, or a glob pattern that matches such files or
+ * directories. An input that begins with `!` excludes its matches. Hidden folders, `node_modules`
+ * and links to folders are skipped.
  *
  * @throws RpcError `INVALID_ARGUMENT` when an input is an empty string, `NOT_FOUND` when an input
  * does not exist or has no definitions
@@ -19,7 +20,7 @@ export function findInputs(inputs: readonly string[], cwd: string): readonly str
   const found = new Set<string>();
   for (const input of inputs.filter((input) => !input.startsWith('!'))) {
     const definitions = definitionsOf(input, cwd);
-    if (definitions.length === 0) throw new RpcError('NOT_FOUND', emptyText(input));
+    if (definitions.length === 0) throw new RpcError('NOT_FOUND', noMatchMessage(input));
     for (const definition of definitions) found.add(definition);
   }
   for (const input of inputs.filter((input) => input.startsWith('!'))) {
@@ -42,8 +43,8 @@ export function inputFolders(inputs: readonly string[], cwd: string): readonly s
 }
 
 /**
- * The definitions that are gone, and have left a lock file where the inputs would include them, or
- * beside one of the `found` ones.
+ * Returns the paths of definitions that no longer exist, but whose lock file is still there. Only
+ * paths that match the inputs, or that share a folder with one of the `found` definitions, count.
  */
 export function findVanished(inputs: readonly string[], cwd: string, found: readonly string[]): readonly string[] {
   const folders = new Set(found.map((path) => dirname(path)));
@@ -65,7 +66,7 @@ export function includesPath(inputs: readonly string[], cwd: string, path: strin
     const below = toSlashes(relative(base, path)).split('/');
     if (below[0] === '..' || isAbsolute(below.join('/'))) return false;
     if (below.slice(0, -1).some(isSkipped)) return false;
-    // A pattern may match the file or a folder that it is in.
+    // The pattern may match the file itself, or any folder that contains the file.
     return glob === undefined || below.some((_, index) => glob.matches(below.slice(0, index + 1).join('/')));
   };
   return (
@@ -100,8 +101,8 @@ function definitionsIn(folder: string): readonly string[] {
 }
 
 /**
- * A folder and every folder below it, without `node_modules` and hidden ones; none if there is no
- * such folder.
+ * Returns a folder and all folders below it, except `node_modules` and hidden ones. The result is
+ * empty if the folder does not exist.
  */
 export function foldersFrom(folder: string): readonly string[] {
   if (!isFolder(folder)) return [];
@@ -121,24 +122,27 @@ function nearestFolder(path: string): string {
 
 /** Whether there is a folder at the path. */
 export function isFolder(path: string): boolean {
-  // What lies below a file, or behind a link to itself, makes statSync throw.
+  // `statSync` alone would throw for a path below a regular file, or for a circular link.
   return existsSync(path) && statSync(path).isDirectory();
 }
 
-function emptyText(input: string): string {
+function noMatchMessage(input: string): string {
   return isGlob(input) ? `no *.rpc.ts file matches '${input}'` : `no *.rpc.ts file in '${input}'`;
 }
 
 /**
- * A pattern for files: `*` (anything but a slash), `**` (any folders or none), `?` (one character)
- * and `{a,b}` (one or the other, also nested). Hidden files match only if the pattern has the dot.
+ * A parsed glob pattern. It supports `*` (any characters except a slash), `**` (zero or more
+ * folders), `?` (one character) and `{a,b}` (alternatives, which may be nested). A hidden file
+ * matches only if the pattern spells out its leading dot.
  */
 export interface Glob {
-  /** The folder that all matches are below: the pattern up to its first part with a wildcard. */
+  /**
+   * The folder that contains all matches: the segments of the pattern before the first wildcard.
+   */
   readonly base: string;
   /**
-   * Whether a path below the base, relative to it and with forward slashes, fits the rest of the
-   * pattern.
+   * Whether a path matches the rest of the pattern. The path must be relative to `base`, with
+   * forward slashes.
    */
   matches(path: string): boolean;
 }
@@ -148,16 +152,19 @@ export function isGlob(text: string): boolean {
   return /[*?{]/u.test(text);
 }
 
-/** Reads a pattern with forward slashes. A brace that is never closed stands for itself. */
+/**
+ * Parses a glob pattern with forward slashes. A brace that is never closed is an ordinary
+ * character.
+ */
 export function parseGlob(pattern: string): Glob {
   const parts = pattern.split('/');
-  const wild = parts.findIndex(isGlob);
-  const fixed = wild === -1 ? parts.length - 1 : wild;
-  const base = parts.slice(0, fixed).join('/');
-  const rest = parts.slice(fixed).join('/');
+  const firstWildcardIndex = parts.findIndex(isGlob);
+  const fixedSegmentCount = firstWildcardIndex === -1 ? parts.length - 1 : firstWildcardIndex;
+  const base = parts.slice(0, fixedSegmentCount).join('/');
+  const rest = parts.slice(fixedSegmentCount).join('/');
   const expressions = expandBraces(rest).map((plain) => new RegExp(`^${toExpression(plain)}$`, 'u'));
   return {
-    base: fixed === 0 ? '.' : base || '/',
+    base: fixedSegmentCount === 0 ? '.' : base || '/',
     matches: (path) => expressions.some((expression) => expression.test(path)),
   };
 }
@@ -172,7 +179,7 @@ function expandBraces(pattern: string): string[] {
   return heads.flatMap((head) => tails.map((tail) => pattern.slice(0, open) + head + tail));
 }
 
-/** The choices of the group that opens at `open`, and where it ends. */
+/** Returns the alternatives of the brace group that begins at `open`, and the index of its `}`. */
 function braceGroup(
   pattern: string,
   open: number,
@@ -204,7 +211,10 @@ function toExpression(pattern: string): string {
     .join('');
 }
 
-/** One name. Wildcards at its beginning do not match a dot. */
+/**
+ * Converts one path segment of a glob to a regular expression. A leading wildcard does not match a
+ * dot.
+ */
 function partExpression(part: string): string {
   const body = part.replace(/\*+|\?|[\\^$.|+()[\]{}]/gu, (found) => {
     if (found.startsWith('*')) return '[^/]*';
@@ -215,7 +225,7 @@ function partExpression(part: string): string {
 
 const NAME = '(?!\\.)[^/]+';
 
-/** A path of this machine with forward slashes. */
+/** Converts the platform's path separators to forward slashes. */
 export function toSlashes(path: string): string {
   return sep === '/' ? path : path.split(sep).join('/');
 }

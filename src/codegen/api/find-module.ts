@@ -5,9 +5,10 @@ import { toSlashes } from './find-inputs.ts';
 import { nearestFile, parseConfig, type Tsconfig, tsconfigFor, withConfigDir } from './tsconfig.ts';
 
 /**
- * Returns a function that finds the types of an import as the compiler does: in packages and
- * `@types`, in workspaces, by `imports` of package.json and by `paths` and `rootDirs` of
- * tsconfig.json. It caches what it has read, so each run needs a new one.
+ * Returns a function that resolves an import to the file with its types, as TypeScript does. It
+ * supports packages, `@types`, workspaces, `imports` in package.json, and `paths` and `rootDirs` in
+ * tsconfig.json. The function caches what it has read, so each run of the generator needs a new
+ * one.
  */
 export function createModuleFinder(): (file: string, specifier: string) => string | undefined {
   const base = new ResolverFactory({});
@@ -25,7 +26,7 @@ export function createModuleFinder(): (file: string, specifier: string) => strin
   };
 }
 
-/** Whether an import leads into a folder, whether or not the file exists. */
+/** Whether an import in `file` points into `folder`, even if the imported file does not exist. */
 export function leadsInto(folder: string, file: string, specifier: string): boolean {
   const importer = { ...toImporter(file, new ResolverFactory({})), exists: () => true };
   const tsconfig = importer.tsconfig ?? { path: '', folder: importer.packageFolder, options: {} };
@@ -34,14 +35,14 @@ export function leadsInto(folder: string, file: string, specifier: string): bool
   );
 }
 
-/** What decides how the imports of one file are resolved. */
+/** The settings that determine how the imports of one file are resolved. */
 interface Importer {
   readonly folder: string;
   readonly tsconfig: Tsconfig | undefined;
   readonly packageFolder: string;
   readonly manifest: Readonly<Record<string, unknown>>;
   readonly conditions: readonly string[];
-  /** Whether `exports` of packages are ignored. */
+  /** Whether the project uses `node10` resolution, which ignores the `exports` of packages. */
   readonly isNode10: boolean;
   readonly resolvers: readonly ResolverFactory[];
   readonly exists: (path: string) => boolean;
@@ -66,8 +67,8 @@ function toImporter(file: string, base: ResolverFactory): Importer {
   const conditions = [...common, isCommonJs ? 'require' : 'import', ...(resolution === 'bundler' ? [] : ['node'])];
   const resolvers = [
     base.cloneWithOptions({ tsconfig: 'auto', conditionNames: conditions }),
-    // A tsconfig.json that cannot be read, as in a package whose base is not installed, must not
-    // hide the packages.
+    // The fallbacks ignore tsconfig.json, so that packages are found even if that file cannot be
+    // read, for example because the configuration that it extends is not installed.
     base.cloneWithOptions({ conditionNames: conditions }),
     base.cloneWithOptions({ conditionNames: [...common, 'import', 'require', 'node'] }),
   ];
@@ -84,14 +85,18 @@ function toImporter(file: string, base: ResolverFactory): Importer {
   };
 }
 
-/** What to resolve for a specifier, in the compiler's order. */
+/**
+ * Returns the specifiers and paths to try for an import, in the order in which TypeScript tries
+ * them.
+ */
 function candidatesFor(specifier: string, importer: Importer): readonly string[] {
   const { folder, tsconfig } = importer;
   if (tsconfig === undefined) return [specifier];
   if (specifier.startsWith('.')) return [specifier, ...inRootDirs(join(folder, specifier), tsconfig)];
   const aliases = folder.includes('/node_modules/') ? [] : aliasesOf(specifier, tsconfig);
   if (importer.isNode10) return [...aliases, ...inNodeModules(specifier, folder), specifier];
-  // With `module: commonjs` alone, TypeScript 5 resolves as node10 and TypeScript 6 as a bundler.
+  // With only `module: commonjs` set, TypeScript 5 uses `node10` resolution and TypeScript 6 uses
+  // `bundler`. So both are tried.
   const { module, moduleResolution } = tsconfig.options;
   const mayBeNode10 = moduleResolution === undefined && String(module).toLowerCase() === 'commonjs';
   return [
@@ -102,7 +107,7 @@ function candidatesFor(specifier: string, importer: Importer): readonly string[]
   ];
 }
 
-/** The same path below each of `rootDirs`. */
+/** If a path is inside one of the `rootDirs`, returns the corresponding path in each of them. */
 function inRootDirs(path: string, { options }: Tsconfig): readonly string[] {
   const roots = strings(options.rootDirs);
   const [own] = roots.filter((root) => isInside(path, root)).sort((a, b) => b.length - a.length);
@@ -110,8 +115,8 @@ function inRootDirs(path: string, { options }: Tsconfig): readonly string[] {
 }
 
 /**
- * By `paths` and `baseUrl`. The resolver knows them too, but cannot read every tsconfig.json that
- * the compiler can.
+ * Returns the paths that `paths` and `baseUrl` map a specifier to. `oxc-resolver` supports these
+ * options too, but it cannot read every tsconfig.json that TypeScript can.
  */
 function aliasesOf(specifier: string, { folder, options }: Tsconfig): readonly string[] {
   const [baseUrl] = strings(options.baseUrl);
@@ -122,15 +127,17 @@ function aliasesOf(specifier: string, { folder, options }: Tsconfig): readonly s
   );
 }
 
-/** A file deep in a package, whatever its `exports` allow. */
+/**
+ * Returns the direct paths of a specifier in every enclosing `node_modules`, bypassing `exports`.
+ */
 function inNodeModules(specifier: string, folder: string): readonly string[] {
   const path = join(folder, 'node_modules', specifier);
   return dirname(folder) === folder ? [path] : [path, ...inNodeModules(specifier, dirname(folder))];
 }
 
 /**
- * The targets of the package's own `imports` or `exports`. The source of a built file comes first:
- * the last build may be out of date.
+ * Resolves a specifier through the `imports` or `exports` of the importer's own package. If a
+ * target is a build output, its source file comes first, because the last build may be out of date.
  */
 function ownSources(
   specifier: string,
@@ -162,7 +169,10 @@ function matchOwnPackage(
   return matchPattern(hasSubpaths ? exports : { '.': exports }, `.${specifier.slice(name.length)}`);
 }
 
-/** The paths in a value of `imports` or `exports` whose conditions hold, in order. */
+/**
+ * Returns, in order, the paths in an `imports` or `exports` entry that apply under these
+ * conditions.
+ */
 function targetsOf(value: unknown, conditions: readonly string[]): readonly string[] {
   if (typeof value === 'string') return [value];
   const holds = (key: string): boolean => Array.isArray(value) || key === 'default' || conditions.includes(key);
@@ -178,13 +188,13 @@ function sourcesOf(built: string): readonly string[] {
 
 interface PatternMatch {
   readonly value: unknown;
-  /** Replaces `*` in a target with what it matched. */
+  /** Replaces `*` in a target with the text that the pattern's `*` matched. */
   fill(target: string): string;
 }
 
 /**
- * The entry of a table for a name: the exact key, else the pattern with the longest part before its
- * `*`.
+ * Looks up a name in a table such as `paths` or `exports`. An exact key wins, and otherwise the
+ * matching pattern with the longest prefix before its `*`.
  */
 function matchPattern(table: unknown, name: string): PatternMatch | undefined {
   const entries = entriesOf(table);

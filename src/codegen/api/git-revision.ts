@@ -4,16 +4,19 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import { toSlashes } from './find-inputs.ts';
 import { toPlainText } from './generate.ts';
 
-/** A branch, tag or commit. Paths are absolute, as they would be in the work tree. */
+/**
+ * The files of a git branch, tag or commit. Paths are absolute, as if the files were in the working
+ * tree.
+ */
 export interface Revision {
   readonly name: string;
-  /** Every `*.rpc.ts` of the revision, and of git's index. */
+  /** The paths of all `*.rpc.ts` files in the revision and in git's index. */
   readonly definitions: readonly string[];
   /** Returns the text of a file, or `undefined` if the revision does not have it. */
   read(path: string): string | undefined;
 }
 
-/** Opens a revision of the repository that a folder is in. */
+/** Opens a revision of the git repository that contains `cwd`. */
 export function openRevision(cwd: string, revision: string): Revision {
   const prefix = git(cwd, ['rev-parse', '--show-prefix']);
   if (prefix === undefined)
@@ -21,7 +24,7 @@ export function openRevision(cwd: string, revision: string): Revision {
       'FAILED_PRECONDITION',
       `'${cwd}' is not in a git repository: compare with the lock file instead`,
     );
-  // An argument that begins with a dash would be an option.
+  // Git would interpret a revision that begins with a dash as an option, so it is refused.
   const commit = revision.startsWith('-')
     ? ''
     : git(cwd, ['rev-parse', '--verify', '--quiet', `${revision}^{commit}`])?.trim();
@@ -41,7 +44,7 @@ export function openRevision(cwd: string, revision: string): Revision {
   return { name: revision, definitions, read };
 }
 
-/** What git prints, or `undefined` when it fails. */
+/** Runs git, and returns its standard output, or `undefined` if it exits with an error. */
 function git(cwd: string, args: readonly string[]): string | undefined {
   try {
     return execFileSync('git', args, {

@@ -2,10 +2,10 @@ import type { ImportExtension } from '../emit/file-writer.ts';
 import { tsconfigFor } from './tsconfig.ts';
 
 /**
- * The extension that fits the nearest `tsconfig.json` at or above a folder: `ts` where TypeScript
- * allows or rewrites it, `none` where a bundler or CommonJS resolves files, `js` everywhere else
- * and without a tsconfig. Where that tsconfig only refers to others, the one that includes the
- * folder counts, else the first.
+ * Chooses the extension of relative imports from the nearest `tsconfig.json` at or above a folder.
+ * It is `ts` if TypeScript allows or rewrites that extension, `none` under bundler or CommonJS
+ * resolution, and `js` in all other cases, including when there is no tsconfig. See `tsconfigFor`
+ * for a tsconfig that only has project references.
  */
 export function importExtensionFor(folder: string): ImportExtension {
   const options = tsconfigFor(folder)?.options;

@@ -7,13 +7,13 @@ import type * as Native from 'typescript/sync';
 import type Classic from 'typescript-6';
 import type { Compiler, Compilers } from '../computed/compiler.ts';
 import type { FileSetOptions } from '../file-set.ts';
-import type { Refusal } from '../lower/refusals.ts';
+import type { TypeRefusal } from '../lower/refusals.ts';
 import { leadsInto } from './find-module.ts';
 import { nearestFile, parseConfig, tsconfigFor } from './tsconfig.ts';
 
 /**
- * Calls `run` with the compilers of the definitions' projects. Each is loaded when it is first
- * needed, and closed at the end.
+ * Calls `run` with access to the TypeScript compilers of the definitions' projects. Each compiler
+ * is loaded when it is first needed, and closed when `run` ends.
  */
 export function withCompilers<TOptions extends FileSetOptions, T>(
   run: (options: TOptions) => T,
@@ -32,17 +32,17 @@ interface CompilerSources extends FileSetOptions {
   readonly output: string;
 }
 
-/** One program for each tsconfig.json and installed TypeScript. */
+/** Creates one compiler program for each combination of tsconfig.json and installed TypeScript. */
 class ProjectCompilers implements Compilers {
   readonly #sources: CompilerSources;
-  readonly #opened = new Map<string, Compiler | Refusal>();
+  readonly #opened = new Map<string, Compiler | TypeRefusal>();
   readonly #processes: Native.API[] = [];
 
   constructor(sources: CompilerSources) {
     this.#sources = sources;
   }
 
-  open(definition: string): Compiler | Refusal {
+  open(definition: string): Compiler | TypeRefusal {
     const key = projectKey(definition);
     const compiler = this.#opened.get(key) ?? this.#open(definition, key);
     this.#opened.set(key, compiler);
@@ -58,12 +58,12 @@ class ProjectCompilers implements Compilers {
       try {
         child.close();
       } catch {
-        // The process has died, which has been reported if it mattered.
+        // The compiler's process has already died. If that affected a type, it was reported then.
       }
     }
   }
 
-  #open(definition: string, key: string): Compiler | Refusal {
+  #open(definition: string, key: string): Compiler | TypeRefusal {
     const manifest = findTypeScript(definition);
     if (manifest === undefined) return { message: 'the project has no TypeScript', hint: INSTALL_HINT };
     const version = String(parseConfig(manifest)?.version);
@@ -72,7 +72,7 @@ class ProjectCompilers implements Compilers {
       return { message: `the generator cannot use the project's TypeScript ${version}`, hint: INSTALL_HINT };
     const inputs = this.#sources.inputs.filter((input) => projectKey(input) === key);
     const project = toProject(definition, { ...this.#sources, inputs });
-    if (major < 7) return openClassic(project);
+    if (major < 7) return openInProcessCompiler(project);
     const child = startNative(project);
     this.#processes.push(child);
     return openNative(child, project);
@@ -83,16 +83,19 @@ function projectKey(definition: string): string {
   return JSON.stringify([tsconfigFor(dirname(definition))?.path, findTypeScript(definition)]);
 }
 
-/** The package.json of the TypeScript that a definition would import. */
+/**
+ * Returns the path of the package.json of the `typescript` package that a definition would import.
+ */
 function findTypeScript(definition: string): string | undefined {
   try {
-    // Node.js remembers a failed lookup, and a watch must notice a later installation. Yarn's PnP
-    // has no such folder.
+    // Search the disk directly, because Node.js caches failed lookups, and watch mode must notice
+    // when TypeScript is installed later. Yarn Plug'n'Play has no `node_modules`, so it needs the
+    // resolver.
     if (process.versions.pnp === undefined)
       return nearestFile(dirname(definition), 'node_modules/typescript/package.json');
     return createRequire(definition).resolve('typescript/package.json');
   } catch {
-    // The caller says what to install.
+    // TypeScript is not installed. The caller reports that, with a hint on what to install.
     return undefined;
   }
 }
@@ -113,15 +116,16 @@ function toProject(definition: string, { inputs, readFile }: FileSetOptions): Pr
 }
 
 /**
- * The files of the tsconfig.json in the order of `tsc`, and the definitions that it leaves out. Any
- * file can change a type, because its imports may declare globals or augment a module.
+ * Returns the root files of the program: those of the tsconfig.json in the order of `tsc`, followed
+ * by the definitions that it does not include. All files are needed, because the imports of any
+ * file may declare globals or augment a module, and so change a type.
  */
 function rootsOf({ inputs }: Project, files: readonly string[]): string[] {
   return [...new Set([...files, ...inputs])];
 }
 
-/** TypeScript 5 and 6. */
-function openClassic(project: Project): Compiler | Refusal {
+/** Creates a program with TypeScript 5 or 6, which run inside this process. */
+function openInProcessCompiler(project: Project): Compiler | TypeRefusal {
   const { require, config, folder, readFile } = project;
   const api: typeof Classic = require('typescript');
   const textOf = ({ messageText }: Classic.Diagnostic): string => api.flattenDiagnosticMessageText(messageText, ' ');
@@ -158,7 +162,7 @@ function openClassic(project: Project): Compiler | Refusal {
   };
 }
 
-/** TypeScript 7.1 and later run in a child process. */
+/** Starts the child process in which TypeScript 7.1 and later run. */
 function startNative({ require, folder, readFile }: Project): Native.API {
   const { API }: typeof Native = require('typescript/sync');
   const { serverFS }: typeof NativeFs = require('typescript/fs');
@@ -175,7 +179,7 @@ function startNative({ require, folder, readFile }: Project): Native.API {
   return new API({ cwd: folder, fs });
 }
 
-function openNative(child: Native.API, project: Project): Compiler | Refusal {
+function openNative(child: Native.API, project: Project): Compiler | TypeRefusal {
   const { require, config, folder } = project;
   const api: typeof NativeAst & typeof Native = { ...require('typescript/ast'), ...require('typescript/sync') };
   const { options, fileNames, errors } = child.parseJsonConfigFileContent(config, { configDirectory: folder });
@@ -200,8 +204,8 @@ function openNative(child: Native.API, project: Project): Compiler | Refusal {
 }
 
 /**
- * Returns a function from a path to the program's name for that file. The two differ below a
- * symbolic link.
+ * Returns a function that maps a path to the name under which the compiler's program knows that
+ * file. The two can differ if the path goes through a symbolic link.
  */
 function createFileNames(names: readonly string[]): (path: string) => string {
   const real = (path: string): string => (existsSync(path) ? realpathSync.native(path) : path);
@@ -218,12 +222,15 @@ function isOwnSource(path: string): boolean {
   return SOURCE.test(path) && !path.includes('/node_modules/');
 }
 
-/** The compiler's codes below 2000 are syntax errors; 5083 and 6053 are for a missing file. */
+/**
+ * Whether an error means that the tsconfig.json cannot be read. TypeScript's codes below 2000 are
+ * syntax errors, and 5083 and 6053 report a missing file.
+ */
 function isUnreadableConfig({ code }: { readonly code: number }): boolean {
   return code < 2000 || code === 5083 || code === 6053;
 }
 
-function badConfig(text: string): Refusal {
+function badConfig(text: string): TypeRefusal {
   return {
     message: `TypeScript cannot read the project's tsconfig.json: ${text}`,
     hint: "fix the error that 'npx tsc --noEmit' shows",
@@ -235,7 +242,7 @@ const INSTALL_HINT = "run 'npm install -D typescript@latest'; versions 5, 6, and
 const DEFAULT_OPTIONS = { target: 'esnext', module: 'esnext', moduleResolution: 'bundler', strict: true };
 
 /**
- * Without `strictNullChecks`, the compiler would drop `null` from every type. `noImplicitAny`
- * reveals circular inference.
+ * These options override the project's own. Without `strictNullChecks`, the compiler would drop
+ * `null` from every type. `noImplicitAny` makes it report types whose inference is circular.
  */
 const FORCED_OPTIONS = { strictNullChecks: true, noImplicitAny: true, skipLibCheck: true, noCheck: false };

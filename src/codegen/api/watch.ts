@@ -9,31 +9,31 @@ import { GENERATE_OPTIONS, type GenerateOptions, type GenerateResult, generate }
 
 /** Options of {@link watchDefinitions}. */
 export interface WatchOptions {
-  /** What to generate. A function is called before every run, so that the options can change. */
+  /** The options of `generate`, or a function that returns them and is called before every run. */
   readonly options: GenerateOptions | (() => Promise<GenerateOptions>);
   /**
    * Other files to watch, such as one that `options` reads. Relative to the working directory of
    * the process.
    */
   readonly alsoWatch?: readonly string[];
-  /** Ends the watch. */
+  /** Aborting this signal stops watching. */
   readonly signal: AbortSignal;
   /**
-   * Called after the first run, and after every run that wrote or removed something or found other
-   * errors than the one before.
+   * Called after the first run. Called again after every run that wrote or removed a file, or whose
+   * errors, warnings or orphaned files differ from those of the previous run.
    */
   onResult(result: GenerateResult): void;
   /**
-   * Called when a run is not possible, for instance without any input, and when a folder cannot be
-   * watched. The watch continues.
+   * Called when a run fails, for example because there is no input, and when a folder cannot be
+   * watched. Watching continues.
    */
   onError(error: RpcError): void;
 }
 
 /**
- * Generates now, and again whenever definitions or the files they import are changed, added or
- * removed. Resolves when the signal is aborted. Errors in definitions and missing files do not end
- * it.
+ * Generates code now, and again whenever a definition or a file that it imports is changed, added
+ * or removed. The promise resolves when the signal is aborted. Errors in definitions and missing
+ * files do not stop the watching.
  *
  * @throws RpcError `INVALID_ARGUMENT` for an unknown option, `RESOURCE_EXHAUSTED` when no folder
  * can be watched
@@ -49,7 +49,7 @@ export async function watchDefinitions(
   try {
     while (!options.signal.aborted) {
       await watch.run();
-      await watch.change();
+      await watch.waitForChange();
     }
   } finally {
     watch.close();
@@ -64,13 +64,16 @@ const WATCH_OPTIONS: Readonly<Record<keyof WatchOptions, true>> = {
   onError: true,
 };
 
-/** A run and the wait for the next; a change during a run starts the next one at once. */
+/**
+ * The state of watch mode, which alternates between running the generator and waiting for a change.
+ * A change during a run is remembered, and triggers the next run.
+ */
 class DefinitionWatch {
   readonly #options: WatchOptions;
   readonly #watchers: FolderWatchers;
-  #changes = 0;
-  #seenChanges = 0;
-  #wake: () => void = () => undefined;
+  #changeCount = 0;
+  #changeCountAtRunStart = 0;
+  #resolveWait: () => void = () => undefined;
   #inputFolders: readonly string[] = [];
   #sources: ReadonlySet<string> = new Set();
   #lastOutcome = '';
@@ -79,7 +82,7 @@ class DefinitionWatch {
     this.#options = options;
     this.#watchers = new FolderWatchers({
       onChange: (path) => {
-        if (path === undefined || this.#concerns(path)) this.#changed();
+        if (path === undefined || this.#isRelevant(path)) this.#recordChange();
       },
       onError: (error) => options.onError(error),
     });
@@ -92,7 +95,7 @@ class DefinitionWatch {
   }
 
   async run(): Promise<void> {
-    this.#seenChanges = this.#changes;
+    this.#changeCountAtRunStart = this.#changeCount;
     const { options } = this.#options;
     try {
       // Folders are watched before their files are read, so that no change is missed.
@@ -102,10 +105,11 @@ class DefinitionWatch {
       this.#inputFolders = inputFolders([settings.input].flat(), cwd);
       this.#watch(this.#inputFolders);
       const result = await generate({ ...settings, cwd, check: false });
-      // A run with errors may not have reached all imports, and one that is missing may come back.
+      // A run with errors may have stopped before it read all imports, and a missing import may
+      // reappear. So the sources of earlier runs stay watched.
       const kept = result.diagnostics.length > 0 ? this.#sources : [];
       this.#sources = new Set([...kept, ...result.sources.map((path) => resolve(cwd, path))]);
-      if (this.#watch(this.#inputFolders)) this.#changed();
+      if (this.#watch(this.#inputFolders)) this.#recordChange();
       this.#report(result);
     } catch (error) {
       this.#reportError(RpcError.from(error));
@@ -113,28 +117,29 @@ class DefinitionWatch {
   }
 
   /**
-   * Waits until files have changed and no more changes follow, or until the watch is aborted.
+   * Waits until files have changed and the changes have settled (debouncing), or until the signal
+   * is aborted.
    *
    * @throws RpcError `RESOURCE_EXHAUSTED` when no folder can be watched
    */
-  async change(): Promise<void> {
+  async waitForChange(): Promise<void> {
     const { signal } = this.#options;
     if (this.#watchers.isEmpty) throw new RpcError('RESOURCE_EXHAUSTED', 'no folder can be watched');
-    while (this.#changes === this.#seenChanges && !signal.aborted) {
+    while (this.#changeCount === this.#changeCountAtRunStart && !signal.aborted) {
       await new Promise<void>((resolve) => {
-        this.#wake = resolve;
+        this.#resolveWait = resolve;
       });
     }
-    for (let waitedMs = 0; waitedMs < MAX_WAIT_MS && !signal.aborted; waitedMs += QUIET_MS) {
-      const before = this.#changes;
-      await delay(QUIET_MS);
-      if (this.#changes === before) return;
+    for (let waitedMs = 0; waitedMs < MAX_WAIT_MS && !signal.aborted; waitedMs += DEBOUNCE_MS) {
+      const before = this.#changeCount;
+      await delay(DEBOUNCE_MS);
+      if (this.#changeCount === before) return;
     }
   }
 
   /**
-   * Watches the folders of inputs, of the files read last, and of `alsoWatch`. Returns whether one
-   * of them is new.
+   * Watches the input folders, and the folders that contain the last run's sources and the
+   * `alsoWatch` files. Returns whether any of them was not watched before.
    */
   #watch(inputFolders: readonly string[]): boolean {
     const { alsoWatch = [] } = this.#options;
@@ -144,10 +149,10 @@ class DefinitionWatch {
   }
 
   /**
-   * Definitions and the files they import are TypeScript. Other changes matter only if they are
-   * folders.
+   * Whether a change at this path should trigger a run: it is a TypeScript file, a known source, an
+   * `alsoWatch` file or a folder.
    */
-  #concerns(path: string): boolean {
+  #isRelevant(path: string): boolean {
     const { alsoWatch = [] } = this.#options;
     if (
       path.endsWith('.ts') ||
@@ -159,12 +164,12 @@ class DefinitionWatch {
     return isFolder(path);
   }
 
-  #changed(): void {
-    this.#changes++;
-    this.#wake();
+  #recordChange(): void {
+    this.#changeCount++;
+    this.#resolveWait();
   }
 
-  readonly #onAbort = (): void => this.#wake();
+  readonly #onAbort = (): void => this.#resolveWait();
 
   #report(result: GenerateResult): void {
     const { written, removed, diagnostics, warnings, orphaned } = result;
@@ -174,7 +179,7 @@ class DefinitionWatch {
     this.#options.onResult(result);
   }
 
-  /** Reports the same failure only once in a row. */
+  /** Reports an error, unless the previous run failed with the same message. */
   #reportError(error: RpcError): void {
     if (error.message === this.#lastOutcome) return;
     this.#lastOutcome = error.message;
@@ -182,34 +187,38 @@ class DefinitionWatch {
   }
 }
 
-/** The folder of a file. While that is missing, the nearest one that exists sees it come back. */
+/**
+ * Returns the folder to watch for a file. If the file's own folder is missing, this is the nearest
+ * existing ancestor, whose watcher will notice when the folder is created again.
+ */
 function folderAbove(path: string): string {
   const folder = dirname(path);
   return folder === path || isFolder(folder) ? folder : folderAbove(folder);
 }
 
 /**
- * A save is over after this time without changes: editors and formatters can write a file more than
- * once.
+ * The debounce interval: a run starts once no file has changed for this long. Editors and
+ * formatters can write a file several times for one save.
  */
-const QUIET_MS = 20;
+const DEBOUNCE_MS = 20;
 
-/** A run starts after this time, even if changes continue. */
+/** The longest time that a run is delayed while files keep changing. */
 const MAX_WAIT_MS = 100;
 
 interface FolderListener {
   /**
-   * Something in a folder was changed, added or removed. `path` is absent when the system does not
-   * tell which.
+   * Called when an entry of a watched folder is changed, added or removed. `path` is `undefined` if
+   * it is not known which entry changed.
    */
   onChange(path: string | undefined): void;
-  /** A folder cannot be watched. */
+  /** Called when a folder cannot be watched. */
   onError(error: RpcError): void;
 }
 
 /**
- * Watches a set of folders, without their subfolders, which works the same on all systems. It does
- * not watch files, because many editors save by replacing the old file with a new one.
+ * Watches a set of folders. The watchers are not recursive, so that they behave the same on all
+ * operating systems. Single files are not watched, because many editors save by replacing the old
+ * file with a new one.
  */
 class FolderWatchers {
   readonly #listener: FolderListener;
@@ -227,7 +236,7 @@ class FolderWatchers {
     return this.#watchers.has(folder);
   }
 
-  /** Watches these folders and no others. Returns whether one of them is new. */
+  /** Replaces the set of watched folders. Returns whether any of them was not watched before. */
   update(folders: ReadonlySet<string>): boolean {
     for (const folder of this.#watchers.keys()) {
       if (!folders.has(folder)) this.#unwatch(folder);
@@ -243,13 +252,14 @@ class FolderWatchers {
 
   #watch(folder: string): boolean {
     const inode = existsSync(folder) ? statSync(folder, { throwIfNoEntry: false })?.ino : undefined;
-    // The watcher of a folder that was deleted does not see a new one with the same name.
+    // Compare inodes, because the watcher of a deleted folder does not see a new folder of the same
+    // name.
     if (this.#watchers.get(folder)?.inode === inode) return false;
     this.#unwatch(folder);
     if (inode === undefined) return false;
     try {
       const watcher = watch(folder, (kind, name) => this.#onEvent(folder, kind, name));
-      // On some systems this happens when a folder is deleted.
+      // Some operating systems report an error when the watched folder is deleted.
       watcher.on('error', () => {
         this.#unwatch(folder);
         this.#listener.onChange(undefined);
@@ -265,7 +275,8 @@ class FolderWatchers {
   }
 
   #onEvent(folder: string, kind: string, name: string | null): void {
-    // This event means that the folder itself is gone. A new one may even get its inode.
+    // A rename event with the folder's own name means that the folder was deleted. Drop its watcher
+    // now, because a new folder could reuse the inode and would then seem to be watched already.
     const isGone = kind === 'rename' && name === basename(folder);
     if (isGone) this.#unwatch(folder);
     this.#listener.onChange(isGone || name === null ? undefined : join(folder, name));

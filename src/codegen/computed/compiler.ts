@@ -1,14 +1,16 @@
 /**
- * The user's TypeScript, with one program. These interfaces list what the public APIs of 5, 6 and
- * 7.1 have in common.
+ * One program of the user's TypeScript compiler. The interfaces in this file describe the subset
+ * that the public APIs of TypeScript 5, 6 and 7.1 have in common.
  */
 export interface Compiler {
   readonly api: CompilerApi;
   readonly checker: Checker;
-  /** Returns `undefined` for a file that is not in the program. */
+  /** Returns the syntax tree of a file, or `undefined` if the file is not in the program. */
   fileOf(path: string): CompilerNode | undefined;
   errorsOf(file: CompilerNode): readonly CompilerError[];
-  /** The members of a union or intersection, or the gaps of a template literal. */
+  /**
+   * Returns the members of a union or intersection, or the placeholder types of a template literal.
+   */
   partsOf(type: CompilerType): readonly CompilerType[];
   elementFlagsOf(tuple: CompilerType): readonly number[];
   indexSignaturesOf(
@@ -21,16 +23,18 @@ export interface Compiler {
 /** The compilers of one run of the generator. */
 export interface Compilers {
   /**
-   * Returns the compiler of a definition's project, or why there is none. Whatever the compiler
-   * throws passes through.
+   * Returns the compiler of a definition's project, or the reason why none is available. Exceptions
+   * from the compiler are not caught.
    */
   open(definition: string): Compiler | { readonly message: string; readonly hint: string };
   /**
-   * Whether an import leads into the generator's output folder, which a fresh checkout may lack.
+   * Whether an import points into the generator's output folder, which may not exist in a fresh
+   * checkout.
    */
   isGenerated(file: string, specifier: string): boolean;
 }
 
+/** The enums and functions of the `typescript` module that the generator uses. */
 export interface CompilerApi {
   readonly TypeFlags: Readonly<Record<TypeFlag, number>>;
   readonly SymbolFlags: Readonly<Record<'Alias' | 'Class' | 'Method' | 'Optional', number>>;
@@ -39,11 +43,13 @@ export interface CompilerApi {
   isIdentifier(node: CompilerNode): boolean;
 }
 
+/** The members of TypeScript's `TypeFlags` that the generator tests. */
 export type TypeFlag =
   | `${'String' | 'Number' | 'BigInt' | 'Boolean'}${'' | 'Literal'}`
   | ('Any' | 'Unknown' | 'Never' | 'Null' | 'Undefined' | 'Void')
   | ('EnumLiteral' | 'TemplateLiteral' | 'NonPrimitive' | 'Object' | 'Union' | 'Intersection');
 
+/** The methods of TypeScript's type checker that the generator uses. */
 export interface Checker {
   getTypeFromTypeNode(node: CompilerNode): CompilerType;
   getPropertiesOfType(type: CompilerType): readonly CompilerSymbol[];
@@ -57,11 +63,12 @@ export interface Checker {
   typeToString(type: CompilerType): string;
 }
 
+/** A type of the TypeScript compiler. */
 export interface CompilerType {
   readonly flags: number;
-  /** The value of a literal. */
+  /** The value of a literal type. */
   readonly value?: unknown;
-  /** The fixed texts of a template literal. */
+  /** The fixed strings between the placeholders of a template literal type. */
   readonly texts?: readonly string[];
   getSymbol(): CompilerSymbol | undefined;
   getNumberIndexType(): CompilerType | undefined;
@@ -69,11 +76,13 @@ export interface CompilerType {
   getConstructSignatures(): readonly unknown[];
 }
 
+/** A symbol of the TypeScript compiler, such as a property or an imported name. */
 export interface CompilerSymbol {
   readonly name: string;
   readonly flags: number;
 }
 
+/** A syntax node of the TypeScript compiler. */
 export interface CompilerNode {
   readonly pos: number;
   readonly end: number;
@@ -86,6 +95,7 @@ export interface CompilerNode {
   forEachChild<T>(visit: (child: CompilerNode) => T | undefined): T | undefined;
 }
 
+/** An error that the TypeScript compiler reports for a range of a file. */
 export interface CompilerError {
   readonly code: number;
   readonly text: string;

@@ -1,4 +1,7 @@
-/** Finds the generator's own syntax for a declaration that the compiler points at. */
+/**
+ * Maps a declaration that the TypeScript compiler reports, by its file and offset, to the
+ * generator's own syntax tree.
+ */
 import type { Expression, Node, TSType } from 'oxc-parser';
 import { type Declaration, type DefinitionFile, namePath, type Scope } from '../definition-files.ts';
 import { type DocTag, docCommentBefore } from '../doc-comments.ts';
@@ -10,8 +13,8 @@ export interface DeclaredProperty {
   readonly node: Node;
   readonly scope: Scope;
   /**
-   * Its type. `undefined` also inside the body of a function, whose names the generator does not
-   * know.
+   * The property's type annotation. It is `undefined` if there is none, and also inside a function
+   * body, whose local names the generator cannot resolve.
    */
   readonly annotation: TSType | undefined;
   /** The text of `annotation`. */
@@ -20,7 +23,7 @@ export interface DeclaredProperty {
   readonly limits: readonly DocTag[];
 }
 
-/** The property whose name begins at an offset. */
+/** Returns the property whose name begins at an offset. */
 export function propertyAt(file: DefinitionFile, offset: number): DeclaredProperty | undefined {
   const nodes = nodesAround(file, offset);
   const node = nodes.findLast(isProperty);
@@ -32,22 +35,24 @@ export function propertyAt(file: DefinitionFile, offset: number): DeclaredProper
   return { node, scope: scope ?? file.scope, annotation, text, doc, limits: tags.filter(({ name }) => isLimit(name)) };
 }
 
-/** The enum that contains an offset. */
+/** Returns the enum whose declaration contains an offset. */
 export function enumAt(file: DefinitionFile, offset: number): Declaration | undefined {
   const nodes = nodesAround(file, offset);
   const node = nodes.find((one) => one.type === 'TSEnumDeclaration');
   return node && scopeOf(file, nodes)?.declarations.get(node.id.name);
 }
 
+/** The syntax node of a property in an interface, a class or an object literal. */
 export type PropertySyntax = Extract<Node, { key: unknown; computed: boolean }> & {
   readonly type: 'TSPropertySignature' | 'PropertyDefinition' | 'Property';
 };
 
+/** Whether a node declares a property of an interface, a class or an object literal. */
 export function isProperty(node: Node): node is PropertySyntax {
   return node.type === 'TSPropertySignature' || node.type === 'PropertyDefinition' || node.type === 'Property';
 }
 
-/** Returns `undefined` for a computed name. */
+/** Returns the name of a property, or `undefined` if the name is computed. */
 export function propertyNameOf({ key, computed }: PropertySyntax): string | undefined {
   if (computed) return undefined;
   return key.type === 'Identifier' ? key.name : String(literalValue(key as Expression));

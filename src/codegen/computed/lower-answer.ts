@@ -4,11 +4,11 @@ import { optionality } from '../lower/lower-object.ts';
 import { templateOf } from '../lower/lower-template.ts';
 import type { TypeAt, TypeLowering, TypePlace } from '../lower/lower-type.ts';
 import { describedUnion, UNDEFINED, unionOf } from '../lower/lower-union.ts';
-import type { Refusal } from '../lower/refusals.ts';
+import type { TypeRefusal } from '../lower/refusals.ts';
 import { isObjectType, type ObjectType, objectBody, type Selection } from '../lower/shapes.ts';
 import { type Field, type ShapeBody, scalar, type TypeModel, unwrapAlias } from '../model.ts';
 import { toPascalCase } from '../type-text.ts';
-import type { Provenance, Step } from './provenance.ts';
+import type { PathStep, Provenance } from './provenance.ts';
 import { nameOf, type Site, userRangeOf } from './sites.ts';
 import {
   isNever,
@@ -21,32 +21,37 @@ import {
   wrappersOf,
 } from './type-graph.ts';
 
-/** What is known of a computed type. */
-export interface Answer {
+/**
+ * A type that the TypeScript compiler has evaluated: its structure, and the sources it comes from.
+ */
+export interface EvaluatedType {
   readonly graph: TypeGraph;
   readonly provenance: Provenance;
 }
 
 /**
- * Turns the compiler's answer for a site into the model. Each path gets types of its own, because
- * equal types may have different orders in the lock file. Only types that contain each other are
- * shared.
+ * Converts a type that the compiler has evaluated to the generator's model. A type that occurs at
+ * several property paths is lowered separately for each path, because the lock file may record a
+ * different order for each. Only the types within one recursive cycle are shared.
  */
-export function lowerAnswer(lowering: TypeLowering, answer: Answer, site: Site): TypeModel | undefined {
-  lowering.needsCompiler();
-  return new AnswerLowering(lowering, answer, site).lowerRoot();
+export function lowerEvaluated(lowering: TypeLowering, evaluated: EvaluatedType, site: Site): TypeModel | undefined {
+  lowering.requireUntypedCodec();
+  return new EvaluatedTypeLowering(lowering, evaluated, site).lowerRoot();
 }
 
-/** The refusal of the value at a path such as `Product.price`. */
-export function cannotBeSent(path: string, { reason, hint }: UnsendableNode): Refusal {
+/** Returns the refusal for a value that cannot be sent, at a path such as `Product.price`. */
+export function cannotBeSent(path: string, { reason, hint }: UnsendableNode): TypeRefusal {
   return { message: `'${path}' cannot be sent: it ${reason}`, hint };
 }
 
-/** Where a node stands in the computed type. */
+/** The position of a node within the evaluated type. */
 interface Position {
   readonly place: TypePlace;
-  readonly path: readonly Step[];
-  /** The recursive type around it, and the models of the types on its cycles, by rank. */
+  readonly path: readonly PathStep[];
+  /**
+   * Set inside a recursive type: the node at which the cycle was entered, and the models of the
+   * cycle's types by their rank in the graph.
+   */
   readonly cycle?: { readonly entry: TypeNode; readonly types: Map<number, RecursiveType> };
 }
 
@@ -54,19 +59,20 @@ interface RecursiveType {
   isRead: boolean;
   target?: TypeModel | undefined;
   /**
-   * Stands for a type that contains itself without an object in between, because only a shape can.
+   * The placeholder shape for a type that contains itself without an object in between. It is
+   * needed because only shapes can be recursive.
    */
-  standIn?: Extract<TypeModel, { kind: 'shape' }>;
+  placeholder?: Extract<TypeModel, { kind: 'shape' }>;
 }
 
-class AnswerLowering {
+class EvaluatedTypeLowering {
   readonly #lowering: TypeLowering;
   readonly #graph: TypeGraph;
   readonly #provenance: Provenance;
   readonly #site: Site;
   #count = 0;
 
-  constructor(lowering: TypeLowering, { graph, provenance }: Answer, site: Site) {
+  constructor(lowering: TypeLowering, { graph, provenance }: EvaluatedType, site: Site) {
     this.#lowering = lowering;
     this.#graph = graph;
     this.#provenance = provenance;
@@ -93,14 +99,14 @@ class AnswerLowering {
       cycle.types.set(graph.rankOf(node), type);
       type.target = this.#body(node, { ...position, cycle });
       type.isRead = true;
-      if (type.standIn && type.target) type.standIn.shape.isMixed = !isObjectType(type.target);
+      if (type.placeholder && type.target) type.placeholder.shape.isMixed = !isObjectType(type.target);
     }
-    if (type.isRead) return type.target && (type.standIn ?? type.target);
-    type.standIn ??= this.#standIn(type, position);
-    return type.standIn;
+    if (type.isRead) return type.target && (type.placeholder ?? type.target);
+    type.placeholder ??= this.#createPlaceholder(type, position);
+    return type.placeholder;
   }
 
-  #standIn(type: RecursiveType, position: Position): Extract<TypeModel, { kind: 'shape' }> {
+  #createPlaceholder(type: RecursiveType, position: Position): Extract<TypeModel, { kind: 'shape' }> {
     const { shapes } = this.#lowering;
     const members = (): readonly TypeModel[] => (type.target === undefined ? [] : [type.target]);
     const read = (): ShapeBody =>
@@ -108,9 +114,9 @@ class AnswerLowering {
         kind: 'anyOf',
         members: members(),
       };
-    const standIn = shapes.create(this.#at(position), { expression: { parts: [] }, read, members });
-    standIn.shape.isMixed = true;
-    return standIn;
+    const placeholder = shapes.create(this.#at(position), { expression: { parts: [] }, read, members });
+    placeholder.shape.isMixed = true;
+    return placeholder;
   }
 
   #body(node: TypeNode, position: Position): TypeModel | undefined {
@@ -147,13 +153,13 @@ class AnswerLowering {
       case 'template':
         return templateOf(node.texts, parts) ?? this.#refuse(BAD_TEMPLATE, position.path);
       default:
-        return unionOf(this.#lowering, [...parts, ...absentMembersOf(node)], this.#at(position));
+        return unionOf(this.#lowering, [...parts, ...nullishMembersOf(node)], this.#at(position));
     }
   }
 
   /**
-   * A numeric enum is lowered from its declaration too, so that the lock file gets the names of its
-   * numbers.
+   * Lowers a union of literals. If they belong to a numeric enum, the enum's declaration is lowered
+   * too, so that the lock file records the names of the numbers.
    */
   #literals({ values, owner }: Extract<TypeNode, { kind: 'literals' }>, position: Position): TypeModel | undefined {
     const members = values.map((value): TypeModel => ({ kind: 'literals', values: [value] }));
@@ -175,7 +181,7 @@ class AnswerLowering {
         `'${this.#nameOf(position.path)}' has the type '{}', so none of its content is sent`,
         "use 'unknown' for any JSON value",
       );
-    // The keys may be the numbers of an enum.
+    // Numeric property names may come from an enum, whose names the lock file must then record.
     const numbers = [...siblings].filter((name) => String(Number(name)) === name).map(Number);
     if (numbers.length > 0) this.#compareWithSources({ kind: 'literals', values: numbers }, position.path);
     const fields = new Map<PropertyNode, Field | undefined>();
@@ -195,34 +201,34 @@ class AnswerLowering {
     });
   }
 
-  #field(step: Step, outer: Position): Field | undefined {
+  #field(step: PathStep, outer: Position): Field | undefined {
     const { name, optional, declared, type: node } = step.property;
-    const keeps = declared?.annotation && this.#provenance.mayReplace(node) ? 'nothing' : step.property.keeps;
+    const preserved = declared?.annotation && this.#provenance.mayReplace(node) ? 'nothing' : step.property.preserved;
     const position = { ...within(outer, toPascalCase(name)), path: [...outer.path, step] };
     if (isNever(node)) return this.#refuse(NO_VALUE, position.path);
-    let type = keeps === 'type' ? this.#asDeclared(step.property, position) : this.#lower(node, position);
-    if (declared && keeps !== 'nothing')
+    let type = preserved === 'type' ? this.#asDeclared(step.property, position) : this.#lower(node, position);
+    if (declared && preserved !== 'nothing')
       type = withLimits(this.#lowering, type, { file: declared.scope.file, tags: declared.limits });
     if (type === undefined) return undefined;
-    if (keeps !== 'type') this.#compareWithSources(type, position.path);
+    if (preserved !== 'type') this.#compareWithSources(type, position.path);
     const at = rangeOf(this.#site.place.scope.file, this.#site.node);
     return { name, ...optionality(type, optional), allowsUndefined: optional, at, doc: this.#provenance.docOf(step) };
   }
 
   /**
-   * Reads a property from its declaration, because the compiler forgets `int32` and the limits of
-   * aliases.
+   * Lowers a property from its declaration instead of the compiler's type, because the compiler
+   * drops sized numbers such as `int32` and the limits on aliases.
    */
   #asDeclared({ declared, type: node }: PropertyNode, position: Position): TypeModel | undefined {
     const type =
       declared?.annotation &&
       this.#lowering.lower(declared.annotation, { scope: declared.scope, inlineName: position.place.inlineName });
-    return type && unionOf(this.#lowering, [withoutAbsence(type), ...absentMembersOf(node)], this.#at(position));
+    return type && unionOf(this.#lowering, [withoutNullish(type), ...nullishMembersOf(node)], this.#at(position));
   }
 
-  #compareWithSources(type: TypeModel, path: readonly Step[]): void {
+  #compareWithSources(type: TypeModel, path: readonly PathStep[]): void {
     const { lost, enums } = this.#provenance.compare(type, path);
-    for (const model of enums) this.#lowering.noteEnum(model);
+    for (const model of enums) this.#lowering.recordEnum(model);
     if (lost.length === 0) return;
     const message = `'${this.#nameOf(path)}' is not checked for ${lost.map((limit) => `'${limit}'`).join(', ')}, which TypeScript does not carry into this type`;
     const key = path[0]?.property.name;
@@ -236,12 +242,12 @@ class AnswerLowering {
     this.#lowering.diagnostics.warn(userRangeOf(this.#site), message, hint);
   }
 
-  #refuse(node: UnsendableNode, path: readonly Step[]): undefined {
+  #refuse(node: UnsendableNode, path: readonly PathStep[]): undefined {
     const refusal = cannotBeSent(this.#nameOf(node === TOO_LARGE ? path.slice(0, 2) : path), node);
     return this.#lowering.refuseAt(userRangeOf(this.#site), { ...refusal, checker: 'mayHelp' });
   }
 
-  #nameOf(path: readonly Step[]): string {
+  #nameOf(path: readonly PathStep[]): string {
     return [nameOf(this.#site), ...path.map(({ property }) => property.name)].join('.');
   }
 
@@ -255,16 +261,18 @@ function within(position: Position, suffix: string | number): Position {
   return { ...position, place: { scope, inlineName: `${inlineName}${suffix}`, isComputed: true } };
 }
 
-function absentMembersOf(node: TypeNode): readonly TypeModel[] {
+function nullishMembersOf(node: TypeNode): readonly TypeModel[] {
   return wrappersOf(node).map((kind) => (kind === 'nullable' ? scalar('null') : UNDEFINED));
 }
 
-function withoutAbsence(type: TypeModel): TypeModel {
+function withoutNullish(type: TypeModel): TypeModel {
   const bare = unwrapAlias(type);
-  return bare.kind === 'nullable' || bare.kind === 'undefinable' ? withoutAbsence(bare.inner) : type;
+  return bare.kind === 'nullable' || bare.kind === 'undefinable' ? withoutNullish(bare.inner) : type;
 }
 
-/** What the name of each part ends with. Other parts are numbered. */
+/**
+ * The suffixes for naming the inline parts of each kind of type. Parts of other kinds are numbered.
+ */
 const SUFFIXES: Readonly<Partial<Record<TypeNode['kind'], readonly string[]>>> = {
   list: ['Item'],
   set: ['Item'],
@@ -274,7 +282,10 @@ const SUFFIXES: Readonly<Partial<Record<TypeNode['kind'], readonly string[]>>> =
   undefinable: [''],
 };
 
-/** A node is lowered once for each path to it. */
+/**
+ * The maximum number of types to lower. It exceeds `MAX_NODES`, because a node is lowered once for
+ * each path that leads to it.
+ */
 const MAX_MODELS = 4 * MAX_NODES;
 
 const NO_VALUE: UnsendableNode = {

@@ -8,94 +8,102 @@ import type { EnumModel } from '../model.ts';
 import { childrenOf, isProperty, type PropertySyntax, propertyNameOf } from './find-declaration.ts';
 
 /**
- * What a piece of source says, outside of its properties, that the compiler's types do not show.
+ * A summary of one declaration or type expression, with the information that the compiler's types
+ * do not carry. Each property has a nested summary of its own, in `properties`.
  */
-export interface Outline extends Source {
-  /** Sized numbers and doc tags, such as `int32` and `@max`. */
+export interface SourceSummary extends Source {
+  /** The sized numbers and limit tags that occur in the source, such as `int32` and `@max`. */
   readonly limits: string[];
   /**
-   * The scalars that a mapped type gives its properties whatever they had, as `string` in
-   * `{ [K in keyof T]: string }`.
+   * The scalar types that a mapped type assigns to its properties regardless of their original
+   * types, such as `string` in `{ [K in keyof T]: string }`.
    */
   readonly replacements: string[];
   /** Enums and constants that give names to numbers. */
   readonly enums: EnumModel[];
-  readonly uses: NameUse[];
-  /** The declarations that it names. */
+  readonly uses: NameOccurrence[];
+  /** The declarations that the source refers to. */
   readonly references: Source[];
-  /** The properties of other types or values that it reads, as in `User['email']`. */
+  /**
+   * The names of the properties that the source looks up in other types or values, as in
+   * `User['email']`.
+   */
   readonly lookups: string[];
-  readonly properties: PropertyOutline[];
+  readonly properties: PropertySummary[];
 }
 
-export interface PropertyOutline {
+/** The summary of one property in an object type or an object literal. */
+export interface PropertySummary {
   readonly name: string;
   readonly node: Node;
-  /** The names of all properties of its object. */
+  /** The names of all properties of the object that contains this property. */
   readonly siblings: readonly string[];
-  /** The limits in its doc comment. */
+  /** The limit tags in the property's doc comment. */
   readonly tags: readonly string[];
-  readonly value: Outline;
+  readonly value: SourceSummary;
 }
 
-/** A name such as `a.b.c` where it is used. `first` is its first part. */
-export interface NameUse extends Spanned {
+/** One use of a name such as `a.b.c`. `first` is the part before the first dot. */
+export interface NameOccurrence extends Spanned {
   readonly first: string;
   readonly isInFunction: boolean;
 }
 
-/** A declaration, or a type where it is written. */
+/** A declaration or a type expression, with the scope in which it is written. */
 export interface Source {
   readonly node: Spanned;
   readonly scope: Scope;
-  /** Where the doc comment of a declaration ends. */
+  /** For a declaration, the offset of its statement, which its doc comment precedes. */
   readonly statementStart?: number;
 }
 
 interface Context {
-  readonly outline: Outline;
-  /** The name of the nearest declaration or property. */
+  readonly summary: SourceSummary;
+  /**
+   * The identifier of the nearest enclosing declaration or property, used to name an enum found in
+   * it.
+   */
   readonly owner: Spanned & { readonly name: string };
   readonly isInFunction: boolean;
 }
 
-/** Reads the outline of each source once. It follows names, and evaluates nothing. */
-export class Outlines {
+/** Builds and caches the summary of each source. It resolves names, but does not evaluate types. */
+export class SourceSummarizer {
   readonly #files: FileSet;
-  readonly #known = new Map<Spanned, Outline>();
+  readonly #known = new Map<Spanned, SourceSummary>();
 
   constructor(files: FileSet) {
     this.#files = files;
   }
 
-  of({ node, scope, statementStart }: Source): Outline {
+  of({ node, scope, statementStart }: Source): SourceSummary {
     const known = this.#known.get(node);
     if (known !== undefined) return known;
-    const outline = emptyOutline(node, scope);
-    this.#known.set(node, outline);
-    if (statementStart !== undefined) outline.limits.push(...limitTagsBefore(scope, statementStart));
+    const summary = emptySummary(node, scope);
+    this.#known.set(node, summary);
+    if (statementStart !== undefined) summary.limits.push(...limitTagsBefore(scope, statementStart));
     const { id } = node as { readonly id?: Node | null };
     this.#visit(node as Node, {
-      outline,
+      summary,
       owner: id?.type === 'Identifier' ? id : { ...node, name: 'Enum' },
       isInFunction: false,
     });
-    return outline;
+    return summary;
   }
 
   #visit(node: Node, context: Context): void {
     const children = childrenOf(node);
-    noteNumbers(node, children, context);
+    recordNamedNumbers(node, children, context);
     if (node.type === 'TSMappedType' && node.typeAnnotation)
-      context.outline.replacements.push(...fixedScalarsOf(node.typeAnnotation));
+      context.summary.replacements.push(...fixedScalarsOf(node.typeAnnotation));
     if (node.type === 'TSIndexedAccessType' && node.indexType.type === 'TSLiteralType')
-      context.outline.lookups.push(String(literalValue(node.indexType.literal)));
+      context.summary.lookups.push(String(literalValue(node.indexType.literal)));
     if (node.type === 'TSImportType') {
       const path = (node.qualifier && namePath(node.qualifier)) ?? [];
       for (const meaning of ['type', 'value'] as const)
         this.#follow(
-          this.#files.resolve(context.outline.scope, { path, meaning, specifier: node.source.value }),
-          context.outline,
+          this.#files.resolve(context.summary.scope, { path, meaning, specifier: node.source.value }),
+          context.summary,
         );
     }
     const inner = node.type.includes('Function') ? { ...context, isInFunction: true } : context;
@@ -110,28 +118,31 @@ export class Outlines {
   #visitProperty(node: PropertySyntax, siblings: readonly string[], context: Context): void {
     const name = propertyNameOf(node);
     if (name === undefined) return this.#visit(node, context);
-    // `{ id: true }` selects a property that is declared elsewhere.
+    // A boolean property, as in `select: { id: true }`, only selects a property that is declared
+    // elsewhere.
     if (typeof literalOf(node) === 'boolean') return;
-    const value = emptyOutline(node, context.outline.scope);
-    context.outline.properties.push({ name, node, siblings, tags: limitTagsBefore(value.scope, node.start), value });
-    this.#visit(node, { ...context, outline: value, owner: { ...node.key, name } });
+    const value = emptySummary(node, context.summary.scope);
+    context.summary.properties.push({ name, node, siblings, tags: limitTagsBefore(value.scope, node.start), value });
+    this.#visit(node, { ...context, summary: value, owner: { ...node.key, name } });
   }
 
-  #visitName(node: Node, parent: Node, { outline, isInFunction }: Context): void {
+  #visitName(node: Node, parent: Node, { summary, isInFunction }: Context): void {
     const path = namePath(node) as readonly [string, ...string[]];
-    outline.uses.push({ start: node.start, end: node.end, first: path[0], isInFunction });
+    summary.uses.push({ start: node.start, end: node.end, first: path[0], isInFunction });
     const isCalled = parent.type === 'CallExpression' && parent.callee === node;
-    // In a function, a plain name may be a destructured property.
-    if (!isCalled) outline.lookups.push(...path.slice(isInFunction && path.length === 1 ? 0 : 1));
+    // Inside a function, an undotted name may be a destructured property, so it counts as a lookup
+    // too.
+    if (!isCalled) summary.lookups.push(...path.slice(isInFunction && path.length === 1 ? 0 : 1));
     const meaning = parent.type === 'TSTypeReference' || parent.type === 'TSInterfaceHeritage' ? 'type' : 'value';
-    this.#follow(this.#files.resolve(outline.scope, { path, meaning }), outline);
+    this.#follow(this.#files.resolve(summary.scope, { path, meaning }), summary);
   }
 
-  #follow(found: Resolution, outline: Outline): void {
-    if (found.kind === 'library' && /^(?:u?int\d+|float32)$/u.test(found.name)) outline.limits.push(found.name);
-    // A whole module is a value too, as in `drizzle({ schema })`.
+  #follow(found: Resolution, summary: SourceSummary): void {
+    if (found.kind === 'library' && /^(?:u?int\d+|float32)$/u.test(found.name)) summary.limits.push(found.name);
+    // A whole module can be used as a value, as in `drizzle({ schema })`. That refers to all its
+    // exported values.
     const all = found.kind === 'namespace' ? this.#files.valuesOf(found.scope) : [found];
-    outline.references.push(...all.flatMap((one) => sourceOf(one) ?? []).filter((source) => !isMachinery(source)));
+    summary.references.push(...all.flatMap((one) => sourceOf(one) ?? []).filter((source) => !isLibraryHelper(source)));
   }
 }
 
@@ -140,7 +151,7 @@ function limitTagsBefore({ file }: Scope, offset: number): readonly string[] {
   return docCommentBefore(file, offset).tags.flatMap(({ name }) => (isLimit(name) ? [`@${name}`] : []));
 }
 
-function emptyOutline(node: Spanned, scope: Scope): Outline {
+function emptySummary(node: Spanned, scope: Scope): SourceSummary {
   return {
     node,
     scope,
@@ -161,17 +172,20 @@ function sourceOf(found: Resolution): Source | undefined {
 }
 
 /**
- * The functions, classes and generic types of a package compute types. Only its other declarations
- * hold models.
+ * Whether a source is a function, class or generic type of an installed package. Those are tools
+ * that compute types and contain no data models, so they are not summarized.
  */
-function isMachinery({ node, scope }: Source): boolean {
+function isLibraryHelper({ node, scope }: Source): boolean {
   const { type, typeParameters } = node as { readonly type?: string; readonly typeParameters?: unknown };
   return (
     scope.file.isInstalled && (Boolean(typeParameters) || type === 'TSDeclareFunction' || type === 'ClassDeclaration')
   );
 }
 
-/** Whether an identifier declares a name or follows a dot, and so refers to nothing in scope. */
+/**
+ * Whether an identifier declares a name or follows a dot, and so does not refer to anything in
+ * scope.
+ */
 function isDeclaredName(node: Node, parent: Node): boolean {
   const { id, key, property, name, label, qualifier, params, computed } = parent as unknown as Readonly<
     Record<string, unknown>
@@ -183,7 +197,10 @@ function isDeclaredName(node: Node, parent: Node): boolean {
   );
 }
 
-/** The scalars that a type results in where none of its conditions holds. */
+/**
+ * Returns the scalar keywords in the value type of a mapped type. For a conditional type, only the
+ * final `else` branch counts.
+ */
 function fixedScalarsOf(node: TSType): readonly string[] {
   if (node.type === 'TSConditionalType') return fixedScalarsOf(node.falseType);
   if (node.type === 'TSArrayType') return fixedScalarsOf(node.elementType);
@@ -196,8 +213,10 @@ function fixedScalarsOf(node: TSType): readonly string[] {
   );
 }
 
-/** Notes an enum, `const LOW = 0` and `{ Low: 0, High: 1 }`. */
-function noteNumbers(node: Node, children: readonly Node[], { outline, owner }: Context): void {
+/**
+ * Records a node that gives names to numbers: an enum, `const LOW = 0` or `{ Low: 0, High: 1 }`.
+ */
+function recordNamedNumbers(node: Node, children: readonly Node[], { summary, owner }: Context): void {
   const entries =
     node.type === 'TSEnumDeclaration'
       ? [...numbersOfEnum(node)]
@@ -208,7 +227,7 @@ function noteNumbers(node: Node, children: readonly Node[], { outline, owner }: 
     entries.flatMap(([name, value]) => (name !== undefined && typeof value === 'number' ? [[name, value]] : [])),
   );
   if (members.size > 0 && entries.every(([, value]) => value !== undefined))
-    outline.enums.push({ name: owner.name, at: rangeOf(outline.scope.file, owner), members });
+    summary.enums.push({ name: owner.name, at: rangeOf(summary.scope.file, owner), members });
 }
 
 function withoutAssertion(node: Expression): Expression {

@@ -1,48 +1,57 @@
 import { docCommentBefore } from '../doc-comments.ts';
 import { type EnumModel, partsOf, type TypeModel } from '../model.ts';
-import type { Outline, Outlines, PropertyOutline, Source } from './outlines.ts';
+import type { PropertySummary, Source, SourceSummarizer, SourceSummary } from './outlines.ts';
 import { type PropertyNode, presentPart, type TypeNode } from './type-graph.ts';
 
-/** A property of a computed type, with all properties of its object. */
-export interface Step {
+/**
+ * One step of a path into a computed type: a property, with the names of all properties of its
+ * object.
+ */
+export interface PathStep {
   readonly property: PropertyNode;
   readonly siblings: ReadonlySet<string>;
 }
 
 /**
- * The sources that one computed type is made from. The compiler forgets `int32`, doc tags and the
- * names of numbers, and often which declaration a property comes from. This class finds them again,
- * by the names of the properties.
+ * The source declarations from which one computed type is derived. The compiler's types do not
+ * carry `int32`, doc tags or the names of numbers, and often do not say which declaration a
+ * property comes from. This class recovers that information by matching property names.
  */
 export class Provenance {
-  /** Every source that the type names, directly or not, the nearest first. */
-  readonly outlines: ReadonlySet<Outline>;
-  readonly #root: Outline;
-  readonly #reader: Outlines;
+  /**
+   * The summaries of all sources that the type refers to, directly or indirectly, the nearest
+   * first.
+   */
+  readonly summaries: ReadonlySet<SourceSummary>;
+  readonly #root: SourceSummary;
+  readonly #summarizer: SourceSummarizer;
   readonly #replacements: ReadonlySet<string>;
-  readonly #byName = new Map<string, PropertyOutline[]>();
-  /** The limits and enums of all sources. */
-  #marked: Marks | undefined;
+  readonly #byName = new Map<string, PropertySummary[]>();
+  /** The limits and enums of all sources together, computed when they are first needed. */
+  #allLimitsAndEnums: LimitsAndEnums | undefined;
 
-  constructor(source: Source, reader: Outlines) {
-    this.#reader = reader;
-    this.#root = reader.of(source);
-    const outlines = new Set([this.#root]);
-    for (const { references, properties } of outlines) {
-      for (const reference of references) outlines.add(reader.of(reference));
+  constructor(source: Source, summarizer: SourceSummarizer) {
+    this.#summarizer = summarizer;
+    this.#root = summarizer.of(source);
+    const summaries = new Set([this.#root]);
+    for (const { references, properties } of summaries) {
+      for (const reference of references) summaries.add(summarizer.of(reference));
       for (const property of properties) {
-        outlines.add(property.value);
-        const namesakes = this.#byName.get(property.name);
-        if (namesakes === undefined) this.#byName.set(property.name, [property]);
-        else namesakes.push(property);
+        summaries.add(property.value);
+        const sameNameProperties = this.#byName.get(property.name);
+        if (sameNameProperties === undefined) this.#byName.set(property.name, [property]);
+        else sameNameProperties.push(property);
       }
     }
-    this.outlines = outlines;
-    this.#replacements = new Set([...outlines].flatMap(({ replacements }) => replacements));
+    this.summaries = summaries;
+    this.#replacements = new Set([...summaries].flatMap(({ replacements }) => replacements));
   }
 
-  /** The doc comment of a property, unless it could be that of another one. */
-  docOf(step: Step): readonly string[] {
+  /**
+   * Returns the doc comment of a property. The result is empty if several source properties have
+   * that name and it is unclear which one is meant.
+   */
+  docOf(step: PathStep): readonly string[] {
     if (step.property.declared?.doc.length) return step.property.declared.doc;
     const origins = this.#originsOf(step);
     const first =
@@ -54,14 +63,14 @@ export class Provenance {
   }
 
   /**
-   * Compares the model of the value at a path with its sources. Returns the limits that it lacks,
-   * and the enums of its numbers.
+   * Compares the lowered type at a path with its sources. Returns the limits that the sources have
+   * and the type has lost, and the enums that give names to the type's numbers.
    */
   compare(
     type: TypeModel,
-    path: readonly Step[],
+    path: readonly PathStep[],
   ): { readonly lost: readonly string[]; readonly enums: readonly EnumModel[] } {
-    const { limits, enums } = this.#marksAt(path, type);
+    const { limits, enums } = this.#limitsAndEnumsAt(path, type);
     const parts = flatten(type);
     const kept = parts.flatMap((part) =>
       part.kind === 'limited' ? Object.keys(part.limits).map((name) => `@${name}`) : [],
@@ -76,8 +85,9 @@ export class Provenance {
   }
 
   /**
-   * Whether a mapped type among the sources may have replaced a property's type with this one,
-   * which only looks the same.
+   * Whether a mapped type among the sources assigns this scalar type to its properties. If so, a
+   * property's type may only look the same as in its declaration, and the declared limits may not
+   * apply.
    */
   mayReplace(node: TypeNode): boolean {
     const bare = presentPart(node);
@@ -86,8 +96,9 @@ export class Provenance {
   }
 
   /**
-   * The candidates that name these numbers. A default or an option, such as `{ length: 2 }`, has
-   * only some of them.
+   * Chooses the candidate enums that these numbers come from. Candidates that contain all the
+   * numbers are preferred, because a default or an options object, such as `{ length: 2 }`, can
+   * match some of them by accident.
    */
   #enumsOf(numbers: readonly number[], candidates: readonly EnumModel[]): readonly EnumModel[] {
     const valuesOf = ({ members }: EnumModel): readonly number[] => [...members.values()];
@@ -98,25 +109,28 @@ export class Provenance {
     if (covers(partial.flatMap(valuesOf))) return partial;
     return partial.filter(
       ({ members }) =>
-        members.size > 1 && ![...this.outlines].some(({ lookups }) => lookups.some((name) => members.has(name))),
+        members.size > 1 && ![...this.summaries].some(({ lookups }) => lookups.some((name) => members.has(name))),
     );
   }
 
-  #marksAt(path: readonly Step[], type: TypeModel): Marks {
-    this.#marked ??= marksOf(this.outlines, [...this.#byName.values()].flat());
-    if (this.#marked.limits.length + this.#marked.enums.length === 0) return this.#marked;
+  #limitsAndEnumsAt(path: readonly PathStep[], type: TypeModel): LimitsAndEnums {
+    this.#allLimitsAndEnums ??= limitsAndEnumsOf(this.summaries, [...this.#byName.values()].flat());
+    if (this.#allLimitsAndEnums.limits.length + this.#allLimitsAndEnums.enums.length === 0)
+      return this.#allLimitsAndEnums;
     const origins = path.map((step) => this.#originsOf(step));
     const own = origins.at(-1) ?? [];
     const isPlain = flatten(type).every(({ kind }) => kind !== 'shape');
-    // A plain value without a namesake, such as a renamed property, may come from anywhere.
-    if (isPlain && own.length === 0) return this.#marked;
+    // If no source property has this name, as after a rename, a non-object value may come from any
+    // source.
+    if (isPlain && own.length === 0) return this.#allLimitsAndEnums;
     const around = this.#follow([this.#root, ...origins.flat().map(({ value }) => value)], false);
-    // A plain value that was declared as an object type is one of its properties.
+    // If a non-object value was declared with an object type, it was extracted from that object. So
+    // the object's properties count as sources too.
     const unwrapped = own
       .filter(({ node }) => isPlain && node.type === 'TSPropertySignature')
       .map(({ value }) => value);
     const inside = this.#follow(unwrapped, true);
-    return marksOf(new Set([...around.outlines, ...inside.outlines]), [
+    return limitsAndEnumsOf(new Set([...around.summaries, ...inside.summaries]), [
       ...own,
       ...around.properties,
       ...inside.properties,
@@ -124,48 +138,51 @@ export class Provenance {
   }
 
   /**
-   * Returns what some outlines name or look up, and with `entersObjects` also what their properties
-   * do.
+   * Collects the summaries that are reachable from `start` through references and property lookups.
+   * If `entersObjects` is set, it also descends into all of their properties.
    */
   #follow(
-    start: readonly Outline[],
+    start: readonly SourceSummary[],
     entersObjects: boolean,
-  ): { readonly outlines: ReadonlySet<Outline>; readonly properties: readonly PropertyOutline[] } {
-    const outlines = new Set(start);
-    const properties: PropertyOutline[] = [];
-    for (const outline of outlines) {
-      const lookedUp = outline.lookups.flatMap((name) => this.#byName.get(name) ?? []);
-      for (const reference of outline.references) outlines.add(this.#reader.of(reference));
-      for (const property of entersObjects ? [...lookedUp, ...outline.properties] : lookedUp) {
-        outlines.add(property.value);
+  ): { readonly summaries: ReadonlySet<SourceSummary>; readonly properties: readonly PropertySummary[] } {
+    const summaries = new Set(start);
+    const properties: PropertySummary[] = [];
+    for (const summary of summaries) {
+      const lookedUp = summary.lookups.flatMap((name) => this.#byName.get(name) ?? []);
+      for (const reference of summary.references) summaries.add(this.#summarizer.of(reference));
+      for (const property of entersObjects ? [...lookedUp, ...summary.properties] : lookedUp) {
+        summaries.add(property.value);
         properties.push(property);
       }
     }
-    return { outlines, properties };
+    return { summaries, properties };
   }
 
-  /** The declaration that the compiler names, or else all properties of that name. */
-  #originsOf(step: Step): readonly PropertyOutline[] {
-    const namesakes = this.#byName.get(step.property.name) ?? [];
-    const linked = namesakes.filter(({ node }) => node === step.property.declared?.node);
-    return linked.length > 0 ? linked : namesakes;
+  /**
+   * Returns the source properties that a property may come from: the declaration that the compiler
+   * reports for it, or else all properties of the same name.
+   */
+  #originsOf(step: PathStep): readonly PropertySummary[] {
+    const sameNameProperties = this.#byName.get(step.property.name) ?? [];
+    const linked = sameNameProperties.filter(({ node }) => node === step.property.declared?.node);
+    return linked.length > 0 ? linked : sameNameProperties;
   }
 }
 
-interface Marks {
+interface LimitsAndEnums {
   readonly limits: readonly string[];
   readonly enums: readonly EnumModel[];
 }
 
-function marksOf(outlines: ReadonlySet<Outline>, tagged: readonly PropertyOutline[]): Marks {
+function limitsAndEnumsOf(summaries: ReadonlySet<SourceSummary>, tagged: readonly PropertySummary[]): LimitsAndEnums {
   const tags = tagged.flatMap(({ tags }) => tags);
   return {
-    limits: [...new Set([...[...outlines].flatMap(({ limits }) => limits), ...tags])],
-    enums: [...outlines].flatMap(({ enums }) => enums),
+    limits: [...new Set([...[...summaries].flatMap(({ limits }) => limits), ...tags])],
+    enums: [...summaries].flatMap(({ enums }) => enums),
   };
 }
 
-/** A type and its parts, without the fields of objects. */
+/** Lists a type and all of its nested parts, without descending into the fields of objects. */
 function flatten(type: TypeModel): readonly TypeModel[] {
   const members = type.kind === 'shape' && type.shape.isMixed === true ? type.shape.expression?.parts : undefined;
   return [type, ...(members ?? partsOf(type)).flatMap(flatten)];

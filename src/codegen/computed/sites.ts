@@ -5,31 +5,34 @@ import type { TypeAt } from '../lower/lower-type.ts';
 import { isProperty, nodesAround, propertyNameOf } from './find-declaration.ts';
 
 /**
- * A type without type parameters in scope, which the compiler can therefore evaluate, and the one
- * that led to it.
+ * A site is a type expression that the compiler can be asked to evaluate, which requires that no
+ * type parameters are in scope. `outer` is the site whose lowering led to this one.
  */
 export interface Site extends TypeAt {
   readonly outer: Site | undefined;
 }
 
 /**
- * The sites to ask the compiler for after a refusal, the smallest first: its own, and those around
- * it that derive one type from another.
+ * Returns the sites to ask the compiler about after a refusal, the smallest first: the refused site
+ * itself, and the enclosing sites that derive one type from another.
  */
 export function candidatesFrom(start: Site): readonly Site[] {
   const sites = chainFrom(start).filter((site) => isWritten(site) && syntaxOf(site).type !== 'TSParenthesizedType');
   return sites.filter((site, index) => (index === 0 || isDerived(site)) && !isOperand(site, sites[index + 1]));
 }
 
-/** Where to report a problem of a site: in the nearest file that the user writes by hand. */
+/**
+ * Returns where to report a problem with a site: at the nearest enclosing site in a handwritten
+ * file.
+ */
 export function userRangeOf(start: Site): SourceRange {
   const { node, place } = chainFrom(start).find((site) => isHandwritten(site.place.scope.file)) ?? start;
   return rangeOf(place.scope.file, node);
 }
 
 /**
- * How messages name the type of a site: the user's name for it, and the properties that lead from
- * there to the site.
+ * Returns how error messages refer to the type at a site: the name of the user's own type, followed
+ * by the properties that lead from that type to the site.
  */
 export function nameOf(start: Site): string {
   const chain = chainFrom(start);
@@ -50,7 +53,10 @@ export function nameOf(start: Site): string {
   ].join('.');
 }
 
-/** The alias of a site, or what it is made from, such as `Product` in `z.infer<typeof Product>`. */
+/**
+ * Returns the name of the alias that a site defines, or else of what it is derived from, such as
+ * `Product` in `z.infer<typeof Product>`.
+ */
 function subjectOf({ node, place }: Site): string {
   const text = place.scope.file.source.text.slice(node.start, node.end);
   const [, subject] =
@@ -73,8 +79,9 @@ function isDerived(site: Site): boolean {
 }
 
 /**
- * Whether only the site around is of interest: `typeof schema` is no data, and the model of an
- * object does not tell `200` from `'200'`.
+ * Whether a site is only an operand of the enclosing site, which should be evaluated instead.
+ * `typeof schema` is not a data type by itself. For the operand of `keyof`, the model of an object
+ * cannot tell the key `200` from `'200'`.
  */
 function isOperand(site: Site, outer: Site | undefined): boolean {
   if (outer === undefined || !isDerived(outer) || outer.place.scope !== site.place.scope) return false;
@@ -86,12 +93,18 @@ function isOperand(site: Site, outer: Site | undefined): boolean {
   );
 }
 
-/** The generator makes up syntax for the type of a constant, which the compiler does not have. */
+/**
+ * Whether a site exists in the source text. The generator builds synthetic syntax for the types of
+ * constants, and the compiler cannot be asked about that.
+ */
 function isWritten({ node }: Site): boolean {
   return !('isSynthetic' in node);
 }
 
-/** Tools such as Prisma write declaration files, or turn the checks off. */
+/**
+ * Whether the user presumably wrote a file. Code generators such as Prisma write declaration files,
+ * or files with `@ts-nocheck`.
+ */
 export function isHandwritten({ isInput, isInstalled, isAmbient, comments }: DefinitionFile): boolean {
   return (
     isInput || !(isInstalled || isAmbient || comments.some(({ value }) => value.trimStart().startsWith('@ts-nocheck')))

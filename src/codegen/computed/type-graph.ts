@@ -3,30 +3,34 @@ import type { LiteralValue, TypeModel } from '../model.ts';
 import { literalText } from '../type-text.ts';
 import type { DeclaredProperty } from './find-declaration.ts';
 
-/** A type as the compiler has evaluated it, in plain data. Nodes may form cycles. */
+/** A type that the compiler has evaluated, copied into plain data. Nodes may form cycles. */
 export type TypeNode = { readonly parts: readonly TypeNode[] } & (
   | { readonly kind: 'scalar'; readonly type: TypeModel }
-  /** `owner` is set for the members of a numeric enum. */
+  /** If the literals are members of a numeric enum, `owner` is the enum's declaration. */
   | { readonly kind: 'literals'; readonly values: readonly LiteralValue[]; readonly owner?: Declaration | undefined }
   | { readonly kind: 'template'; readonly texts: readonly string[] }
   /** A union has neither `null` nor `undefined` among its parts. Without parts, it is `never`. */
   | { readonly kind: 'list' | 'set' | 'map' | 'record' | 'union' | 'nullable' | 'undefinable' }
   | { readonly kind: 'tuple'; readonly required: number; readonly hasRest: boolean }
   /**
-   * The part of an object is the type of its index signature. Its properties are read on demand,
-   * and sorted by name.
+   * An object's only entry in `parts` is the value type of its index signature, if it has one. Its
+   * properties are read on demand, and sorted by name.
    */
   | { readonly kind: 'object'; readonly properties: () => readonly PropertyNode[] }
   | UnsendableNode
 );
 
+/** A type whose values cannot be sent, such as a function or a class instance. */
 export interface UnsendableNode {
   readonly kind: 'unsendable';
-  /** What a message says after the name of the property, such as `is a function`. */
+  /**
+   * The explanation that follows the property's name in an error message, such as `is a function`.
+   */
   readonly reason: string;
   readonly hint: string;
 }
 
+/** A property of an evaluated object type. */
 export interface PropertyNode {
   readonly name: string;
   readonly optional: boolean;
@@ -34,16 +38,17 @@ export interface PropertyNode {
   /** The declaration that the compiler traces the property to. */
   readonly declared: DeclaredProperty | undefined;
   /**
-   * What still holds of that declaration: its whole type but for `null` and `undefined`, only its
-   * doc tags, or nothing.
+   * How much of that declaration still applies to the property: its whole type apart from `null`
+   * and `undefined`, only its doc tags, or nothing.
    */
-  readonly keeps: 'type' | 'tags' | 'nothing';
+  readonly preserved: 'type' | 'tags' | 'nothing';
 }
 
 /**
- * The nodes of one type, ranked by their structure alone. Compilers differ in the order of a
- * union's members, in which equal types they share, and in how far they unroll a recursive one.
- * None of that shows in the ranks.
+ * The nodes of one evaluated type, with a canonical number (rank) for each that depends only on its
+ * structure. TypeScript versions differ in how they order the members of a union, which equal types
+ * they share, and how far they unroll a recursive type. None of that affects the ranks, so the
+ * generated code is the same with every version.
  */
 export class TypeGraph {
   readonly root: TypeNode;
@@ -58,12 +63,12 @@ export class TypeGraph {
     this.#ranks = rank(this.nodes);
   }
 
-  /** Nodes of equal structure have equal ranks. */
+  /** Returns the canonical number of a node. Nodes of equal structure have equal ranks. */
   rankOf(node: TypeNode): number {
     return this.#ranks.get(node) ?? -1;
   }
 
-  /** The distinct members of a union, by rank. */
+  /** Returns the distinct members of a union, sorted by rank. */
   membersOf({ parts }: TypeNode): readonly TypeNode[] {
     return [...new Map(parts.map((part) => [this.rankOf(part), part]))]
       .sort(([a], [b]) => a - b)
@@ -85,18 +90,19 @@ export function presentPart(node: TypeNode): TypeNode {
   return node.kind === 'nullable' || node.kind === 'undefinable' ? presentPart(node.parts[0] as TypeNode) : node;
 }
 
-/** The wrappers that {@link presentPart} removes. */
+/** Returns the `nullable` and `undefinable` wrappers that {@link presentPart} removes. */
 export function wrappersOf(node: TypeNode): readonly ('nullable' | 'undefinable')[] {
   return node.kind === 'nullable' || node.kind === 'undefinable'
     ? [node.kind, ...wrappersOf(node.parts[0] as TypeNode)]
     : [];
 }
 
+/** Whether a node is `never`, which is represented as a union without members. */
 export function isNever({ kind, parts }: TypeNode): boolean {
   return kind === 'union' && parts.length === 0;
 }
 
-/** Finds what cannot be sent of a type, without looking at properties. */
+/** Returns the first part of a type that cannot be sent, without descending into properties. */
 export function findUnsendable(root: TypeNode): UnsendableNode | undefined {
   const nodes = new Set([root]);
   for (const node of nodes) {
@@ -106,7 +112,10 @@ export function findUnsendable(root: TypeNode): UnsendableNode | undefined {
   return undefined;
 }
 
-/** Stops soon after {@link MAX_NODES}, because a generic type can grow without end. */
+/**
+ * Collects the nodes that are reachable from the roots. It stops soon after {@link MAX_NODES},
+ * because a generic type can expand without end.
+ */
 function nodesFrom(roots: readonly TypeNode[]): ReadonlySet<TypeNode> {
   const nodes = new Set(roots);
   for (const node of nodes) {
@@ -116,14 +125,20 @@ function nodesFrom(roots: readonly TypeNode[]): ReadonlySet<TypeNode> {
   return nodes;
 }
 
-/** A property that keeps its type is read from its declaration, so the graph ends there. */
+/**
+ * Returns the nodes that a node refers to. A property whose declared type still applies is lowered
+ * from its declaration, so the graph does not continue into it.
+ */
 function edgesOf(node: TypeNode): readonly TypeNode[] {
   return node.kind === 'object'
-    ? [...node.parts, ...node.properties().flatMap(({ keeps, type }) => (keeps === 'type' ? [] : [type]))]
+    ? [...node.parts, ...node.properties().flatMap(({ preserved, type }) => (preserved === 'type' ? [] : [type]))]
     : node.parts;
 }
 
-/** Partition refinement, as in Moore's minimization of automata. */
+/**
+ * Ranks nodes by partition refinement, as in Moore's algorithm for minimizing automata. Nodes are
+ * grouped by label, and groups are split by the ranks of their edges until nothing changes.
+ */
 function rank(nodes: readonly TypeNode[]): ReadonlyMap<TypeNode, number> {
   let keys = nodes.map(labelOf);
   for (let count = 0; ; ) {
@@ -139,25 +154,30 @@ function rank(nodes: readonly TypeNode[]): ReadonlyMap<TypeNode, number> {
   }
 }
 
-/** What tells nodes apart, besides their edges. */
+/**
+ * Returns a text with everything that distinguishes a node, apart from the nodes that it refers to.
+ */
 function labelOf(node: TypeNode): string {
   if (node.kind === 'literals') return JSON.stringify([node.kind, node.values.map(literalText), node.owner?.name]);
   if (node.kind !== 'object') return JSON.stringify({ ...node, parts: undefined });
   const properties = node.properties();
-  const declarations = properties.map(({ keeps, declared, type }) =>
-    keeps === 'nothing'
+  const declarations = properties.map(({ preserved, declared, type }) =>
+    preserved === 'nothing'
       ? []
       : [declared?.text, declared?.limits.map(({ name, text }) => [name, text]), wrappersOf(type)],
   );
-  // Equal annotations may mean different types in different files. Their paths come last, so that
-  // they seldom decide an order.
-  const files = properties.map(({ keeps, declared }) => (keeps === 'type' ? declared?.scope.file.source.path : ''));
+  // The same annotation can mean different types in different files, so the paths are part of the
+  // label. They come last, so that they rarely affect the sort order.
+  const files = properties.map(({ preserved, declared }) =>
+    preserved === 'type' ? declared?.scope.file.source.path : '',
+  );
   return JSON.stringify([node.kind, properties.map(({ name, optional }) => [name, optional]), declarations, files]);
 }
 
-/** How many types a computed one may consist of. */
+/** The maximum number of nodes in one computed type. */
 export const MAX_NODES = 5_000;
 
+/** Takes the place of a type that has too many nodes or is nested too deeply. */
 export const TOO_LARGE: TypeNode & UnsendableNode = {
   kind: 'unsendable',
   parts: [],

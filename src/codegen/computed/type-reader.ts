@@ -9,14 +9,14 @@ import { enumAt, propertyAt } from './find-declaration.ts';
 import { findUnsendable, isNever, type PropertyNode, presentPart, TOO_LARGE, type TypeNode } from './type-graph.ts';
 
 /**
- * Copies the compiler's types into nodes. Each is read once, because TypeScript 7 answers every
- * question from another process.
+ * Copies the compiler's types into plain `TypeNode` objects. Each type is read only once, because
+ * with TypeScript 7 every query is a round trip to another process.
  */
 export class TypeReader {
   readonly #compiler: Compiler;
   readonly #files: FileSet;
   readonly #nodes = new Map<CompilerType, TypeNode>();
-  /** How many types contain the one that is being read. */
+  /** The nesting depth of the type that is being read. */
   #depth = 0;
 
   constructor(compiler: Compiler, files: FileSet) {
@@ -28,7 +28,7 @@ export class TypeReader {
     const known = this.#nodes.get(type);
     if (known !== undefined) return known;
     if (this.#depth >= MAX_DEPTH) return TOO_LARGE;
-    // A type may contain itself, so its node exists before its content does.
+    // A type may contain itself, so its node is registered before its content is read.
     const node = {} as TypeNode;
     if (!this.#is(type, 'Union')) this.#nodes.set(type, node);
     const content = this.#atDepth(this.#depth + 1, () => this.#content(type));
@@ -58,7 +58,8 @@ export class TypeReader {
       return { kind: 'template', texts: type.texts ?? [], parts: partsOf(type).map((gap) => this.read(gap)) };
     if (!this.#is(type, 'Object', 'Intersection')) return unsendable(`has the type '${checker.typeToString(type)}'`);
     const parts = this.#is(type, 'Intersection') ? partsOf(type) : [type];
-    // An object beside any other type is a brand.
+    // An object type that is intersected with a primitive is a brand, so only the primitive is
+    // read.
     const primitive = parts.find((part) => !this.#is(part, 'Object', 'NonPrimitive'));
     if (primitive !== undefined) return this.#content(primitive);
     const tuple = parts.find((part) => checker.isTupleType(part));
@@ -102,8 +103,9 @@ export class TypeReader {
   }
 
   /**
-   * Reads an array, a date, bytes, a map or a set, and refuses other classes. `whole` is the
-   * intersection that `type` is part of.
+   * Reads a built-in object type: an array, a typed array, a date, a map or a set. Instances of
+   * classes are refused, and any other object yields `undefined`. `whole` is the intersection that
+   * `type` is part of.
    */
   #builtIn(type: CompilerType, whole: CompilerType): TypeNode | undefined {
     const { api, checker } = this.#compiler;
@@ -129,7 +131,7 @@ export class TypeReader {
     const { api, checker, indexSignaturesOf } = this.#compiler;
     if (type.getCallSignatures().length + type.getConstructSignatures().length > 0) return FUNCTION;
     const all = checker.getPropertiesOfType(type);
-    // The compiler keeps an intersection of conflicting objects, and only shows it as `never`.
+    // An intersection of conflicting objects is not reduced to `never`. It only prints as `never`.
     if (all.length === 0 && checker.typeToString(type) === 'never') return { kind: 'union', parts: [] };
     if (all.some(({ flags }) => flags & api.SymbolFlags.Method))
       return unsendable(`has methods, as a '${checker.typeToString(type)}'`);
@@ -138,7 +140,7 @@ export class TypeReader {
     if (signatures.some(({ valueType }) => valueType !== index?.valueType))
       return unsendable('is a record whose keys are not plain strings', 'as a Map');
     const parts = index === undefined ? [] : [this.read(index.valueType)];
-    // Properties whose keys are symbols are brands.
+    // Properties with symbol keys, which the compiler names `__@…`, are brands and are not sent.
     const symbols = all.filter(({ name }) => !name.startsWith('__@')).sort((a, b) => (a.name < b.name ? -1 : 1));
     if (index !== undefined && symbols.length === 0) return { kind: 'record', parts };
     const depth = this.#depth;
@@ -152,7 +154,10 @@ export class TypeReader {
     return { kind: 'object', parts, properties };
   }
 
-  /** Returns `undefined` for `name?: never` and `name: undefined`, which never have a value. */
+  /**
+   * Reads one property. Returns `undefined` for `name?: never` and `name: undefined`, which never
+   * have a value.
+   */
   #property(symbol: CompilerSymbol, actual: CompilerType): PropertyNode | undefined {
     const { api, declarationsOf } = this.#compiler;
     const { name, flags } = symbol;
@@ -164,18 +169,18 @@ export class TypeReader {
     const [declaration, other] = declarationsOf(symbol);
     const declared = other === undefined ? this.#locate(declaration, propertyAt) : undefined;
     const property = { name, optional, type, declared };
-    if (declared === undefined || findUnsendable(type) !== undefined) return { ...property, keeps: 'nothing' };
+    if (declared === undefined || findUnsendable(type) !== undefined) return { ...property, preserved: 'nothing' };
     if (declared.annotation === undefined || declaration?.type === undefined)
-      return { ...property, keeps: declared.limits.length > 0 ? 'tags' : 'nothing' };
+      return { ...property, preserved: declared.limits.length > 0 ? 'tags' : 'nothing' };
     const written = this.#compiler.checker.getTypeFromTypeNode(declaration.type);
     const [before, now] = [this.#presentMembersOf(written), this.#presentMembersOf(actual)];
     if (now.length > 0 && before.length === now.length && before.every((one) => now.includes(one)))
-      return { ...property, keeps: 'type' };
+      return { ...property, preserved: 'type' };
     const fitsTags =
       declared.limits.length > 0 &&
       presentPart(type).parts.length > 0 &&
       presentPart(this.read(written)).kind === presentPart(type).kind;
-    return { ...property, keeps: fitsTags ? 'tags' : 'nothing' };
+    return { ...property, preserved: fitsTags ? 'tags' : 'nothing' };
   }
 
   #locate<T>(declaration: CompilerNode | undefined, find: (file: DefinitionFile, offset: number) => T): T | undefined {
@@ -204,8 +209,8 @@ export class TypeReader {
 }
 
 /**
- * Makes one sorted node of the literals of each enum, and one of all other literals. `true` and
- * `false` together are `boolean`.
+ * Merges the literal members of a union: one sorted node for the literals of each enum, and one for
+ * all other literals. `true` and `false` together become `boolean`.
  */
 function mergeLiterals(nodes: readonly TypeNode[]): readonly TypeNode[] {
   const literals = nodes.filter((node) => node.kind === 'literals');

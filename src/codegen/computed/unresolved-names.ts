@@ -1,59 +1,62 @@
 import { type DefinitionFile, rangeOf } from '../definition-files.ts';
 import type { SourceRange } from '../diagnostic.ts';
-import type { Refusal } from '../lower/refusals.ts';
+import type { TypeRefusal } from '../lower/refusals.ts';
 import { type Compiler, type CompilerError, type Compilers, findNode } from './compiler.ts';
-import type { NameUse, Outline } from './outlines.ts';
+import type { NameOccurrence, SourceSummary } from './outlines.ts';
 
-/** An error and its place. */
-export interface Failure extends Refusal {
+/** A refusal together with the source range at which to report it. */
+export interface LocatedRefusal extends TypeRefusal {
   readonly at: SourceRange;
 }
 
 /**
- * Finds the names that the compiler cannot resolve. Such a name becomes `any`, or drops properties,
- * without a trace in the type.
+ * Finds names that the compiler cannot resolve in the sources of a computed type. Such a name
+ * silently becomes `any` or drops properties, so the problem is not visible in the evaluated type.
  */
 export class UnresolvedNames {
   readonly #compiler: Compiler;
   readonly #compilers: Compilers;
   readonly #errors = new Map<DefinitionFile, readonly CompilerError[]>();
-  /** Whether each import is resolved, by its file and local name. */
+  /** Caches whether each import resolves, by its local name and file. */
   readonly #imports = new Map<string, boolean>();
-  readonly #sound = new Set<Outline>();
+  readonly #checkedSummaries = new Set<SourceSummary>();
 
   constructor(compiler: Compiler, compilers: Compilers) {
     this.#compiler = compiler;
     this.#compilers = compilers;
   }
 
-  /** Returns the first unresolved name in these sources, or missing module in their files. */
-  findIn(outlines: Iterable<Outline>): Failure | undefined {
-    for (const outline of outlines) {
-      if (this.#sound.has(outline)) continue;
-      const { file } = outline.scope;
+  /**
+   * Returns an error for the first unresolved name or circular type in these sources, or for a
+   * missing module in their files.
+   */
+  findIn(summaries: Iterable<SourceSummary>): LocatedRefusal | undefined {
+    for (const summary of summaries) {
+      if (this.#checkedSummaries.has(summary)) continue;
+      const { file } = summary.scope;
       const failure =
         this.#missingModule(file) ??
-        this.#circularType(outline) ??
-        outline.uses.flatMap((use) => this.#check(file, use) ?? [])[0];
+        this.#circularType(summary) ??
+        summary.uses.flatMap((use) => this.#check(file, use) ?? [])[0];
       if (failure !== undefined) return failure;
-      this.#sound.add(outline);
+      this.#checkedSummaries.add(summary);
     }
     return undefined;
   }
 
-  #missingModule(file: DefinitionFile): Failure | undefined {
+  #missingModule(file: DefinitionFile): LocatedRefusal | undefined {
     const error = this.#errorsOf(file).find(({ code }) => MISSING_MODULE.has(code));
-    return error && reported(file, error);
+    return error && toRefusal(file, error);
   }
 
-  #circularType({ scope: { file }, node }: Outline): Failure | undefined {
+  #circularType({ scope: { file }, node }: SourceSummary): LocatedRefusal | undefined {
     const error = this.#errorsOf(file).find(
       ({ code, start }) => CIRCULAR.has(code) && start >= node.start && start < node.end,
     );
-    return error && { ...reported(file, error), hint: 'annotate the type where the declaration refers to itself' };
+    return error && { ...toRefusal(file, error), hint: 'annotate the type where the declaration refers to itself' };
   }
 
-  #check(file: DefinitionFile, use: NameUse): Failure | undefined {
+  #check(file: DefinitionFile, use: NameOccurrence): LocatedRefusal | undefined {
     const specifier = file.scope.imports.get(use.first)?.specifier;
     const error = this.#errorsOf(file).find(
       ({ code, start }) =>
@@ -61,20 +64,21 @@ export class UnresolvedNames {
         start < use.end &&
         (MISSING_NAME.has(code) || (!use.isInFunction && MISSING_MEMBER.has(code))),
     );
-    if (error !== undefined) return reported(file, error);
+    if (error !== undefined) return toRefusal(file, error);
     if (specifier === undefined || this.#isResolved(file, use)) return undefined;
     const isGenerated = this.#compilers.isGenerated(file.source.path, specifier);
-    // A callback, such as a column's default, may call generated code.
+    // Generated code may not exist yet. Using it in a callback, such as a column's default, is
+    // allowed.
     if (isGenerated && use.isInFunction) return undefined;
     const message = `TypeScript cannot resolve '${use.first}' from '${specifier}', which a computed type needs`;
     return { at: rangeOf(file, use), message, hint: isGenerated ? GENERATED_HINT : HINT };
   }
 
   /**
-   * Asks for the symbol, because the compiler reports no errors in declaration files, nor after
-   * `@ts-nocheck`.
+   * Whether an imported name resolves. This checks the symbol instead of looking for an error,
+   * because the compiler reports no errors in declaration files or in files with `@ts-nocheck`.
    */
-  #isResolved({ source: { path } }: DefinitionFile, { first, start }: NameUse): boolean {
+  #isResolved({ source: { path } }: DefinitionFile, { first, start }: NameOccurrence): boolean {
     const { api, checker, fileOf } = this.#compiler;
     const key = `${first} ${path}`;
     if (!this.#imports.has(key)) {
@@ -86,7 +90,10 @@ export class UnresolvedNames {
     return this.#imports.get(key) === true;
   }
 
-  /** The errors of a file, without the imports of generated code that is not there yet. */
+  /**
+   * Returns the compiler's errors for a file, except those for imports of generated code that does
+   * not exist yet.
+   */
   #errorsOf(file: DefinitionFile): readonly CompilerError[] {
     const known = this.#errors.get(file);
     if (known !== undefined) return known;
@@ -101,7 +108,7 @@ export class UnresolvedNames {
   }
 }
 
-function reported(file: DefinitionFile, error: CompilerError): Failure {
+function toRefusal(file: DefinitionFile, error: CompilerError): LocatedRefusal {
   return {
     at: rangeOf(file, error),
     message: `a computed type needs this file, where TypeScript reports: ${error.text}`,
@@ -113,10 +120,10 @@ const HINT = 'check the name and the path, and install or build what is missing'
 const GENERATED_HINT =
   'run the tool that writes that file first; if it is rpcnet-gen, import the name from where it is declared';
 
-/** The compiler's codes for what it cannot find. */
+/** TypeScript's error codes for a module, a name or a member that it cannot find. */
 const MISSING_MODULE: ReadonlySet<number> = new Set([2307, 2792, 2834, 2835]);
 const MISSING_NAME: ReadonlySet<number> = new Set([2304, 2503, 2552, 2583, 2694, 2724, 18004]);
 const MISSING_MEMBER: ReadonlySet<number> = new Set([2339, 2551]);
 
-/** The codes for a value that is `any` because its type depends on itself. */
+/** TypeScript's error codes for a value that is `any` because its type depends on itself. */
 const CIRCULAR: ReadonlySet<number> = new Set([7022, 7023]);

@@ -52,7 +52,7 @@ function emitMethod(file: FileWriter, method: MethodModel): void {
   const parameters: string[] = [];
   let argument = 'undefined';
   let options = 'options';
-  /** The type of what the option `resume` of a stream takes and returns. */
+  /** The request type that the `resume` option of a streaming method takes and returns. */
   let resumed = 'undefined';
   const upload = uploadOf(request);
   if (upload !== undefined) {

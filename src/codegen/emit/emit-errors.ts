@@ -3,8 +3,8 @@ import { literalText, propertyKey, quote } from '../type-text.ts';
 import type { FileWriter } from './file-writer.ts';
 
 /**
- * Emits `errors.ts`: functions that create the service's typed errors, and one that recognizes
- * them.
+ * Emits `errors.ts`: functions that create the service's typed errors, and a type guard that
+ * recognizes those errors.
  */
 export function emitErrors(file: FileWriter, error: TypeModel): void {
   const { stem, prefix, service } = file.names;
@@ -13,7 +13,7 @@ export function emitErrors(file: FileWriter, error: TypeModel): void {
   const bare = unwrapAlias(error);
   const body = bare.kind === 'shape' ? bare.shape.body : undefined;
   if (body?.kind === 'union') {
-    emitMakers(file, body, type);
+    emitFactories(file, body, type);
   } else {
     file.doc([`Creates a typed error of ${name}. Handlers throw it.`]);
     const signature = `details: ${type}, options?: ${file.optionsType('TypedErrorOptions')}`;
@@ -30,14 +30,14 @@ export function emitErrors(file: FileWriter, error: TypeModel): void {
   });
 }
 
-/** One maker for each member of a union, named after its tag. */
-function emitMakers(
+/** Emits an error factory for each member of a union, named after the member's tag. */
+function emitFactories(
   file: FileWriter,
   { discriminant, variants }: Extract<ShapeBody, { kind: 'union' }>,
   type: string,
 ): void {
   const { prefix, service } = file.names;
-  const keys = makerKeys(variants.map(({ tag }) => String(tag)));
+  const keys = factoryKeys(variants.map(({ tag }) => String(tag)));
   const options = `options?: ${file.optionsType('TypedErrorOptions')}`;
   file.doc([`Creates the typed errors of ${service.name}. Handlers throw them.`]);
   const signatures = (): void => {
@@ -50,7 +50,7 @@ function emitMakers(
       file.line(`readonly ${keys[index]}: (${parameters}) => ${file.runtimeType('TypedError')}<${member}>;`);
     });
   };
-  const makers = (): void => {
+  const factories = (): void => {
     variants.forEach(({ tag, fields }, index) => {
       const [parameter, spread] = fields.length === 0 ? ['', ''] : ['fields, ', '...fields, '];
       const details = `{ ${spread}${propertyKey(discriminant)}: ${literalText(tag)} }${service.isUntyped === true ? ` as ${file.runtimeType('Untyped')}` : ''}`;
@@ -61,16 +61,20 @@ function emitMakers(
   file.branches(
     [
       [`export const ${prefix}Error: {`, signatures],
-      ['= {', makers],
+      ['= {', factories],
     ],
     '};',
   );
 }
 
-/** Tags in camel case, `EMPTY_NAME` as `emptyName`; as they are if two of them would clash. */
-function makerKeys(tags: readonly string[]): readonly string[] {
+/**
+ * Returns the property names of the factories: the tags in camel case, such as `emptyName` for
+ * `EMPTY_NAME`. If two names would clash, all tags are used unchanged.
+ */
+function factoryKeys(tags: readonly string[]): readonly string[] {
   const names = tags.map(toCamelCase);
-  // In a literal a plain `__proto__` would set what the object inherits from.
+  // In an object literal, a plain `__proto__` key would set the prototype, so it is written as a
+  // computed key.
   return (new Set(names).size === tags.length ? names : tags).map((name) =>
     name === '__proto__' ? "['__proto__']" : propertyKey(name),
   );

@@ -28,9 +28,9 @@ import { integerPattern } from './integer-pattern.ts';
 import { ServiceNames } from './names.ts';
 
 /**
- * Describes services as an OpenAPI 3.1 document, the way a gateway of `rpcnet/http` serves them:
- * requests and responses are JSON, streams server-sent events. A stream of bytes that a method
- * takes is an upload; methods that take other streams are left out.
+ * Describes services as an OpenAPI 3.1 document, the way a gateway of `rpcnet/http` serves them.
+ * Requests and responses are JSON, and response streams are server-sent events. A method that takes
+ * a stream of bytes is described as a file upload. Methods that take any other stream are left out.
  */
 export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
   const services = [...unsorted].sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -62,9 +62,13 @@ export function emitOpenapi(unsorted: readonly ServiceModel[]): string {
   }
   const document = {
     openapi: '3.1.0',
-    // Later runs replace a file that says so.
+    // This marker tells later runs that they may overwrite the file.
     'x-generated-by': 'rpcnet-gen',
-    info: { title: services.map(({ name }) => name).join(', '), version: '1.0.0', description: NUMBERS },
+    info: {
+      title: services.map(({ name }) => name).join(', '),
+      version: '1.0.0',
+      description: NON_FINITE_NUMBERS_NOTE,
+    },
     paths,
     components: { schemas: schemas.components },
   };
@@ -84,7 +88,7 @@ function operationOf(
   const { response, kind } = method;
   const schema = response && schemas.of(response);
   const base = { $ref: '#/components/schemas/RpcError' };
-  // Generators of clients drop keywords beside a `$ref`.
+  // `allOf` is used because OpenAPI client generators drop keywords next to a `$ref`.
   const error = service.error
     ? { allOf: [base, { type: 'object', properties: { details: schemas.of(service.error) } }] }
     : base;
@@ -103,7 +107,10 @@ function operationOf(
   };
 }
 
-/** No parameter of the query is required, because a form can have it instead. */
+/**
+ * Describes the request of a file upload. No query parameter is marked as required, because the
+ * caller may send it in a multipart form instead.
+ */
 function uploadRequestOf(
   { parameters, stream }: Pick<UploadModel, 'parameters'> & { readonly stream: Pick<Field, 'name'> },
   schemas: Schemas,
@@ -132,8 +139,8 @@ function isBytes(type: TypeModel): boolean {
 }
 
 /**
- * A `schema` describes the whole body. OpenAPI 3.2 has `itemSchema` for one event, which is an
- * extension in 3.1.
+ * Describes a response of server-sent events. `schema` can only describe the whole body, so a
+ * single event is described by `x-itemSchema`, the extension form of OpenAPI 3.2's `itemSchema`.
  */
 function eventStreamOf(item: JsonSchema): JsonSchema {
   const data = { type: 'string', contentMediaType: 'application/json' };
@@ -154,8 +161,8 @@ function eventStreamOf(item: JsonSchema): JsonSchema {
 }
 
 /**
- * Scalars stand in a query as they are, lists of them as a repeated parameter, and everything else
- * as JSON.
+ * Describes a query parameter. A scalar is written as plain text, a list of scalars as a repeated
+ * parameter, and any other value as JSON.
  */
 function queryParameter(field: Field, schemas: Schemas): JsonSchema {
   const { name, type, optional, doc = [] } = field;
@@ -177,7 +184,9 @@ function isScalar(type: TypeModel): boolean {
   );
 }
 
-/** Writes types as JSON schemas. Named ones are components. */
+/**
+ * Converts types to JSON schemas. Named types become entries in `components`, and are referenced.
+ */
 class Schemas {
   readonly components: Record<string, JsonSchema> = { RpcError: ERROR };
   readonly #names = new Map<Declaration | string, string>();
@@ -233,7 +242,10 @@ class Schemas {
     return LONG_SCALARS.has(scalar) ? this.#component(scalar, `rpcnet.${scalar}`, write) : write();
   }
 
-  /** A scalar is written out: its limits decide which texts can stand for it. */
+  /**
+   * Returns the schema of a type with limits. A scalar is written inline instead of being
+   * referenced, because its limits change the schema, for example the pattern of a bigint.
+   */
   #limited(type: LimitedModel): JsonSchema {
     const bare = withoutLimits(type);
     const layers = limitsOf(type).map(({ limits }) => limits);
@@ -259,7 +271,10 @@ class Schemas {
     };
   }
 
-  /** Generic aliases are written out: each use is another type. */
+  /**
+   * Returns the schema of an alias. A generic alias is written inline, because each use is a
+   * different type.
+   */
   #alias({ declaration, expression, target }: AliasModel): JsonSchema {
     const write = (): JsonSchema => ({ ...(target && this.of(target)), ...docOf(declaration) });
     return expression === undefined && declaration !== undefined
@@ -270,7 +285,7 @@ class Schemas {
   #component(key: Declaration | string, name: string, write: () => JsonSchema): JsonSchema {
     const known = this.#names.get(key) ?? claimName(this.#taken, componentName(name));
     if (!this.#names.has(key)) {
-      // First the name: the type may contain itself.
+      // Register the name before writing the schema, because the type may contain itself.
       this.#names.set(key, known);
       this.components[known] = {};
       this.components[known] = write();
@@ -297,7 +312,8 @@ class Schemas {
 }
 
 /**
- * Each service has its own copy of a type. Copies share their name and their place in the source.
+ * Returns a key that identifies a shape across services. Each service has its own copy of a shape,
+ * but the copies have the same name and source location.
  */
 function keyOf(shape: Shape): Declaration | string {
   const { declaration, at } = shape;
@@ -315,7 +331,10 @@ function hasTextKeys({ key }: Extract<TypeModel, { kind: 'map' }>): boolean {
   return bare.kind === 'scalar' && bare.scalar === 'string';
 }
 
-/** OpenAPI allows only ASCII letters, digits, `.`, `-` and `_`. */
+/**
+ * Makes a name valid for an OpenAPI component, which allows only ASCII letters, digits, `.`, `-`
+ * and `_`.
+ */
 function componentName(name: string): string {
   return name
     .normalize('NFKD')
@@ -323,7 +342,7 @@ function componentName(name: string): string {
     .replace(/[^\w.-]/gu, '_');
 }
 
-/** The limits of a type and of the aliases below it, without their patterns. */
+/** Combines layers of limits into the strictest bounds. Patterns are left out: see `patternsOf`. */
 function tightest(layers: readonly Limits[]): Limits {
   const pick = (key: Exclude<keyof Limits, 'pattern'>, choose: (...values: number[]) => number): Limits => {
     const values = layers.flatMap((limits) => limits[key] ?? []);
@@ -347,7 +366,9 @@ function docOf(declaration: Declaration | undefined): JsonSchema {
   return declaration === undefined ? {} : textOf(docCommentBefore(declaration.file, declaration.statementStart).lines);
 }
 
-/** The text of a doc comment without its tags. */
+/**
+ * Returns the `description` (the text without tags) and the `deprecated` flag for a doc comment.
+ */
 function textOf(doc: readonly string[]): JsonSchema {
   const description = doc.map(withoutTags).join('\n').trim();
   return {
@@ -356,7 +377,10 @@ function textOf(doc: readonly string[]): JsonSchema {
   };
 }
 
-/** Inside a line, an unknown name after `@` is text, such as a user's handle. */
+/**
+ * Cuts a line off at its first tag. In the middle of a line, an unknown name after `@` is kept as
+ * ordinary text, such as a user's handle.
+ */
 function withoutTags(line: string): string {
   const isTag = ({ index, groups }: RegExpExecArray): boolean =>
     line.slice(0, index).trim() === '' || isKnownTag(groups?.name ?? 'pattern');
@@ -422,13 +446,16 @@ function scalarSchema(scalar: Scalar, limits: Limits): JsonSchema {
 }
 
 /**
- * In prose, because with a union of number and text, generated clients could not compute with any
- * number.
+ * A note for the document's description. The schemas do not express it, because numbers would then
+ * be a union of number and string, and generated clients could not do arithmetic with any of them.
  */
-const NUMBERS =
+const NON_FINITE_NUMBERS_NOTE =
   'JSON has no NaN and no infinities, so such a number is sent as the text "NaN", "Infinity" or "-Infinity".';
 
-/** Text, because JSON numbers lose digits. Those that lose none may be sent as numbers. */
+/**
+ * Returns the schema of a bigint. It is sent as a string, because large JSON numbers lose
+ * precision, but a safe integer may also be sent as a number.
+ */
 function bigintSchema(least: bigint | undefined, most: bigint | undefined, { min, max }: Limits): JsonSchema {
   const from = min === undefined || (least !== undefined && min < least) ? least : BigInt(Math.ceil(min));
   const to = max === undefined || (most !== undefined && max > most) ? most : BigInt(Math.floor(max));

@@ -12,28 +12,31 @@ import {
 } from '../type-text.ts';
 import { DESCRIBED_TYPES, type ServiceNames } from './names.ts';
 
-/** How generated files end their relative imports. */
+/** The file extension of relative imports in generated files. */
 export type ImportExtension = 'ts' | 'js' | 'none';
 
-/** How generated files import. */
+/** Options for the imports of generated files. */
 export interface ImportOptions {
-  /** The module of the library that they import from, usually `rpcnet/generated`. */
+  /**
+   * The module from which generated files import the runtime library, usually `rpcnet/generated`.
+   */
   readonly runtimeModule: string;
   readonly importExtension: ImportExtension;
   /**
-   * Writes the code of 0.3.0, which `--check` accepts too. Its options refuse `undefined`, and its
-   * clients do not check their channel.
+   * Emits the code that version 0.3.0 generated, which `--check` also accepts. In that code,
+   * options do not allow `undefined`, and clients do not validate their channel.
    */
   readonly isLegacy?: boolean;
 }
 
 /**
- * Writes one generated file. Emitters ask for a name of another module where they use it; the
- * writer then writes each import once, sorted, and type-only where nothing is used as a value.
+ * Builds the text of one generated file. Emitters request an imported name at the point where they
+ * use it. The writer collects these requests, and prints each import once, sorted, and as type-only
+ * if the name is never used as a value.
  */
 export class FileWriter implements TypeNames {
   readonly names: ServiceNames;
-  /** Written at the end of the file. */
+  /** The constants of the file, which are printed at its end. */
   readonly constants: Constants;
   readonly #options: ImportOptions;
   readonly #lines: string[] = [];
@@ -51,33 +54,36 @@ export class FileWriter implements TypeNames {
     return this.#options.isLegacy === true;
   }
 
-  /** Names a function or constant of the library. */
+  /** Imports a function or constant of the runtime library, and returns its local name. */
   runtime(name: string): string {
     return this.#import(name, this.#options.runtimeModule, 'value');
   }
 
-  /** Names a type of the library. */
+  /** Imports a type of the runtime library, and returns its local name. */
   runtimeType(name: string): string {
     return this.#import(name, this.#options.runtimeModule, 'type');
   }
 
-  /** Names options of the library, as the type of a parameter. */
+  /**
+   * Imports an options type of the runtime library, and returns the text for a parameter of that
+   * type.
+   */
   optionsType(name: string, typeArguments = ''): string {
     const type = `${this.runtimeType(name)}${typeArguments}`;
     return this.isLegacy ? type : `${this.runtimeType('AllowUndefined')}<${type}>`;
   }
 
-  /** A call of a function of the library. */
+  /** Imports a function of the runtime library, and returns the code that calls it. */
   call(name: string, ...args: readonly (string | number)[]): string {
     return `${this.runtime(name)}(${args.join(', ')})`;
   }
 
-  /** Names a value of another file of this service. */
+  /** Imports a value from another generated file of this service, and returns its name. */
   sibling(name: string, file: string): string {
     return this.#import(name, this.siblingPath(file), 'value');
   }
 
-  /** Names a type of another file of this service. */
+  /** Imports a type from another generated file of this service, and returns its name. */
   siblingType(name: string, file: string): string {
     return this.#import(name, this.siblingPath(file), 'type');
   }
@@ -95,7 +101,7 @@ export class FileWriter implements TypeNames {
     return SCALAR_TEXTS[scalar];
   }
 
-  /** A type as TypeScript. */
+  /** Prints a type as TypeScript, and imports the names that it uses. */
   typeText(type: TypeModel): string {
     return typeText(type, this);
   }
@@ -106,8 +112,8 @@ export class FileWriter implements TypeNames {
   }
 
   /**
-   * The type of a value inside a codec. In an untyped codec that is `Untyped`; `text` returns it
-   * for the others.
+   * Returns the type to use for a value inside a codec: `Untyped` in an untyped codec, and
+   * otherwise the result of `text`.
    */
   codecText(text: () => string): string {
     return this.names.service.isUntyped === true ? this.runtimeType('Untyped') : text();
@@ -121,7 +127,9 @@ export class FileWriter implements TypeNames {
     return this.valueText({ kind: 'shape', shape });
   }
 
-  /** An inline object type; `first` comes before the fields. */
+  /**
+   * Prints an inline object type. `first` is the text of an extra member to put before the fields.
+   */
   structText(fields: readonly Field[], first?: string): string {
     return structText(fields, this, first);
   }
@@ -130,7 +138,10 @@ export class FileWriter implements TypeNames {
     return fieldText(field, this);
   }
 
-  /** Adds a line at the current indentation; without text an empty one, never two in a row. */
+  /**
+   * Adds a line at the current indentation. Without text, adds a blank line unless the last line is
+   * blank.
+   */
   line(text = ''): void {
     if (text === '' && this.#lines.at(-1) === '') return;
     this.#lines.push(text === '' ? '' : '  '.repeat(this.#indent) + text);
@@ -142,8 +153,8 @@ export class FileWriter implements TypeNames {
   }
 
   /**
-   * Adds blocks that belong together, such as `try {` and `catch {`: each closes on the line that
-   * opens the next.
+   * Adds a chain of blocks, such as `try {` and `catch {`. Each block is closed on the line that
+   * opens the next one.
    */
   branches(parts: readonly (readonly [open: string, body: () => void])[], close = '}'): void {
     parts.forEach(([open, body], index) => {
@@ -155,9 +166,9 @@ export class FileWriter implements TypeNames {
     this.line(close);
   }
 
-  /** Adds a doc comment; nothing for no lines. */
+  /** Adds a doc comment, unless `lines` is empty. */
   doc(lines: readonly string[]): void {
-    // Whatever the text is, it must not end the comment.
+    // Escape the sequence that ends a comment, which the user's text may contain.
     const safe = lines.map((line) => line.replaceAll('*/', '*\\/'));
     if (safe.length <= 1) {
       for (const line of safe) this.line(`/** ${line} */`);
@@ -168,7 +179,7 @@ export class FileWriter implements TypeNames {
     this.line(' */');
   }
 
-  /** The text of the file. */
+  /** Returns the complete text of the file: header, imports, body and constants. */
   print(header: string): string {
     const imports = [...this.#imports]
       .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -180,8 +191,8 @@ export class FileWriter implements TypeNames {
   #import(name: string, module: string, kind: Import['kind']): string {
     const names = this.#imports.get(module) ?? new Map<string, Import>();
     this.#imports.set(module, names);
-    // A definition may have a type of its own with the name of one of the library: then that of the
-    // library gets another.
+    // If the definition has a type with the same name as a library export, the library's is
+    // imported under an alias.
     const local = module === this.#options.runtimeModule && this.names.declared.has(name) ? `Rpcnet${name}` : name;
     if (kind === 'value' || !names.has(name)) names.set(name, { kind, local });
     return local;
@@ -189,13 +200,14 @@ export class FileWriter implements TypeNames {
 }
 
 /**
- * A path in a line comment: a line break in the name of a file or folder must not end the comment.
+ * Percent-encodes a path for use in a line comment, so that a line break in a file or folder name
+ * cannot end the comment.
  */
 export function toCommentText(path: string): string {
   return path.replace(/[%\p{Cc}\u2028\u2029]/gu, encodeURIComponent);
 }
 
-/** The path that {@link toCommentText} wrote. */
+/** Decodes a path that {@link toCommentText} has encoded. */
 export function fromCommentText(text: string): string {
   return text.replace(/(?:%[\dA-F]{2})+/gu, (encoded) => {
     try {
@@ -206,7 +218,7 @@ export function fromCommentText(text: string): string {
   });
 }
 
-/** How a name of another module is used. */
+/** One imported name: whether it is used as a value or only as a type, and its local name. */
 interface Import {
   readonly kind: 'type' | 'value';
   readonly local: string;
@@ -223,7 +235,7 @@ function importLines(module: string, names: ReadonlyMap<string, Import>): readon
   return wrapItems(isTypeOnly ? 'import type { ' : 'import { ', items, ` } from ${quote(module)};`);
 }
 
-/** The path of a TypeScript file as an import names it. */
+/** Converts the path of a TypeScript file to an import specifier with the chosen extension. */
 export function withExtension(path: string, extension: ImportExtension): string {
   return path.replace(/(\.d)?\.([cm]?)ts(x?)$/u, (whole, declaration: string | undefined, module: string) => {
     if (extension === 'ts' && declaration === undefined) return whole;
@@ -231,19 +243,21 @@ export function withExtension(path: string, extension: ImportExtension): string 
   });
 }
 
-/** An opening, items and a closing on one line, or one item a line where that is too long. */
+/**
+ * Formats a comma-separated list on one line, or with one item per line if that would be too long.
+ */
 export function wrapItems(open: string, items: readonly string[], close: string): string[] {
   const flat = `${open}${items.join(', ')}${close}`;
   if (flat.length <= MAX_LINE) return [flat];
   return [open.trimEnd(), ...items.map((item) => `  ${item},`), close.trimStart()];
 }
 
-/** Leaves room for the indentation of a class member. */
+/** The longest list to print on one line. It leaves space for the indentation of a class member. */
 const MAX_LINE = 130;
 
 /**
- * The constants of a file: the values of literal unions, and the patterns that text must match.
- * Equal ones share a name.
+ * The constants of a generated file: the values of literal unions, and the regular expressions of
+ * `@pattern`. Constants with equal values are declared only once.
  */
 class Constants {
   /** The declarations of all constants. */
@@ -251,21 +265,30 @@ class Constants {
   readonly #names = new Map<string, string>();
   readonly #taken: Set<string>;
 
-  /** @param taken names of types in the same file */
+  /**
+   * Creates an empty set of constants.
+   *
+   * @param taken the names that are already in use in the same file
+   */
   constructor(taken: Iterable<string>) {
     this.#taken = new Set(taken);
   }
 
-  /** The constant for a list of literals. */
+  /**
+   * Returns the name of the constant for a list of literals. A new constant is named after `hint`.
+   */
   literals(values: readonly LiteralValue[], hint: string): string {
     const items = values.map(literalText);
     return this.#constant(items.join(), hint, (name) => wrapItems(`const ${name} = [`, items, '] as const;'));
   }
 
-  /** The constant for a regular expression. */
+  /**
+   * Returns the name of the constant for a regular expression. A new constant is named after
+   * `hint`.
+   */
   pattern(pattern: string, hint: string): string {
-    // The source of an expression has its slashes and line breaks escaped, so it can stand between
-    // slashes.
+    // `RegExp.source` escapes slashes and line breaks, so the result is a valid regular expression
+    // literal.
     const code = `/${new RegExp(pattern, 'u').source}/u`;
     return this.#constant(code, `${hint}Pattern`, (name) => [`const ${name} = ${code};`]);
   }
@@ -285,6 +308,7 @@ function toConstantCase(hint: string): string {
     .replace(/([a-z\d])([A-Z])/gu, '$1_$2')
     .replace(/\W+/gu, '_')
     .toUpperCase();
-  // No local variable begins with a capital letter.
+  // The name must begin with a capital letter. No generated local variable does, so the two cannot
+  // clash.
   return /^[A-Z]/u.test(words) ? words : `FIELD_${words.replace(/^_+/u, '')}`;
 }

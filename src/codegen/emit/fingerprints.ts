@@ -7,14 +7,14 @@ import {
 } from '../../rpc/wire/type-layout/layout.ts';
 
 /**
- * The fingerprints of a service's methods: 16 hex digits over everything that shapes a method's
- * bytes. That is its kind, the order, names, types and optionality of fields, literals and
- * variants, and the positions of removed fields. Names of types and methods do not count, nor
- * limits of values, nor which file a type is in.
+ * Computes the fingerprints of a service's methods. A fingerprint is a hash, as 16 hex digits, of
+ * everything that determines a method's bytes on the wire: the kind of call; the order, names,
+ * types and optionality of fields, literals and variants; and the positions of removed fields. It
+ * does not depend on the names of types and methods, on limits, or on which file a type is in.
  *
- * The hashed text has a line for each message and for each type that the method reaches, with types
- * numbered in the order in which they are met. Each method numbers them differently, so a type is
- * printed once with gaps, and only the hashing is repeated.
+ * The hashed text has a line for each message and for each type that the method uses, with the
+ * types numbered in the order in which they are found. The numbers differ between methods, so each
+ * type is printed once with gaps for them, and only the hashing is repeated for each method.
  */
 export class Fingerprints {
   readonly #types: LayoutTypes;
@@ -38,7 +38,7 @@ export class Fingerprints {
     addLine(this.#line(method.request, 'void'));
     addLine(this.#line(method.response, 'void'));
     addLine(this.#line(method.error, 'never'));
-    // Each line may add types, which the loop goes on to visit.
+    // Hashing a line may append more types to `reached`, and this loop visits those too.
     for (const type of reached) {
       type.line ??= this.#line(this.#types.get(type.name), '{}');
       addLine(type.line);
@@ -53,7 +53,8 @@ export class Fingerprints {
       references.push(this.#type(name));
       return '0';
     });
-    // The two texts differ exactly where the references are, whatever names and literals contain.
+    // Print the type twice, with every reference as `0` and as `1`. The texts differ exactly at the
+    // references, whatever characters the names and literals contain.
     const text = Buffer.from(`\n${layoutText(withZeros)}`);
     const other = Buffer.from(`\n${layoutText(renameReferences(type, () => '1'))}`);
     const pieces: Uint8Array[] = [];
@@ -75,33 +76,36 @@ export class Fingerprints {
 
 interface NamedType {
   readonly name: string;
-  /** In the latest method that reached it. */
+  /** The type's number in the last method that used it. */
   number: number;
   line: Line | undefined;
 }
 
 /**
- * A newline and the text of a type, cut at its references: there is one piece more than references.
+ * One line of the hashed text, which begins with a newline. It is split at the references to other
+ * types, so `pieces` has one more entry than `references`.
  */
 interface Line {
   readonly pieces: readonly Uint8Array[];
   readonly references: readonly NamedType[];
 }
 
-/** Raised when the same types are written as other bytes: it changes every fingerprint. */
+/**
+ * Increase this when the encoding of existing types changes. Doing so changes every fingerprint.
+ */
 const ENCODING_VERSION = 'rpcnet-values/1';
 
 /**
- * The 64-bit FNV-1a hash of the text's UTF-8 bytes, as 16 hex digits. It tells versions apart; it
- * does not protect against forgery.
+ * Returns the 64-bit FNV-1a hash of the text's UTF-8 bytes, as 16 hex digits. The hash detects
+ * changes, but it is not cryptographic and does not protect against forgery.
  */
 export function hash64(text: string): string {
   return new Fnv1a().add(Buffer.from(text)).toHex();
 }
 
 /**
- * In two 32-bit words, which is many times as fast as a bigint. Offset basis and prime (2^40 +
- * 0x1b3): RFC 9923, section 5.
+ * The 64-bit FNV-1a hash, computed in two 32-bit words because that is many times faster than a
+ * bigint. The offset basis and the prime (2^40 + 0x1b3) are from RFC 9923, section 5.
  */
 class Fnv1a {
   #high = 0xcbf2_9ce4 | 0;

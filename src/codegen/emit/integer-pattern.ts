@@ -1,6 +1,7 @@
 /**
- * Returns a regular expression for the integers of a range, as decimal text. JSON Schema applies
- * `minimum` and `maximum` only to numbers, and bigints are text. `undefined` leaves that end open.
+ * Returns a regular expression that matches the decimal integers in a range. It is needed because
+ * bigints are sent as strings, and JSON Schema applies `minimum` and `maximum` only to numbers. A
+ * bound of `undefined` leaves that end open.
  */
 export function integerPattern(min: bigint | undefined, max: bigint | undefined): string {
   if (min === undefined && max === undefined) return '^-?[0-9]+$';
@@ -9,7 +10,10 @@ export function integerPattern(min: bigint | undefined, max: bigint | undefined)
   return `^(?:${[...negative.map((digits) => `-${digits}`), ...others].join('|')})$`;
 }
 
-/** Covers the range with blocks such as `12[3-7][0-9]{2}`, each as large as possible. */
+/**
+ * Covers a range of non-negative integers with patterns such as `12[3-7][0-9]{2}`, each as wide as
+ * possible.
+ */
 function naturals(from: bigint, to: bigint | undefined): string[] {
   if (to === undefined) {
     const digits = String(from).length;

@@ -10,24 +10,34 @@ import {
 } from '../model.ts';
 import { claimName } from '../type-text.ts';
 
-/** The names and facts that all files of one service share. */
+/** The identifiers and lists of types that all generated files of one service share. */
 export class ServiceNames {
   readonly service: ServiceModel;
-  /** `Compute`: the service's name without `Service`. */
+  /**
+   * The service's name without `Service`, such as `Compute`. The names of classes and types begin
+   * with it.
+   */
   readonly stem: string;
-  /** `compute`: the stem of values. */
+  /**
+   * The stem in camel case, such as `compute`. The names of functions and constants begin with it.
+   */
   readonly prefix: string;
-  /** `compute-things`: the folder. */
+  /** The name of the service's output folder: the stem in kebab case, such as `compute-things`. */
   readonly folder: string;
   readonly shapes: readonly Shape[];
-  /** The shapes that have functions in the codec: not the parts of a self-describing value. */
+  /**
+   * The shapes that get functions in the codec, which excludes the parts of self-describing types.
+   */
   readonly codecShapes: readonly Shape[];
-  /** The index of each self-describing type in the codec's table. Their parts follow them there. */
+  /**
+   * The index of each self-describing type in the codec's table. Their parts come after them in
+   * that table.
+   */
   readonly described: ReadonlyMap<Shape, number>;
   readonly recursive: ReadonlySet<Shape>;
-  /** The names of the definition's types that the service uses. */
+  /** The names of the user's types that the service's `types.ts` exports. */
   readonly declared: ReadonlySet<string>;
-  /** The named aliases among them. */
+  /** The named type aliases that the service uses. */
   readonly aliases: readonly AliasModel[];
   readonly #shapeNames = new Map<Shape, string>();
   readonly #parameterNames = new Map<MethodModel, string>();
@@ -50,12 +60,12 @@ export class ServiceNames {
     this.#nameAll();
   }
 
-  /** The second half of a shape's function names: `writeX`, `readX`. */
+  /** Returns the `X` in the names of a shape's functions, `writeX` and `readX`. */
   shape(shape: Shape): string {
     return this.#shapeNames.get(shape) ?? shape.name;
   }
 
-  /** Names that generated files export or rely on: a type of the definition cannot have them. */
+  /** Returns the names that generated files export or rely on, which a user's type cannot have. */
   reserved(): ReadonlySet<string> {
     const { stem, prefix } = this;
     const own = [
@@ -70,22 +80,25 @@ export class ServiceNames {
     return new Set([...own, `${prefix}ErrorCodec`, this.typeTexts, this.shapeLayouts, DESCRIBED_TYPES, ...GLOBALS]);
   }
 
-  /** The constant that says what the definition's types stand for. */
+  /** The name of the generated constant that has the service's types as text, for reflection. */
   get typeTexts(): string {
     return `${this.prefix}Types`;
   }
 
-  /** The constant with the layouts of the service's objects. */
+  /** The name of the generated constant that has the layouts of the service's objects. */
   get shapeLayouts(): string {
     return `${this.prefix}Shapes`;
   }
 
-  /** The interface of a method's parameters. */
+  /** Returns the name of the generated interface for a method's parameters. */
   parameters(method: MethodModel): string {
     return this.#parameterNames.get(method) ?? method.name;
   }
 
-  /** Declared names come first and stay as they are; others get a number where they clash. */
+  /**
+   * Assigns unique names to shapes and parameter interfaces. Declared types choose first, so that
+   * they keep their names where possible. Other names get a number if they clash.
+   */
   #nameAll(): void {
     const taken = new Set<string>([...this.declared, ...HELPER_SUFFIXES]);
     const used = new Set(HELPER_SUFFIXES);
@@ -107,28 +120,31 @@ export class ServiceNames {
   }
 }
 
-/** The constant of a codec with its self-describing types. */
+/** The name of the generated constant that handles a codec's self-describing types. */
 export const DESCRIBED_TYPES = 'DESCRIBED_TYPES';
 
-/** Types of the language that generated files name. */
+/** The built-in types that generated files refer to, which a user's type must not shadow. */
 const GLOBALS: readonly string[] = (
   'Array AsyncIterable AsyncIterableIterator Date Extract Iterable Map NonNullable Object Omit Partial Pick Promise ReadonlyMap ReadonlySet ' +
   `Readonly Record Required Set Symbol Uint8Array ${TYPED_ARRAY_NAMES.join(' ')}`
 ).split(' ');
 
-/** `writeText` and the like are the library's: a type named `Text` gets `writeTextShape`. */
+/**
+ * The runtime library has functions such as `writeText`. To avoid a clash, a user's type with one
+ * of these names gets a suffix: `Text` is written by `writeTextShape`.
+ */
 const HELPER_SUFFIXES: ReadonlySet<string> = new Set(
   'Bigint Boolean Bytes Date Float32 Int64 Json Literal NextPresence Null Number Numbers Presence Signed Text TypedArray Uint64 Unsigned'.split(
     ' ',
   ),
 );
 
-/** `ImageResizer` as `imageResizer`, `HTTPProxy` as `httpProxy`. */
+/** Converts `ImageResizer` to `imageResizer`, and `HTTPProxy` to `httpProxy`. */
 function toCamelCase(pascal: string): string {
   return pascal.replace(/^[A-Z]+(?=[A-Z][a-z]|\d|$)|^[A-Z]/u, (head) => head.toLowerCase());
 }
 
-/** `ImageResizer` as `image-resizer`. */
+/** Converts `ImageResizer` to `image-resizer`. */
 function toKebabCase(pascal: string): string {
   return pascal
     .replace(/([a-z\d])([A-Z])/gu, '$1-$2')
@@ -138,30 +154,34 @@ function toKebabCase(pascal: string): string {
 }
 
 /**
- * Gives each field or parameter a local variable whose name clashes with nothing in its function.
+ * Allocates the names of local variables in one generated function, so that they clash with nothing
+ * else.
  */
 export class LocalNames {
   readonly #taken: Set<string>;
   readonly #reserved: ReadonlySet<string>;
 
   /**
-   * @param use where the names stand: in functions that write and read, or in the signatures of
-   * clients and handlers, which call little
+   * Creates an allocator for one function.
+   *
+   * @param use where the names appear. Codec functions call many library functions, so more names
+   * are reserved there than in the signatures of clients and handlers.
    */
   constructor(taken: Iterable<string> = [], use: 'codec' | 'signature' = 'codec') {
     this.#taken = new Set(taken);
-    this.#reserved = use === 'codec' ? CODEC_WORDS : WORDS;
+    this.#reserved = use === 'codec' ? CODEC_RESERVED_WORDS : RESERVED_WORDS;
   }
 
-  /** A free identifier close to `name`. */
+  /** Returns an unused identifier that is as close to `name` as possible, and marks it as used. */
   claim(name: string): string {
     const base = toIdentifier(name);
     return claimName(this.#taken, this.#isReserved(base) ? `${base}_` : base);
   }
 
   /**
-   * Reserved words, names of the library, and the patterns of names that generated files use
-   * themselves: `writeX`, `readX`, `computeMethods`, CONSTANTS.
+   * Whether a name is a JavaScript keyword or a library name, or looks like a name that generated
+   * files declare: `writeX`, `readX`, `computeMethods`, or anything that begins with a capital
+   * letter.
    */
   #isReserved(name: string): boolean {
     return (
@@ -178,7 +198,7 @@ function toIdentifier(name: string): string {
   return /^[A-Za-z_$]/u.test(joined) ? joined : `_${joined}`;
 }
 
-const WORDS: ReadonlySet<string> = new Set(
+const RESERVED_WORDS: ReadonlySet<string> = new Set(
   (
     'arguments await break case catch class const continue debugger default delete do else enum eval export extends false finally for function ' +
     'if implements import in instanceof interface let new null package private protected public return static super switch this throw true try ' +
@@ -186,8 +206,8 @@ const WORDS: ReadonlySet<string> = new Set(
   ).split(' '),
 );
 
-const CODEC_WORDS: ReadonlySet<string> = new Set([
-  ...WORDS,
+const CODEC_RESERVED_WORDS: ReadonlySet<string> = new Set([
+  ...RESERVED_WORDS,
   ...(
     'value writer reader depth mismatch within toEncodeError toDecodeError checkReadDepth checkWriteDepth openStruct closeStruct enterStruct ' +
     'leaveStruct isObject isList skipPresence createTypedError hasDetails unknownVariant isLiteral isSet isMap isRecord isTuple tupleLength ' +

@@ -19,20 +19,20 @@ import type { FileWriter } from './file-writer.ts';
 import { DESCRIBED_TYPES, LocalNames } from './names.ts';
 import { hasFixedSize, isEmpty, type LimitCheck, limitChecks, presenceWords, SCALAR_CALLS } from './write-values.ts';
 
-/** Where a value that is read goes. */
+/** The context for emitting code that reads one value. */
 export interface ReadPlace {
-  /** The variable to declare. */
+  /** The name of the variable to declare for the value. */
   readonly local: string;
-  /** The field it is for: a name for constants and errors. */
+  /** The name of the field that is being read, used to name constants and in error messages. */
   readonly hint: string;
   readonly locals: LocalNames;
-  /** The shape whose function this is. */
+  /** The shape whose read function is being emitted, if any. */
   readonly inside: Shape | undefined;
 }
 
 /**
- * Emits `function readX(reader)`: the body of a struct or union, up to the reader's end. The mirror
- * of the function that writes it.
+ * Emits `function readX(reader)`, which reads the body of a struct or union up to the reader's end.
+ * It is the counterpart of `emitWriteFunction`.
  */
 export function emitReadFunction(file: FileWriter, shape: Shape): void {
   const { names } = file;
@@ -57,13 +57,13 @@ export function emitReadFunction(file: FileWriter, shape: Shape): void {
   });
 }
 
-/** What an object is part of. */
+/** The context for emitting code that reads the fields of an object. */
 interface ObjectOptions {
-  /** The shape whose function this is. */
+  /** The shape whose read function is being emitted, if any. */
   readonly inside?: Shape | undefined;
-  /** The discriminant of a variant. */
+  /** If the object is a variant of a union, the name and value of its discriminant. */
   readonly tag?: { readonly name: string; readonly value: LiteralValue };
-  /** The name of the object's type, where it is not the shape's own. */
+  /** The name of the object's type, if it is not a shape, as for the parameters of a method. */
   readonly typeName?: string;
 }
 
@@ -72,7 +72,7 @@ export function emitReadFields(file: FileWriter, fields: readonly Field[], optio
   const { inside, tag } = options;
   const locals = new LocalNames();
   const entries = tag === undefined ? [] : [`${propertyKey(tag.name)}: ${literalText(tag.value)}`];
-  const more = fields.filter(({ optional }) => !optional).length - FEW_FIELDS;
+  const more = fields.filter(({ optional }) => !optional).length - FIELDS_IN_BASE_COST;
   if (more > 0) file.line(`reader.take(${more * FIELD_MEMORY});`);
   const indexes = fields.filter(({ name, optional }) => !optional && isIndex(name)).length;
   if (indexes > 0) file.line(`reader.take(${indexes * INDEX_MEMORY});`);
@@ -88,17 +88,20 @@ export function emitReadFields(file: FileWriter, fields: readonly Field[], optio
 }
 
 /**
- * V8 keeps a property such as `'404'` in an array or a hash table, which costs far more than a
- * field.
+ * Whether a property name is an array index, such as `'404'`. V8 stores such a property in an array
+ * or a hash table, which takes far more memory than an ordinary field.
  */
 function isIndex(name: string): boolean {
   return /^\d+$/u.test(name);
 }
 
-/** The cost of an object includes so many required fields. */
-const FEW_FIELDS = 5;
+/**
+ * Generated readers charge the memory of decoded values to a budget. The base charge for an object
+ * covers this many required fields, and each further one costs `FIELD_MEMORY` bytes.
+ */
+const FIELDS_IN_BASE_COST = 5;
 const FIELD_MEMORY = 8;
-/** As `setEntry` charges. */
+/** The bytes charged for a property whose name is an array index. `setEntry` charges the same. */
 const INDEX_MEMORY = 192;
 
 function readOptionalFields(
@@ -129,7 +132,8 @@ function readOptionalFields(
       file.block(`if ((${word} & ${2 ** bit}) !== 0) {`, () => {
         const local = locals.claim(name);
         emitRead(file, type, { local, hint: name, locals, inside });
-        // Old programs still send a removed field: it is read to get behind it.
+        // Old programs still send a removed field, so it is read and discarded to reach the next
+        // one.
         if (reserved !== undefined) file.line(`void ${local};`);
         else if (!isIndex(name)) file.line(`${propertyAccess(result, name)} = ${local};`);
         else
@@ -142,7 +146,9 @@ function readOptionalFields(
   file.line(`return ${result};`);
 }
 
-/** The type of an object whose optional fields are set one by one. */
+/**
+ * Returns the writable type of the result object, whose optional fields are assigned one by one.
+ */
 function mutableType(file: FileWriter, fields: readonly Field[], { inside, tag, typeName }: ObjectOptions): string {
   const isNamed = inside?.declaration !== undefined || inside?.expression?.text !== undefined;
   const name = typeName ?? (tag === undefined && inside !== undefined && isNamed ? file.shapeText(inside) : undefined);
@@ -190,8 +196,8 @@ export function emitRead(file: FileWriter, type: TypeModel, place: ReadPlace): v
 }
 
 /**
- * Limits of a collection's size are checked before its items are read, all others once the value is
- * there.
+ * Emits code that reads a value with limits. The size of a collection is checked before its items
+ * are read, and all other limits are checked on the decoded value.
  */
 function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): void {
   const { local, hint } = place;
@@ -206,12 +212,12 @@ function readLimited(file: FileWriter, type: LimitedModel, place: ReadPlace): vo
       ...place,
       checkCount: (count) => refuse(limitChecks(file, type, { local: count, hint, isCount: true }), count),
     });
-  // Of two entries of a record with the same key, one is left: there may be fewer than were
-  // counted.
+  // A record is checked again after reading, because duplicate keys can leave it with fewer entries
+  // than its count announced.
   if (!isCounted(inner) || inner.kind === 'record') refuse(limitChecks(file, type, { local, hint }), local);
 }
 
-/** Whether a count is read before the items. */
+/** Whether the generated code reads a type's item count itself, before it reads the items. */
 function isCounted(type: BareType): type is CollectionModel {
   return (
     type.kind === 'set' ||
@@ -228,13 +234,13 @@ function isNumber(type: TypeModel): boolean {
 
 type CollectionModel = Extract<TypeModel, { kind: 'list' | 'set' | 'map' | 'record' }>;
 
-/** The call that reads a shape's body. */
+/** Returns the code that calls a shape's read function. */
 export function readCall({ names }: FileWriter, shape: Shape, inside?: Shape): string {
   const depth = inside !== undefined && names.recursive.has(inside) ? 'depth + 1' : '0';
   return `read${names.shape(shape)}(reader${names.recursive.has(shape) ? `, ${depth}` : ''})`;
 }
 
-/** A count, then the items or entries. */
+/** Emits code that reads a collection: a count, followed by the items or entries. */
 function readCollection(
   file: FileWriter,
   type: CollectionModel,
@@ -243,7 +249,7 @@ function readCollection(
   const { local, locals } = place;
   const value = type.kind === 'list' || type.kind === 'set' ? type.item : type.value;
   const key = type.kind === 'map' ? type.key : type.kind === 'record' ? scalar('string') : undefined;
-  // Numbers have a fixed size, so a list of them is read in one go.
+  // Numbers have a fixed size, so one library call reads the whole list.
   if (type.kind === 'list' && isNumber(value))
     return file.line(`const ${local} = ${file.call('readNumbers', 'reader')};`);
   const count = locals.claim('count');
@@ -272,8 +278,8 @@ function readCollection(
 }
 
 /**
- * What an item or entry takes in bytes, where it is more than in an array (measured on Node 20 and
- * 26).
+ * The bytes of memory to charge for each item or entry, for collections that need more than an
+ * array does (measured on Node 20 and 26).
  */
 const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = {
   list: [],
@@ -282,12 +288,13 @@ const ITEM_COST: Readonly<Record<CollectionModel['kind'], readonly number[]>> = 
   record: [16],
 };
 
-/** What an array without items takes. */
+/** The bytes of memory that an empty array takes. */
 const ARRAY_MEMORY = 48;
 
 /**
- * Whether a peer could choose keys that V8 takes long to tell apart: there must be many of them,
- * and they must be numbers, bigints or text.
+ * Whether a `Set` or `Map` with this key type needs protection from hash flooding, in which a peer
+ * chooses keys whose hashes collide in V8. That requires a type with many values: a number, a
+ * bigint or a string.
  */
 function canCollide(type: TypeModel): boolean {
   const bare = withoutLimits(type);
@@ -300,7 +307,10 @@ function canCollide(type: TypeModel): boolean {
 
 const HARMLESS_KEYS: ReadonlySet<Scalar> = new Set(['boolean', 'bytes', 'date', 'null', 'int8', 'uint8']);
 
-/** The declaration of a collection, and the statement that adds an item or entry to it. */
+/**
+ * Returns the code that declares a collection, and a function that returns the code to add an item
+ * to it.
+ */
 function collectionCode(
   file: FileWriter,
   type: CollectionModel,
@@ -343,7 +353,7 @@ function readTuple(file: FileWriter, type: TupleModel, place: ReadPlace): void {
   const count = locals.claim('count');
   const list = locals.claim('items');
   const more = items.length - required;
-  // An array that grows item by item has room to spare.
+  // Charge 40 bytes for each item, because an array that grows by `push` allocates extra capacity.
   file.line(`const ${count} = reader.readCount(1, 40);`);
   if (rest === undefined) file.line(`${file.call('checkTupleCount', count, more)};`);
   file.line(`const ${list}: unknown[] = [${first.join(', ')}];`);
@@ -361,7 +371,7 @@ function readTuple(file: FileWriter, type: TupleModel, place: ReadPlace): void {
   file.line(`const ${local} = ${list} as unknown as ${file.valueText(type)};`);
 }
 
-/** A union told apart by what its values are: the index of the member, then the value. */
+/** Emits code that reads a `choice` union: the index of the member, followed by the value. */
 function readChoice(file: FileWriter, type: Extract<TypeModel, { kind: 'choice' }>, place: ReadPlace): void {
   const { local, locals, hint } = place;
   const index = locals.claim('index');
@@ -382,8 +392,9 @@ function readChoice(file: FileWriter, type: Extract<TypeModel, { kind: 'choice' 
 }
 
 /**
- * The fewest bytes a value takes, always at least one: a count is checked against it before memory
- * is allocated. Types that always contain themselves have no value and are refused before.
+ * Returns the fewest bytes that a value takes on the wire, which is at least one. A reader uses
+ * this to check a collection's count against the remaining input before it allocates memory. Types
+ * that always contain themselves have been refused earlier, so the recursion ends.
  */
 function minBytes(type: TypeModel): number {
   const bare = unwrapAlias(type);

@@ -25,20 +25,24 @@ import type { FileWriter } from './file-writer.ts';
 import { DESCRIBED_TYPES, LocalNames } from './names.ts';
 
 /**
- * A value in a local variable, and how an error names the way to it inside the current function.
+ * The context for emitting code that writes one value: the variable that holds it, and the path by
+ * which error messages refer to it within the current function.
  */
 export interface WritePlace {
   readonly local: string;
-  /** Code for each step: quoted field names, and variables with an index or key. */
+  /**
+   * The code for each step of the path: a quoted field name, or a variable that holds an index or
+   * key.
+   */
   readonly path: readonly string[];
   readonly locals: LocalNames;
-  /** The shape whose function this is. */
+  /** The shape whose write function is being emitted, if any. */
   readonly inside: Shape | undefined;
 }
 
 /**
- * Emits `function writeX(value, writer)`: the body of a struct or union, without the length before
- * it.
+ * Emits `function writeX(value, writer)`, which writes the body of a struct or union without its
+ * length prefix.
  */
 export function emitWriteFunction(file: FileWriter, shape: Shape): void {
   const { names } = file;
@@ -55,8 +59,8 @@ export function emitWriteFunction(file: FileWriter, shape: Shape): void {
 }
 
 /**
- * Emits statements that write the fields of `value`: required ones, then the optional ones that are
- * there.
+ * Emits statements that write the fields of `value`: first the required ones, and then the optional
+ * ones that are present.
  */
 export function emitWriteFields(file: FileWriter, fields: readonly Field[], inside?: Shape): void {
   const locals = new LocalNames();
@@ -85,7 +89,7 @@ export function emitWrite(file: FileWriter, type: TypeModel, place: WritePlace):
     }
     case 'nullable':
     case 'undefinable':
-      // One byte says whether the value is there.
+      // One byte says whether a value follows.
       return file.branches([
         [
           `if (${local} === ${bare.kind === 'nullable' ? 'null' : 'undefined'}) {`,
@@ -118,7 +122,7 @@ export function emitWrite(file: FileWriter, type: TypeModel, place: WritePlace):
       return writeChoice(file, bare.members, place);
     case 'shape': {
       const start = place.locals.claim('start');
-      return guarded(file, place, () => {
+      return withErrorPath(file, place, () => {
         file.line(`const ${start} = ${file.call('openStruct', 'writer')};`);
         file.line(writeCall(file, bare.shape, place));
         file.line(`${file.call('closeStruct', 'writer', start)};`);
@@ -127,7 +131,7 @@ export function emitWrite(file: FileWriter, type: TypeModel, place: WritePlace):
   }
 }
 
-/** The statement that writes the body of a shape. */
+/** Returns the statement that calls a shape's write function. */
 export function writeCall(
   { names }: FileWriter,
   shape: Shape,
@@ -137,7 +141,9 @@ export function writeCall(
   return `write${names.shape(shape)}(${local}, writer${names.recursive.has(shape) ? `, ${depth}` : ''});`;
 }
 
-/** Whether a shape has nothing to write: its functions do not use the writer and the reader. */
+/**
+ * Whether a shape has no fields, so that its functions do not use their writer or reader parameter.
+ */
 export function isEmpty({ body }: Shape): boolean {
   return body?.kind === 'struct' && body.fields.length === 0;
 }
@@ -165,7 +171,10 @@ function writeUnion(
   });
 }
 
-/** The index of a member: one byte below 128, as a varint has it. */
+/**
+ * Returns the statement that writes the index of a union member as a varint. Below 128, that is one
+ * byte.
+ */
 function writeIndex(index: number): string {
   return index < 0x80 ? `writer.writeUint8(${index});` : `writer.writeVarint(${index});`;
 }
@@ -189,7 +198,8 @@ function writeOptionalFields(
       if (field.reserved === undefined) file.line(`if (${local} !== undefined) ${word} |= ${2 ** bit};`);
     });
   }
-  // A word is needed when a bit of its own or of a later word is set.
+  // A presence word must be written if it or any later word has a bit set. The `MORE` flag in the
+  // word before it tells the reader that it follows.
   words.slice(1).forEach((_, index) => {
     const rest = words.slice(index + 1).map(({ word }) => `${word} !== 0`);
     file.line(`if (${rest.join(' || ')}) ${words[index]?.word} += ${file.runtime('MORE')};`);
@@ -207,8 +217,8 @@ function writeOptionalFields(
 }
 
 /**
- * Optional fields with the variable that has a bit for each: as many fields as fit a word, then the
- * next word.
+ * Splits optional fields into groups for the presence bitmap, which has one bit for each field.
+ * Returns each group with the name of the variable that holds its bits.
  */
 export function presenceWords<T>(
   optional: readonly T[],
@@ -226,13 +236,13 @@ const FIELDS_PER_WORD = 28;
 function writeScalar(file: FileWriter, scalar: Scalar, place: WritePlace): void {
   const { write, argument, expected } = SCALAR_CALLS[scalar];
   const call = file.call(write, 'writer', place.local, ...(argument === undefined ? [] : [argument]));
-  // What is not JSON may be deep inside, so the function itself throws.
-  if (scalar === 'json') guarded(file, place, () => file.line(`${call};`));
+  // An invalid value may be deep inside the JSON, so `writeJson` throws instead of returning false.
+  if (scalar === 'json') withErrorPath(file, place, () => file.line(`${call};`));
   else refuseUnless(file, [call, expected], place);
 }
 
-/** Statements whose errors get the way to this place. */
-function guarded(file: FileWriter, place: WritePlace, statements: () => void): void {
+/** Emits statements inside a `try` block whose `catch` adds the current path to the error. */
+function withErrorPath(file: FileWriter, place: WritePlace, statements: () => void): void {
   const error = file.call('within', 'error', ...place.path);
   file.branches([
     ['try {', statements],
@@ -248,12 +258,12 @@ function refuseUnless(
   file.line(`if (!${check}) throw ${mismatch(file, quote(expected), place)};`);
 }
 
-/** The error for a value that does not fit. */
+/** Returns the code that creates the error for a value of the wrong type. */
 function mismatch(file: FileWriter, expected: string, { local, path }: Pick<WritePlace, 'local' | 'path'>): string {
   return file.call('mismatch', local, expected, ...path);
 }
 
-/** The field a value stands in: a name for a constant. */
+/** Returns the name of the field that contains a value, which is used to name a constant for it. */
 function hintOf({ path }: WritePlace): string {
   return path.find((part) => part.startsWith("'"))?.slice(1, -1) ?? 'values';
 }
@@ -281,7 +291,7 @@ function writeSet(file: FileWriter, item: TypeModel, place: WritePlace): void {
     emitWrite(file, item, { ...place, local: element, path: [...place.path, index] });
     file.line(`${index}++;`);
   });
-  refuseRoundedAlike(file, item, place);
+  refuseFloat32Duplicates(file, item, place);
 }
 
 function writeMap(
@@ -298,25 +308,26 @@ function writeMap(
   file.line(`let ${index} = 0;`);
   file.block(`for (const [${key}, ${element}] of ${local}) {`, () => {
     emitWrite(file, keyType, { ...place, local: key, path: [...place.path, index] });
-    // A key that is text says more than its index, and by now it is known to be text.
+    // In an error path, a string key is more helpful than an index. The key has just been
+    // validated.
     const bare = unwrapAlias(keyType);
     const step = bare.kind === 'scalar' && bare.scalar === 'string' ? key : index;
     emitWrite(file, value, { ...place, local: element, path: [...place.path, step] });
     file.line(`${index}++;`);
   });
-  refuseRoundedAlike(file, keyType, place);
+  refuseFloat32Duplicates(file, keyType, place);
 }
 
 /**
- * Two numbers may be one when they are rounded, and then the receiver would take the bytes as
- * malformed.
+ * Emits a check that the float32 keys of a `Set` or `Map` are still distinct after rounding. The
+ * receiver would reject duplicate keys as a malformed message.
  */
-function refuseRoundedAlike(file: FileWriter, type: TypeModel, place: WritePlace): void {
+function refuseFloat32Duplicates(file: FileWriter, type: TypeModel, place: WritePlace): void {
   const hasFloat32 = (part: TypeModel): boolean => {
     const bare = unwrapAlias(part);
     return bare.kind === 'scalar'
       ? bare.scalar === 'float32'
-      : IN_PLACE.has(bare.kind) && partsOf(bare).some(hasFloat32);
+      : WRAPPER_KINDS.has(bare.kind) && partsOf(bare).some(hasFloat32);
   };
   if (hasFloat32(type))
     refuseUnless(
@@ -326,8 +337,8 @@ function refuseRoundedAlike(file: FileWriter, type: TypeModel, place: WritePlace
     );
 }
 
-/** Types whose values are those of their parts. */
-const IN_PLACE: ReadonlySet<string> = new Set(['nullable', 'undefinable', 'limited', 'choice']);
+/** The kinds of type whose values are simply values of one of their parts, without a container. */
+const WRAPPER_KINDS: ReadonlySet<string> = new Set(['nullable', 'undefinable', 'limited', 'choice']);
 
 function writeRecord(file: FileWriter, value: TypeModel, place: WritePlace): void {
   const { local, locals } = place;
@@ -347,7 +358,10 @@ function writeRecord(file: FileWriter, value: TypeModel, place: WritePlace): voi
   });
 }
 
-/** The items that are always there, then a count of the others and those. */
+/**
+ * Emits code that writes a tuple: the required items and, unless the length is fixed, the number of
+ * further items followed by those items.
+ */
 function writeTuple(file: FileWriter, type: TupleModel, place: WritePlace): void {
   const { local, locals } = place;
   const { items, rest, required } = type;
@@ -361,7 +375,8 @@ function writeTuple(file: FileWriter, type: TupleModel, place: WritePlace): void
   for (const [index, model] of items.slice(0, required).entries()) item(index, model);
   if (hasFixedSize(type)) return;
   const count = locals.claim('count');
-  // With a rest, undefined at the end may be one of its items.
+  // Trailing `undefined` items are dropped, except in a tuple with a rest element, where they may
+  // be values.
   file.line(`const ${count} = ${rest === undefined ? file.call('tupleLength', local, required) : `${local}.length`};`);
   file.line(`writer.writeVarint(${required === 0 ? count : `${count} - ${required}`});`);
   items.slice(required).forEach((model, index) => {
@@ -373,8 +388,7 @@ function writeTuple(file: FileWriter, type: TupleModel, place: WritePlace): void
 }
 
 /**
- * Whether every value of a tuple has the same number of items, and at least one: then no count is
- * written.
+ * Whether a tuple is not empty and always has the same length, in which case no count is written.
  */
 export function hasFixedSize({ items, rest, required }: TupleModel): boolean {
   return rest === undefined && required === items.length && required > 0;
@@ -386,10 +400,13 @@ function itemCount({ items, rest, required }: TupleModel): string {
   return `${required} ${required === 1 ? 'item' : 'items'}`;
 }
 
-/** A union told apart by what its values are: the index of the member, then the value. */
+/**
+ * Emits code that writes a `choice` union: it tests which member the value belongs to, and writes
+ * the index of that member followed by the value.
+ */
 function writeChoice(file: FileWriter, members: readonly TypeModel[], place: WritePlace): void {
   const entries = members
-    .map((member, index) => ({ member, index, ...recognize(file, member, place) }))
+    .map((member, index) => ({ member, index, ...memberTestOf(file, member, place) }))
     .sort((a, b) => a.rank - b.rank);
   const branches = entries.map(({ member, index, test }, order): readonly [string, () => void] => [
     `${order === 0 ? '' : 'else '}if (${test}) {`,
@@ -407,19 +424,19 @@ function writeChoice(file: FileWriter, members: readonly TypeModel[], place: Wri
   file.branches([...branches, ['else {', () => file.line(`throw ${mismatch(file, expected, place)};`)]]);
 }
 
-/** How a value of a member is told from those of other members. */
-interface Recognition {
+/** The run-time test that identifies the values of one union member. */
+interface MemberTest {
   readonly test: string;
   /**
-   * Members with a lower rank are tested first: literals before the plain types that include them,
-   * any object after the objects of other kinds.
+   * Members with a lower rank are tested first. Literals come before the plain types that include
+   * them, and plain objects come after more specific objects such as arrays and dates.
    */
   readonly rank: number;
-  /** The member in words. */
+  /** Descriptions of the member's values, for the error message if no member matches. */
   readonly expected: readonly string[];
 }
 
-function recognize(file: FileWriter, member: TypeModel, place: WritePlace): Recognition {
+function memberTestOf(file: FileWriter, member: TypeModel, place: WritePlace): MemberTest {
   const { local } = place;
   const bare = withoutLimits(member);
   if (bare.kind === 'literals') {
@@ -443,7 +460,10 @@ function recognize(file: FileWriter, member: TypeModel, place: WritePlace): Reco
   return { test: file.call(check, local), rank: check === 'isObject' ? 2 : 1, expected: [expected] };
 }
 
-/** Unlike `instanceof`, these know the values of other realms. */
+/**
+ * The library's type tests for classes. Unlike `instanceof`, they also recognize values from other
+ * realms, such as a `vm` context.
+ */
 const CLASS_CHECKS: Readonly<Record<string, string>> = { Date: 'isDate', Uint8Array: 'isBytes' };
 
 const COLLECTION_CHECKS: Readonly<Record<string, readonly [check: string, expected: string]>> = {
@@ -454,26 +474,26 @@ const COLLECTION_CHECKS: Readonly<Record<string, readonly [check: string, expect
 };
 
 /**
- * One check of a limit: code that is true when the value is outside, and what was expected in
- * words.
+ * One check of a limit: an expression that is true if the value violates the limit, and a
+ * description of the limit for the error message.
  */
 export interface LimitCheck {
   readonly isOutside: string;
   readonly expected: string;
 }
 
-/** Where a value with limits is. */
+/** The context for emitting the limit checks of one value. */
 interface LimitPlace {
   readonly local: string;
-  /** Names the constant of a pattern. */
+  /** The name from which the constant for a pattern is derived. */
   readonly hint: string;
-  /** Whether the variable has the size of the value instead of the value. */
+  /** Whether `local` holds the size of the value instead of the value itself. */
   readonly isCount?: boolean;
 }
 
 /**
- * The checks for a value with limits, those of its aliases included. Patterns come last: they are
- * slow, and lengths keep long text from them.
+ * Returns the checks for a value with limits, including the limits of its aliases. Patterns are
+ * checked last, because they are slow and the length limits reject long text first.
  */
 export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPlace): readonly LimitCheck[] {
   const bare = withoutLimits(type);
@@ -488,7 +508,8 @@ export function limitChecks(file: FileWriter, type: LimitedModel, place: LimitPl
 function rangeChecks(bare: BareType, { min, max }: Limits, { local }: LimitPlace): readonly LimitCheck[] {
   if (min === undefined && max === undefined) return [];
   const isBigint = bare.kind === 'scalar' && bare.scalar !== 'json' && SCALAR_TEXTS[bare.scalar] === 'bigint';
-  // A float32 arrives rounded, so a value at a limit can be just outside it.
+  // A float32 is rounded when it is sent, which can move a value at the limit just outside of it.
+  // So the bounds are widened to include their rounded values.
   const round = bare.kind === 'scalar' && bare.scalar === 'float32' ? Math.fround : Number;
   const inside = [
     ...(min === undefined ? [] : [`${local} >= ${Math.min(min, round(min))}`]),
@@ -533,7 +554,7 @@ function boundText(min: number | undefined, max: number | undefined): string {
   return max === undefined ? `at least ${min}` : `at most ${max}`;
 }
 
-/** The property with the length of a value, and what it counts. */
+/** For each kind of type, the property that holds its length, and the unit for error messages. */
 const SIZES: Readonly<Record<string, readonly [property: string, unit: string]>> = {
   string: ['length', 'characters'],
   bytes: ['length', 'bytes'],
@@ -543,13 +564,16 @@ const SIZES: Readonly<Record<string, readonly [property: string, unit: string]>>
   record: ['length', 'entries'],
 };
 
-/** The functions of the library for a scalar, and the fewest bytes it takes. */
+/**
+ * How generated code handles a scalar: the library functions that write and read it, its
+ * description for error messages, and its minimum size on the wire.
+ */
 interface ScalarCalls {
   readonly write: string;
   readonly read: string;
   /**
-   * The last argument, where several scalars share functions: the largest value of an integer, the
-   * class of a typed array.
+   * An extra last argument for functions that serve several scalars: the maximum value of an
+   * integer type, or the class name of a typed array.
    */
   readonly argument?: number | string;
   readonly expected: string;
@@ -588,6 +612,7 @@ function typedArray(name: TypedArrayName): ScalarCalls {
   };
 }
 
+/** The library functions for each scalar type. */
 export const SCALAR_CALLS: Readonly<Record<Scalar, ScalarCalls>> = {
   string: { write: 'writeText', read: 'readText', expected: 'a string', minBytes: 1 },
   number: { write: 'writeNumber', read: 'readNumber', expected: 'a number', minBytes: 8 },

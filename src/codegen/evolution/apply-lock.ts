@@ -17,30 +17,37 @@ import { ERROR_PLACE, literalName, type Orders, Place } from './orders.ts';
 import { reservedField } from './reserved-field.ts';
 import { memberKindOf, TypePairs } from './type-pairs.ts';
 
-/** A service with the layout of its lock file, and what that file must hold from now on. */
+/** A service with the order of its lock file applied, and the new content for that file. */
 export interface LockedService {
-  /** A copy, because services of other files may share the types. */
+  /**
+   * A reordered copy of the service. The original is not changed, because services in other files
+   * may share its types.
+   */
   readonly service: ServiceModel;
   readonly schema: ServiceSchema;
   readonly history: History;
 }
 
 /**
- * Known names keep their order, the places of removed optional fields stay reserved, and new names
- * come last.
+ * Schema evolution: reorders a service's fields, literals and union members to match its lock file.
+ * Known names keep their order, the positions of removed optional fields stay reserved, and new
+ * names come last.
  */
 export function applyLock(service: ServiceModel, orders: Orders | undefined): LockedService {
   if (orders === undefined) return { service, schema: describeService(service), history: new Map() };
   return new LockedModel(service, orders).apply();
 }
 
-/** A place is undefined in a type that the lock file does not have. */
+/**
+ * Builds the reordered copy of a service. In its methods, `place` is `undefined` inside a type that
+ * is not in the lock file.
+ */
 class LockedModel {
   readonly #service: ServiceModel;
   readonly #orders: Orders;
   readonly #pairs: TypePairs;
   readonly #shapes = new Map<Shape, Shape>();
-  /** The copies of each alias, by the text of their order. */
+  /** The copies of each alias, one for each distinct order, keyed by `orderText`. */
   readonly #aliases = new Map<AliasModel, Map<string, AliasModel>>();
 
   constructor(service: ServiceModel, orders: Orders) {
@@ -113,8 +120,8 @@ class LockedModel {
   }
 
   /**
-   * Each use of an alias keeps its own order. A new use takes that of the first one in the lock
-   * file.
+   * Copies an alias. Each use of an alias keeps the order that the lock file has for that use. A
+   * new use takes the order of the first use that is in the lock file.
    */
   #alias(alias: AliasModel, place: Place | undefined): AliasModel {
     const known = this.#pairs.hasOrder(alias, place) ? place : this.#pairs.placeOf(alias);
@@ -136,7 +143,7 @@ class LockedModel {
   }
 
   #body(body: ShapeBody, place: Place | undefined): ShapeBody {
-    // Values that describe themselves have no order to keep.
+    // Self-describing values do not depend on positions, so there is no order to preserve.
     if (body.kind === 'anyOf') return { ...body, members: body.members.map((member) => this.#type(member, undefined)) };
     if (body.kind === 'open')
       return { ...body, fields: this.#fields(body.fields, undefined).fields, rest: this.#type(body.rest, undefined) };
@@ -176,14 +183,20 @@ class LockedModel {
   }
 }
 
-/** Items that `names` has come first, in its order. The others follow in their own order. */
+/**
+ * Sorts items by the position of their names in `names`. The other items follow in their original
+ * order.
+ */
 function inOrder<T>(items: readonly T[], names: readonly string[], nameOf: (item: T) => string): readonly T[] {
   const positions = new Map(names.map((name, index) => [name, index]));
   const positionOf = (item: T): number => positions.get(nameOf(item)) ?? names.length;
   return items.toSorted((a, b) => positionOf(a) - positionOf(b));
 }
 
-/** Equal for two copies of a type whose literals and members have the same order. */
+/**
+ * Returns a text that is the same for two copies of a type if their literals and members are in the
+ * same order.
+ */
 function orderText(type: TypeModel): string {
   return type.kind === 'literals'
     ? type.values.map(literalName).join()

@@ -7,25 +7,28 @@ import { fallsBackToSmallerMember } from './union-fallback.ts';
 /** One change of a service since an earlier version. */
 export interface ServiceChange {
   readonly verdict: 'compatible' | 'breaking';
-  /** As in the definition, for example `ComputeService`. */
+  /** The name of the service as in the definition, for example `ComputeService`. */
   readonly service: string;
   /**
-   * The methods whose messages it changes; empty when it is the service itself, or the names of an
-   * enum.
+   * The methods whose messages are affected. It is empty if the change concerns the whole service,
+   * or the names of an enum's members.
    */
   readonly methods: readonly string[];
   /**
-   * What changed: a type and field such as `Item.price`, or a place in the messages of the method
-   * such as `request.count`; empty for a whole method.
+   * What changed: a type and field such as `Item.price`, or a path in a method's messages such as
+   * `request.count`. It is empty if the change concerns a whole method or service.
    */
   readonly place: string;
-  /** The type that it belongs to, if that has a name. */
+  /** The name of the type that changed, if that type has a name. */
   readonly type: string | undefined;
-  /** What happened, as the rest of a sentence that begins with the place. */
+  /**
+   * A description of the change that reads as a sentence when it follows `place`, such as
+   * `is a new optional field`.
+   */
   readonly text: string;
 }
 
-/** Every change between two versions of some services, breaking ones first. */
+/** Compares two versions of a set of services, and returns all changes, breaking ones first. */
 export function compareServices(
   before: ReadonlyMap<string, ServiceSchema>,
   after: readonly ServiceSchema[],
@@ -43,8 +46,8 @@ export function compareServices(
 }
 
 /**
- * One line for a change, for example `breaking: ShopService.find, order: Item.price changed from
- * string to number`.
+ * Formats a change as one line, for example `breaking: ShopService.find, order: Item.price changed
+ * from string to number`.
  */
 export function changeText({ verdict, service, methods, place, text }: ServiceChange): string {
   const where = methods.length === 0 ? service : `${service}.${methods.join(', ')}`;
@@ -74,7 +77,10 @@ function changesOf(before: ServiceSchema, after: ServiceSchema): ServiceChange[]
   return [...changes, ...ofEnums, ...shared.changes()];
 }
 
-/** A change of a type is one change, however many methods use the type. */
+/**
+ * Groups the differences of all methods, so that a change to a type is reported once, with the list
+ * of methods that use the type.
+ */
 class SharedChanges {
   readonly #service: string;
   readonly #byKey = new Map<string, { readonly difference: LayoutDifference; readonly methods: string[] }>();
@@ -86,8 +92,8 @@ class SharedChanges {
   add(method: string, differences: readonly LayoutDifference[]): void {
     for (const difference of differences) {
       const { change, type, within, first, second } = difference;
-      // Without a type it is a place in the messages of this one method, unless it is the error
-      // type, which all methods share.
+      // A difference outside of a named type belongs to this method alone, unless it is in the
+      // error type, which all methods share.
       const owner = type ?? (within === 'error' ? '' : method);
       const key = [change, owner, within, first, second].join('\n');
       const known = this.#byKey.get(key);
@@ -98,7 +104,8 @@ class SharedChanges {
 
   changes(): ServiceChange[] {
     return [...this.#byKey.values()].map(({ difference, methods }) => ({
-      // What old programs may still send cannot be removed without breaking them.
+      // A partly compatible change counts as breaking, because old programs may still send a value
+      // that has been removed.
       verdict: verdictOf(difference) === 'compatible' ? 'compatible' : 'breaking',
       service: this.#service,
       methods,
@@ -124,8 +131,8 @@ function wholeMethod(verdict: ServiceChange['verdict'], method: string, text: st
 }
 
 /**
- * What happened to a place between two versions, as the rest of a sentence that begins with the
- * place.
+ * Describes a difference between two versions, as the rest of a sentence whose subject is the
+ * changed field or type.
  */
 function describeChange({ change, subject, first, second }: LayoutDifference): string {
   switch (change) {

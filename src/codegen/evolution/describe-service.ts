@@ -17,22 +17,22 @@ import { claimName } from '../type-text.ts';
 import { describeEnums } from './enums.ts';
 import type { ServiceMethod, ServiceSchema } from './lock-file.ts';
 
-/** The layout of the messages of a service. */
+/** Converts the model of a service to its layout: the schema of its messages on the wire. */
 export function describeService(service: ServiceModel): ServiceSchema {
   return new ServiceDescriber(service).describe();
 }
 
 /**
- * The layouts of a service's shapes with the limits of their values, as `limit(T,"maxLength",20)`.
- * They are for checks at run time only.
+ * Returns the layouts of a service's shapes including their limits, as in
+ * `limit(T,"maxLength",20)`. These layouts are only used to check values at run time.
  */
 export function describeWithLimits(service: ServiceModel): ServiceSchema['types'] {
   return new ServiceDescriber(service, 'limits').describe().types;
 }
 
 /**
- * The names of a service's objects and unions: those of declarations as they are, others with a
- * number where they clash.
+ * Assigns a unique name to each object and union of a service. Declared types choose first, and a
+ * name that is already taken gets a number.
  */
 export function shapeNames(service: ServiceModel): ReadonlyMap<Shape, string> {
   const { shapes } = reachableFrom(service);
@@ -97,7 +97,8 @@ class ServiceDescriber {
 
   #limited(type: LimitedModel): LayoutType {
     const limits = effectiveLimits(type).flatMap((layer) => Object.entries(layer) as [string, number | string][]);
-    // Patterns come last: they are slow, and lengths keep long text from them.
+    // Patterns are checked last, because they are slow and the length limits reject long text
+    // first.
     limits.sort(([a], [b]) => Number(a === 'pattern') - Number(b === 'pattern'));
     const literals = (limit: readonly LayoutLiteral[]): LayoutType[] =>
       limit.map((value) => ({ kind: 'literals', values: [value] }));
@@ -136,7 +137,7 @@ class ServiceDescriber {
     return { kind: 'union', discriminant: body.discriminant, variants };
   }
 
-  /** Required fields first, as they are sent. */
+  /** Describes fields in wire order: required fields first, then optional ones. */
   #fields(fields: readonly Field[]): LayoutField[] {
     const ordered = [...fields.filter((field) => !field.optional), ...fields.filter((field) => field.optional)];
     return ordered.map((field) => ({

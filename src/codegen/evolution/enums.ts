@@ -1,23 +1,24 @@
 /**
- * A numeric enum travels as its numbers, so no layout shows that a number has got another meaning.
- * The lock file keeps the names for that.
+ * Detects incompatible changes to numeric enums. Only the numbers are sent, so comparing layouts
+ * cannot show that a number has changed its meaning. The lock file therefore also records the names
+ * of the members.
  */
 import { type EnumModel, partsOf, type ServiceModel, type Shape, type TypeModel } from '../model.ts';
 import { claimName } from '../type-text.ts';
 
-/** An enum as the lock file has it. */
+/** A numeric enum as it is recorded in the lock file. */
 export interface EnumSchema {
   readonly members: ReadonlyMap<string, number>;
   /**
-   * The fields and messages that have it as their type, such as `Order.status`. They show when
-   * another enum replaces it.
+   * The fields and messages that have this enum as their type, such as `Order.status`. They reveal
+   * when the enum has been renamed or replaced by another one.
    */
   readonly uses: readonly string[];
 }
 
 type Enums = ReadonlyMap<string, EnumSchema>;
 
-/** The enums of a service by their names in the lock file, which have a number where they clash. */
+/** Returns the enums of a service by their names in the lock file. Duplicate names get a number. */
 export function namedEnums({ enums = [] }: ServiceModel): ReadonlyMap<string, EnumModel> {
   const taken = new Set<string>();
   const sorted = enums.toSorted(({ at: a }, { at: b }) =>
@@ -48,7 +49,8 @@ function* typedPlaces(
   }
   if (error !== undefined) yield ['(error)', error];
   for (const [{ body, declaration }, owner] of shapes) {
-    // A made-up name with a position may stand for another type after an edit.
+    // Skip an unnamed type whose generated name contains a position, because that name may refer to
+    // a different type after an edit.
     if (body === undefined || body.kind === 'anyOf' || (declaration === undefined && /\d/u.test(owner))) continue;
     if (body.kind !== 'union') for (const { name, type } of body.fields) yield [`${owner}.${name}`, type];
     else
@@ -63,16 +65,19 @@ function hasEnum(type: TypeModel, model: EnumModel): boolean {
   return partsOf(type).some((part) => hasEnum(part, model));
 }
 
-/** A change of an enum's names. Its added and removed numbers show in the layouts. */
+/**
+ * A change to the names of an enum's numbers. Added and removed numbers are found by comparing
+ * layouts.
+ */
 export interface EnumChange {
   readonly verdict: 'compatible' | 'breaking';
-  /** The present name of the enum. */
+  /** The current name of the enum. */
   readonly type: string;
   readonly place: string;
   readonly text: string;
 }
 
-/** Compares each former enum with those that stand for it now. */
+/** Compares each enum of the earlier version with its successors in the new version. */
 export function compareEnums(before: Enums, after: Enums): readonly EnumChange[] {
   return [...before].flatMap((old) => successorsOf(old, before, after).flatMap((next) => compareMembers(old, next)));
 }
@@ -80,17 +85,19 @@ export function compareEnums(before: Enums, after: Enums): readonly EnumChange[]
 type NamedEnum = readonly [name: string, schema: EnumSchema];
 
 /**
- * The enums that have taken over one of its uses, and the one of its name. Without any, the new one
- * that shares the most names.
+ * Finds the enums that now take the place of an earlier enum: those that have taken over one of its
+ * uses, and the enum of the same name. If there is none, the successor is the new enum that shares
+ * the most member names with it.
  */
 function successorsOf([name, old]: NamedEnum, before: Enums, after: Enums): readonly NamedEnum[] {
   const lostUses = old.uses.filter((use) => !after.get(name)?.uses.includes(use));
-  const heirs = [...after].filter(([other, { uses }]) =>
+  const replacements = [...after].filter(([other, { uses }]) =>
     lostUses.some((use) => uses.includes(use) && !before.get(other)?.uses.includes(use)),
   );
-  // Its name may belong to an unrelated enum by now.
-  const hasMoved = heirs.length > 0 && lostUses.length === old.uses.length;
-  const found = [...heirs, ...[...after].filter(([other]) => other === name && !hasMoved)];
+  // If the enum has lost all of its uses and has a replacement, its name may now belong to an
+  // unrelated enum.
+  const hasMoved = replacements.length > 0 && lostUses.length === old.uses.length;
+  const found = [...replacements, ...[...after].filter(([other]) => other === name && !hasMoved)];
   if (found.length > 0) return found;
   const similar = [...after].filter(([other, next]) => !before.has(other) && sharedCount(old, next) > 0);
   return similar.sort(([, a], [, b]) => sharedCount(old, b) - sharedCount(old, a)).slice(0, 1);
@@ -108,9 +115,9 @@ function compareMembers([name, old]: NamedEnum, [type, next]: NamedEnum): readon
     const place = `${type}.${member}`;
     if (now !== undefined)
       return now === was ? [] : [{ verdict: 'breaking', type, place, text: `changed from ${was} to ${now}` }];
-    const [heir] = [...next.members].find(([other, value]) => value === was && !old.members.has(other)) ?? [];
-    return heir === undefined
+    const [newName] = [...next.members].find(([other, value]) => value === was && !old.members.has(other)) ?? [];
+    return newName === undefined
       ? []
-      : [{ verdict: 'compatible', type, place, text: `was renamed to ${heir}, which must mean the same` }];
+      : [{ verdict: 'compatible', type, place, text: `was renamed to ${newName}, which must mean the same` }];
   });
 }

@@ -12,8 +12,8 @@ import {
 import type { EnumSchema } from './enums.ts';
 
 /**
- * The layout of a service's messages on the wire. A lock file remembers it, so that fields keep
- * their places when the definition changes.
+ * The layout of a service: the schema of its messages on the wire. The lock file stores it, so that
+ * fields keep their positions when the definition changes.
  */
 export interface ServiceSchema {
   readonly name: string;
@@ -21,17 +21,24 @@ export interface ServiceSchema {
   readonly methods: ReadonlyMap<string, ServiceMethod>;
   /** Every object and union of objects, by name. */
   readonly types: ReadonlyMap<string, LayoutType>;
-  /** The numeric enums that it uses, by name. Layouts have only their numbers. */
+  /** The numeric enums that the service uses, by name. The layouts contain only their numbers. */
   readonly enums: ReadonlyMap<string, EnumSchema>;
 }
 
-/** The lists of one service that its layouts do not imply, by owner and place: see `orders.ts`. */
+/**
+ * The orders of names that the current layouts of a service do not imply, such as the former
+ * position of a removed literal. They are keyed by type or method, and then by list. See
+ * `orders.ts`.
+ */
 export type History = ReadonlyMap<string, ReadonlyMap<string, readonly string[]>>;
 
-/** A method without what it shares with others of its service. */
+/**
+ * The layout of one method, without the error type and the named types that the whole service
+ * shares.
+ */
 export type ServiceMethod = Pick<MethodSchema, 'kind' | 'request' | 'response'>;
 
-/** Everything about one method. */
+/** Returns the complete layout of one method, including the parts that the whole service shares. */
 export function methodSchema(service: ServiceSchema, method: ServiceMethod): MethodSchema {
   const { kind, request, response } = method;
   return { kind, request, response, error: service.error, types: service.types };
@@ -40,13 +47,14 @@ export function methodSchema(service: ServiceSchema, method: ServiceMethod): Met
 /** A lock file: the layouts of all services of one definition file, by the service's name. */
 export type Lock = ReadonlyMap<string, ServiceSchema>;
 
-/** The lock file of a definition file: it stands beside it. */
+/** Returns the path of a definition's lock file, which is in the same folder. */
 export function lockPathOf(definition: string): string {
   return `${definition.replace(/\.ts$/u, '')}.lock.json`;
 }
 
 /**
- * The text of a lock file: the same services always have the same text, with a line for each field.
+ * Serializes a lock file. The same services always produce the same text, with one line for each
+ * field.
  */
 export function lockText(
   services: readonly ServiceSchema[],
@@ -62,12 +70,20 @@ export function lockText(
   return `${JSON.stringify(lock, null, 2)}\n`;
 }
 
-/** Reads a lock file. @throws LayoutSyntaxError that says what is wrong with it */
+/**
+ * Parses the services of a lock file.
+ *
+ * @throws LayoutSyntaxError with a message that says what is wrong with the file
+ */
 export function readLock(text: string): Lock {
   return mapOf(parseLock(text).services, 'services', (service, name) => fromJson(name, service));
 }
 
-/** Reads the history of each service, also of those that are gone. @throws LayoutSyntaxError */
+/**
+ * Parses the history of each service in a lock file, including services that have been removed.
+ *
+ * @throws LayoutSyntaxError
+ */
 export function readHistories(lock: string): ReadonlyMap<string, History> {
   return mapOf(parseLock(lock).history ?? {}, 'history', (history, service) => {
     const where = `the history of ${service}`;
@@ -119,11 +135,14 @@ function methodToJson({ kind, request, response }: ServiceMethod): object {
   return {
     kind,
     request: typeToJson(request),
-    response: response === undefined ? NO_ANSWER : layoutText(response, 'readable'),
+    response: response === undefined ? NO_RESPONSE : layoutText(response, 'readable'),
   };
 }
 
-/** The fields of an object as a list, a union as an object, everything else as text. */
+/**
+ * Converts a type to JSON: an object becomes a list of fields, a union an object, and any other
+ * type a string.
+ */
 function typeToJson(type: LayoutType): unknown {
   if (type.kind === 'struct') return fieldsToJson(type.fields);
   if (type.kind !== 'union') return layoutText(type, 'readable');
@@ -165,7 +184,7 @@ function methodFromJson(json: unknown, where: string): ServiceMethod {
   return {
     kind: text(kind, where),
     request: typeFromJson(request, where),
-    response: response === NO_ANSWER ? undefined : typeFromJson(response, where),
+    response: response === NO_RESPONSE ? undefined : typeFromJson(response, where),
   };
 }
 
@@ -206,7 +225,7 @@ function within<T>(where: string, read: () => T): T {
 
 function object(json: unknown, where: string): Readonly<Record<string, unknown>> {
   if (typeof json === 'object' && json !== null && !Array.isArray(json)) return json as Record<string, unknown>;
-  throw new LayoutSyntaxError(`${where}: expected an object, got ${shown(json)}`);
+  throw new LayoutSyntaxError(`${where}: expected an object, got ${previewOf(json)}`);
 }
 
 function mapOf<T>(json: unknown, where: string, read: (value: unknown, key: string) => T): ReadonlyMap<string, T> {
@@ -215,20 +234,20 @@ function mapOf<T>(json: unknown, where: string, read: (value: unknown, key: stri
 
 function number(json: unknown, where: string): number {
   if (typeof json === 'number') return json;
-  throw new LayoutSyntaxError(`${where}: expected a number, got ${shown(json)}`);
+  throw new LayoutSyntaxError(`${where}: expected a number, got ${previewOf(json)}`);
 }
 
 function list(json: unknown, where: string): readonly unknown[] {
   if (Array.isArray(json)) return json;
-  throw new LayoutSyntaxError(`${where}: expected an array, got ${shown(json)}`);
+  throw new LayoutSyntaxError(`${where}: expected an array, got ${previewOf(json)}`);
 }
 
 function text(json: unknown, where: string): string {
   if (typeof json === 'string') return json;
-  throw new LayoutSyntaxError(`${where}: expected a string, got ${shown(json)}`);
+  throw new LayoutSyntaxError(`${where}: expected a string, got ${previewOf(json)}`);
 }
 
-function shown(json: unknown): string {
+function previewOf(json: unknown): string {
   return json === undefined ? 'nothing' : JSON.stringify(json).slice(0, 40);
 }
 
@@ -237,4 +256,4 @@ const ABOUT =
 
 const LOCK_VERSION = 1;
 
-const NO_ANSWER = 'void';
+const NO_RESPONSE = 'void';

@@ -17,7 +17,7 @@ import { Orders } from './orders.ts';
 
 /** Which lock files to read. */
 export interface LockSetOptions extends Pick<FileSetOptions, 'inputs' | 'readFile'> {
-  /** Definitions that are gone, and whose lock files are still there. */
+  /** The paths of definitions that no longer exist, but whose lock files still do. */
   readonly vanished?: readonly string[];
 }
 
@@ -27,11 +27,11 @@ interface LockFile {
 }
 
 /**
- * The lock files of one run. A service is found by its name, so it keeps its layout when it moves
- * to another file.
+ * The lock files of one run. A service is looked up by name in all of them, so it keeps its layout
+ * when it moves to another definition file.
  */
 export class LockSet {
-  /** By the path of the definition. */
+  /** The parsed lock files, by the path of their definition. */
   readonly #files = new Map<string, LockFile>();
   readonly #diagnostics: Diagnostics;
 
@@ -53,7 +53,8 @@ export class LockSet {
   }
 
   /**
-   * Gives a service the layout that is locked for it, and warns if one of its enums was renumbered.
+   * Applies the layout from the lock files to a service, and warns if one of its enums was
+   * renumbered.
    */
   apply(service: ServiceModel): LockedService {
     const { name, at } = service;
@@ -66,7 +67,8 @@ export class LockSet {
   }
 
   /**
-   * The next text of a definition's lock file. It keeps the orders of the services that are gone.
+   * Returns the updated text of a definition's lock file. The orders of removed services are kept
+   * in its history, in case those services come back.
    */
   textOf(definition: string, services: readonly LockedService[]): string {
     const file = this.#files.get(definition);

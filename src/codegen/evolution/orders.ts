@@ -1,10 +1,10 @@
 /**
- * What a lock file remembers of a service: at each place, the order of all names that have ever
- * stood there. A name that returns takes its former position, so undoing an edit restores the
- * layout.
+ * The orders that a lock file records for a service. For each place in a type or method, it has the
+ * order of all names (fields, literals or union members) that have ever been there. A name that is
+ * removed and added again gets its former position, so undoing an edit restores the layout.
  *
- * The present layouts imply most of these lists. The lock file stores only the others, under
- * `history`.
+ * Most of these lists can be derived from the current layouts. The lock file stores only the
+ * others, under `history`.
  */
 import {
   ANY_OBJECT,
@@ -18,9 +18,9 @@ import {
 import type { History, ServiceSchema } from './lock-file.ts';
 import { withoutReferences } from './reserved-field.ts';
 
-/** A position in a type or method. */
+/** Identifies a position within a type or method, as an owner and a path inside it. */
 export class Place {
-  /** The name of a type, `-Name` for one that is gone, `name()` for a method, or `(error)`. */
+  /** The name of a type, `-Name` for a removed type, `name()` for a method, or `(error)`. */
   readonly owner: string;
   readonly path: string;
 
@@ -38,14 +38,14 @@ export class Place {
   }
 
   /**
-   * A part of a collection or tuple. A type keeps its place inside the wrappers, such as
-   * `nullable`.
+   * Returns the place of a part of a collection or tuple. A wrapper such as `nullable` adds no
+   * step, so the type inside it has the same place.
    */
   part(kind: string, index: number): Place {
     return COLLECTIONS.has(kind) ? this.#at(`[${index}]`) : this;
   }
 
-  /** The member of a choice that is of this kind. */
+  /** Returns the place of the member of a `choice` union that has this kind. */
   member(kind: string): Place {
     return this.#at(`|${kind}`);
   }
@@ -59,22 +59,25 @@ export class Place {
   }
 }
 
+/** The place of a service's error type. */
 export const ERROR_PLACE: Place = new Place('(error)');
 const COLLECTIONS: ReadonlySet<string> = new Set(['list', 'set', 'map', 'record', 'tuple']);
 
 /**
- * The lists of a place, each with the oldest name first. `optional` has whole fields, because a
- * removed one is skipped by its type. `types` has the object types that were used there, the latest
- * first.
+ * The kinds of list that a place can have, with the oldest name first. `optional` holds whole
+ * fields and not just names, because a reader needs the type of a removed field to skip it. `types`
+ * holds the object types that have been used at the place, and has the latest first.
  */
-type Subject = 'required' | 'optional' | 'literals' | 'members' | 'discriminants' | 'variants' | 'types';
+type ListKind = 'required' | 'optional' | 'literals' | 'members' | 'discriminants' | 'variants' | 'types';
 
+/** The ordered lists of names for every place of one service. */
 export class Orders {
-  /** By owner, and by subject and path. */
+  /** The lists, by owner and then by a key that combines the kind of list and the path. */
   readonly #lists = new Map<string, Map<string, readonly string[]>>();
 
   /**
-   * Where `history` contradicts the `present` layouts, as it may after a merge, the layouts count.
+   * Combines the current layouts with the stored history. If they contradict each other, as they
+   * may after a git merge, the layouts win.
    */
   constructor(present?: ServiceSchema, history: History = new Map()) {
     if (present !== undefined) this.#addService(present);
@@ -84,13 +87,13 @@ export class Orders {
     }
   }
 
-  /** Every list, for a service that is gone. */
+  /** All lists. They become the history of a service that has been removed. */
   get all(): History {
     return this.#lists;
   }
 
-  at(place: Place | undefined, subject: Subject): readonly string[] {
-    return (place && this.#lists.get(place.owner)?.get(keyOf(place, subject))) ?? [];
+  at(place: Place | undefined, listKind: ListKind): readonly string[] {
+    return (place && this.#lists.get(place.owner)?.get(keyOf(place, listKind))) ?? [];
   }
 
   hasType(name: string): boolean {
@@ -98,17 +101,18 @@ export class Orders {
   }
 
   /**
-   * Returns what the lock file must store beside the `next` layouts. `origins` has, for their
-   * types, the names in these orders.
+   * Returns the history that the lock file must store in addition to the `next` layouts: the lists
+   * that those layouts do not imply. `origins` maps the name of each type in `next` to its name in
+   * these orders.
    */
   historyBeside(next: ServiceSchema, origins: ReadonlyMap<string, string>): History {
-    const heirs = this.#heirs(origins);
+    const successors = this.#successorNames(origins);
     const renamed = (key: string, names: readonly string[]): readonly string[] =>
-      key.startsWith('types') ? names.flatMap((name) => heirs.get(name)?.[0] ?? []) : names;
+      key.startsWith('types') ? names.flatMap((name) => successors.get(name)?.[0] ?? []) : names;
     const implied = new Orders(next).#lists;
     const history = new Map<string, Map<string, readonly string[]>>();
     for (const [former, lists] of this.#lists)
-      for (const owner of heirs.get(former) ?? [])
+      for (const owner of successors.get(former) ?? [])
         for (const [key, names] of lists) {
           const present = implied.get(owner)?.get(key);
           const all = mergeLists(key, renamed(key, names), present);
@@ -118,19 +122,19 @@ export class Orders {
   }
 
   /**
-   * The next names of each owner. A type that is gone gives up its name, or it would be mistaken
-   * for one that is renamed to it.
+   * Maps each owner in these orders to its names in the next version. A removed type gets the
+   * prefix `-`, so that it is not confused with another type that is later renamed to its name.
    */
-  #heirs(origins: ReadonlyMap<string, string>): ReadonlyMap<string, readonly string[]> {
-    const heirs = new Map<string, readonly string[]>();
-    for (const [name, origin] of origins) heirs.set(origin, [...(heirs.get(origin) ?? []), name]);
+  #successorNames(origins: ReadonlyMap<string, string>): ReadonlyMap<string, readonly string[]> {
+    const successors = new Map<string, readonly string[]>();
+    for (const [name, origin] of origins) successors.set(origin, [...(successors.get(origin) ?? []), name]);
     for (const [owner, lists] of this.#lists) {
-      if (heirs.has(owner) || lists.size === 0) continue;
+      if (successors.has(owner) || lists.size === 0) continue;
       let name = owner;
       if (!owner.endsWith(')') && !owner.startsWith('-')) while (this.#lists.has(name)) name = `-${name}`;
-      heirs.set(owner, [name]);
+      successors.set(owner, [name]);
     }
-    return heirs;
+    return successors;
   }
 
   #addService({ methods, error, types }: ServiceSchema): void {
@@ -141,7 +145,7 @@ export class Orders {
     this.#addType(ERROR_PLACE, error);
     for (const [name, type] of types) {
       this.#listsOf(name);
-      // Values that describe themselves have no order to keep.
+      // Self-describing values do not depend on positions, so there is no order to preserve.
       if (!isDescribed(type)) this.#addType(new Place(name), type);
     }
   }
@@ -170,10 +174,13 @@ export class Orders {
     for (const { name, type } of fields) this.#addType(place.field(name), type);
   }
 
-  /** A required field can have the name of a reserved one. It comes first, and counts. */
-  #add(place: Place, subject: Subject, names: readonly string[]): void {
+  /**
+   * Stores a list, unless the place already has one of that kind. That happens if a required field
+   * has the name of a reserved one. The required field is added first, and wins.
+   */
+  #add(place: Place, listKind: ListKind, names: readonly string[]): void {
     const lists = this.#listsOf(place.owner);
-    if (names.length > 0 && !lists.has(keyOf(place, subject))) lists.set(keyOf(place, subject), names);
+    if (names.length > 0 && !lists.has(keyOf(place, listKind))) lists.set(keyOf(place, listKind), names);
   }
 
   #listsOf(owner: string): Map<string, readonly string[]> {
@@ -183,18 +190,19 @@ export class Orders {
   }
 }
 
-/** How a list names a literal. */
+/** Returns the text that represents a literal in a list. */
 export function literalName(value: LayoutLiteral): string {
   return layoutText({ kind: 'literals', values: [value] }, 'readable');
 }
 
-function keyOf({ path }: Place, subject: Subject): string {
-  return path === '' ? subject : `${subject} ${path}`;
+function keyOf({ path }: Place, listKind: ListKind): string {
+  return path === '' ? listKind : `${listKind} ${path}`;
 }
 
 function mergeLists(key: string, former: readonly string[], present: readonly string[] | undefined): readonly string[] {
   if (present === undefined) return former;
-  // A layout keeps all of its optional fields itself.
+  // The current layout already lists every optional field, including removed ones, so it needs no
+  // history.
   if (key.startsWith('optional')) return present;
   const isPresent = (name: string): boolean => present.includes(name);
   const extended = [...new Set([...former, ...present])];
@@ -210,7 +218,10 @@ function skippableText(field: LayoutField): string {
   return layoutFieldText({ ...field, type: withoutReferences(field.type), isReserved: false }, 'readable');
 }
 
-/** What tells the members of a choice apart: each is of another kind. */
+/**
+ * Returns the kind of a `choice` member. It identifies the member, because no two have the same
+ * kind.
+ */
 function memberKind(type: LayoutType): string {
   if (type.kind === 'reference' || (type.kind === 'scalar' && type.name === ANY_OBJECT)) return 'shape';
   return type.kind === 'scalar' || type.kind === 'composite' ? type.name : type.kind;

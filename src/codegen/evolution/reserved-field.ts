@@ -3,22 +3,28 @@ import type { SourceRange } from '../diagnostic.ts';
 import type { Field, Scalar, TypeModel } from '../model.ts';
 
 /**
- * The field that keeps the place of a removed one. It keeps the type, because old programs still
- * send the field.
+ * Creates the placeholder that reserves the position of a removed optional field. It keeps the
+ * field's type, because old programs still send the field and a reader must be able to skip it.
  */
 export function reservedField(locked: LayoutField, at: SourceRange): Field {
   const reserved = withoutReferences(locked.type);
   return { name: locked.name, type: skippedType(reserved), optional: true, allowsUndefined: true, at, reserved };
 }
 
-/** Objects are skipped by their length, so their types need not be kept. */
+/**
+ * Replaces the object types in a layout with a generic object. An object is skipped by its length
+ * prefix, so its exact type need not be kept.
+ */
 export function withoutReferences(type: LayoutType): LayoutType {
   if (type.kind === 'reference' || type.kind === 'struct' || type.kind === 'union')
     return { kind: 'scalar', name: ANY_OBJECT };
   return type.kind === 'composite' ? { ...type, parts: type.parts.map(withoutReferences) } : type;
 }
 
-/** A type whose reader skips the same bytes. An object begins with its length, as bytes do. */
+/**
+ * Returns a type whose reader consumes the same bytes as the given layout. An object is read as
+ * bytes, because both begin with their length.
+ */
 function skippedType(type: LayoutType): TypeModel {
   switch (type.kind) {
     case 'scalar':

@@ -15,19 +15,23 @@ import { shapeNames } from './describe-service.ts';
 import { ERROR_PLACE, type Orders, Place } from './orders.ts';
 
 /**
- * Finds the types of a service in its lock file. A declared object type is found by its name, or if
- * it was renamed by where it is used. For other object types the use comes first, because their
- * names are made up and may contain a position. Aliases are not in the lock file, only their uses.
+ * Matches the current types of a service with their entries in the lock file. A declared object
+ * type is matched by its name or, if it was renamed, by where it is used. An unnamed object type is
+ * matched by its use first, because its generated name may contain a position that an edit can
+ * change. Aliases have no entries of their own, so they are matched by their uses.
  */
 export class TypePairs {
   readonly #service: ServiceModel;
   readonly #orders: Orders;
   readonly #places = new Map<Shape | AliasModel, Place>();
   readonly #names: ReadonlyMap<Shape, string>;
-  /** Names that belong to a declared type, so that no other type can take them. */
+  /** The lock file names that a declared type has matched, which other types must not take. */
   readonly #taken = new Set<string>();
   readonly #visited = new Set<Shape>();
-  /** A type may have several uses. At first only those count that have its name too. */
+  /**
+   * Set during the first pass, in which a use matches only if the lock file has a type of the same
+   * name there. A type may have several uses, and this prefers the best match.
+   */
   #needsSameName = true;
 
   constructor(service: ServiceModel, orders: Orders) {
@@ -37,12 +41,17 @@ export class TypePairs {
     this.#find();
   }
 
-  /** Where the lock file has an object type, or the first use of an alias. */
+  /**
+   * Returns the place in the lock file of an object type, or of the first known use of an alias.
+   */
   placeOf(type: Shape | AliasModel): Place | undefined {
     return this.#places.get(type);
   }
 
-  /** Whether the lock file has an order for a type at this place, without looking into objects. */
+  /**
+   * Whether the lock file has an order for this type at this place. Objects inside the type are not
+   * searched.
+   */
   hasOrder(type: TypeModel, place: Place | undefined): boolean {
     if (type.kind === 'literals') return this.#orders.at(place, 'literals').length > 0;
     if (type.kind === 'choice') return this.#orders.at(place, 'members').length > 0;
@@ -50,8 +59,8 @@ export class TypePairs {
   }
 
   /**
-   * The body of a shape. Where several fields could tell the members of a union apart, the one that
-   * did so first does.
+   * Returns the body of a shape. If several fields of a union could serve as its discriminant, the
+   * one that the lock file recorded first is used.
    */
   bodyOf(shape: Shape): ShapeBody | undefined {
     const names = this.#orders.at(this.placeOf(shape), 'discriminants');
@@ -85,7 +94,7 @@ export class TypePairs {
       if (response !== undefined) this.#walk(response, Place.ofMessage(name, 'response'));
     }
     if (error !== undefined) this.#walk(error, ERROR_PLACE);
-    // Types that were found by name can lead to others.
+    // Types that were matched by name may contain other types that are not matched yet.
     for (const shape of this.#names.keys()) this.#walkShape(shape, undefined);
   }
 
@@ -110,7 +119,8 @@ export class TypePairs {
   #pairByUse(shape: Shape, use: Place | undefined): void {
     const owner = this.#orders
       .at(use, 'types')
-      // A part of a computed type keeps its order even if a declared type has the name that it had.
+      // A part of a computed type keeps the order of its last entry, even if a declared type now
+      // has that entry's name.
       .filter((name, index) => !this.#taken.has(name) || (index === 0 && shape.isComputed === true))
       .find((name) => !this.#needsSameName || name.replace(/^-+/u, '') === this.#names.get(shape));
     if (owner !== undefined) this.#places.set(shape, new Place(owner));
@@ -121,13 +131,16 @@ export class TypePairs {
   }
 }
 
-/** The name of a choice's member in the lock file. */
+/** Returns the name under which the lock file lists a member of a `choice` union. */
 export function memberKindOf(type: TypeModel): string {
   const bare = withoutLimits(type);
   return bare.kind === 'scalar' ? bare.scalar : bare.kind;
 }
 
-/** The body of a union with this discriminant, if that field tells its members apart. */
+/**
+ * Rebuilds the body of a union with another discriminant. Returns `undefined` if that field does
+ * not tell the members apart.
+ */
 function withDiscriminant({ body, at }: Shape, discriminant: string): ShapeBody | undefined {
   if (body?.kind !== 'union' || discriminant === body.discriminant) return body;
   const variants: Variant[] = [];

@@ -2,51 +2,57 @@ import { type LayoutLiteral, type LayoutType, resolveReference } from '../../rpc
 import type { TypeInTable } from '../../rpc/wire/type-layout/subtypes.ts';
 
 /**
- * Whether two versions of a union lose a property that both have. That happens if only one version
- * requires a property of a member: a value without it then matches a smaller member, and no
- * receiver can tell that from a new optional property of the smaller one.
+ * Whether a value of a union without a discriminant can lose a property between two versions,
+ * although both versions have that property. This can happen if only one version requires some
+ * property of a member. A value without that property then matches a smaller member instead, and
+ * the receiver cannot tell this from a new optional property of the smaller member.
  */
 export function fallsBackToSmallerMember(first: readonly TypeInTable[], second: readonly TypeInTable[]): boolean {
-  const [one, other] = [first.map(outlineOf), second.map(outlineOf)];
+  const [one, other] = [first.map(flattenMember), second.map(flattenMember)];
   return losesProperty(one, other) || losesProperty(other, one);
 }
 
-function losesProperty(sender: readonly Outline[], receiver: readonly Outline[]): boolean {
-  return receiver.some((meant) => {
-    // Members have no names. Twins require the same, so a member has changed if the sender has
-    // fewer of its twins.
-    const isTwin = (member: Outline): boolean => takes(meant, member) && takes(member, meant);
-    const [own, others] = [receiver.filter(isTwin), sender.filter(isTwin)];
-    const count = (twins: readonly Outline[], path: string): number => twins.filter((twin) => twin.has(path)).length;
-    const paths = [...meant.keys()].filter((path) => count(others, path) < count(own, path));
+function losesProperty(sender: readonly MemberParts[], receiver: readonly MemberParts[]): boolean {
+  return receiver.some((intended) => {
+    // Members have no names, so they are matched by content: two members are equivalent if each
+    // accepts the other's values. A member has changed if the sender has fewer equivalents of it
+    // than the receiver.
+    const isEquivalent = (member: MemberParts): boolean => accepts(intended, member) && accepts(member, intended);
+    const [own, others] = [receiver.filter(isEquivalent), sender.filter(isEquivalent)];
+    const count = (equivalents: readonly MemberParts[], path: string): number =>
+      equivalents.filter((equivalent) => equivalent.has(path)).length;
+    const paths = [...intended.keys()].filter((path) => count(others, path) < count(own, path));
     return paths.some((path) =>
-      sender.some((sent) => sent.has(path) && isAlike(meant, sent) && drops(receiver, sent, path)),
+      sender.some((sent) => sent.has(path) && hasCompatibleTypes(intended, sent) && dropsPart(receiver, sent, path)),
     );
   });
 }
 
 /**
- * Whether a value of `sent` has the part at `path`, and matches only members without it. The
- * smallest such values are tried.
+ * Whether a value of the member `sent` can have the part at `path`, and yet match only those
+ * members of the receiver that lack this part. Only the smallest such values are tried.
  */
-function drops(receiver: readonly Outline[], sent: Outline, path: string): boolean {
+function dropsPart(receiver: readonly MemberParts[], sent: MemberParts, path: string): boolean {
   return receiver.some((smaller) => {
     if (smaller.has(path)) return false;
     const isNeeded = (at: string): boolean => `${path}\n`.startsWith(`${at}\n`) || smaller.get(at)?.isRequired === true;
     const value = new Map([...sent].map(([at, part]) => [at, isNeeded(at) ? { ...part, isRequired: true } : part]));
-    return takes(smaller, value) && !receiver.some((member) => member.has(path) && takes(member, value));
+    return accepts(smaller, value) && !receiver.some((member) => member.has(path) && accepts(member, value));
   });
 }
 
-function takes(member: Outline, sent: Outline): boolean {
+function accepts(member: MemberParts, sent: MemberParts): boolean {
   const hasRequired = [...member].every(
     ([path, { parent, isRequired }]) => !isRequired || !sent.has(parent) || sent.get(path)?.isRequired,
   );
-  return hasRequired && isAlike(member, sent);
+  return hasRequired && hasCompatibleTypes(member, sent);
 }
 
-/** Whether no required part has another type in one member than in the other. */
-function isAlike(member: Outline, sent: Outline): boolean {
+/**
+ * Whether every part that `sent` requires has a compatible type in `member`, if `member` has that
+ * part.
+ */
+function hasCompatibleTypes(member: MemberParts, sent: MemberParts): boolean {
   return [...member].every(([path, { kind, literals }]) => {
     const other = sent.get(path);
     if (!other?.isRequired || kind === undefined || other.kind === undefined) return true;
@@ -54,8 +60,8 @@ function isAlike(member: Outline, sent: Outline): boolean {
   });
 }
 
-/** The parts of a union's member, by their paths. */
-type Outline = ReadonlyMap<string, Part>;
+/** The properties and items of a union member, flattened into a map by path. */
+type MemberParts = ReadonlyMap<string, Part>;
 
 interface Part {
   readonly parent: string;
@@ -65,13 +71,13 @@ interface Part {
   readonly literals: readonly LayoutLiteral[] | undefined;
 }
 
-function outlineOf({ type: member, types }: TypeInTable): Outline {
-  const outline = new Map<string, Part>();
+function flattenMember({ type: member, types }: TypeInTable): MemberParts {
+  const memberParts = new Map<string, Part>();
   const queue = [{ reference: member, path: '', parent: '', isRequired: true, depth: 0 }];
   for (const visit of queue) {
     const { reference, path, parent, isRequired, depth } = visit;
     const type = resolveReference(reference, types) ?? reference;
-    outline.set(path, {
+    memberParts.set(path, {
       parent,
       isRequired,
       kind: kindOf(type),
@@ -83,7 +89,7 @@ function outlineOf({ type: member, types }: TypeInTable): Outline {
     for (const { name, type: inner, optional } of partsOf(type))
       queue.push({ reference: inner, path: `${path}\n${name}`, parent: path, isRequired: !optional, depth: depth + 1 });
   }
-  return outline;
+  return memberParts;
 }
 
 function kindOf(type: LayoutType): string | undefined {
@@ -103,5 +109,8 @@ function partsOf(
 const WRAPPERS = ['nullable', 'undefinable', 'open'];
 const COLLECTIONS = ['list', 'set', 'map', 'record', 'tuple'];
 
-/** Types may contain themselves. */
+/**
+ * How many levels of a member are compared. A limit is needed, because types may contain
+ * themselves.
+ */
 const MAX_DEPTH = 4;

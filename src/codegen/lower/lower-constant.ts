@@ -3,23 +3,32 @@ import { type Constant, namePath, type Spanned } from '../definition-files.ts';
 import type { LiteralValue } from '../model.ts';
 
 /**
- * The type of a constant, as the syntax that one would write for it. So `['a', 'b'] as const` is
- * lowered as `['a', 'b']`. What only a type checker can evaluate becomes a node that is refused if
- * it is needed.
+ * Builds synthetic type syntax for a constant, so that `typeof x` can be lowered like any written
+ * type. For example, the value `['a', 'b'] as const` becomes the tuple type `['a', 'b']`. A part
+ * that only a type checker can evaluate becomes an `UNEVALUATED` node, which is refused if it is
+ * used.
  */
 export function typeOfConstant(constant: Constant): TSType {
   return withMemberNames(plainTypeOf(constant), constant.node.id as EnumMember['owner']);
 }
 
-/** The name that an enum or a constant gives a value. */
+/**
+ * The name that a value has in an enum or a constant. `owner` is the identifier of that
+ * declaration.
+ */
 export interface EnumMember {
   readonly owner: Spanned & { readonly name: string };
   readonly name: string;
-  /** The numbers of its whole enum, as far as the declaration shows them. */
+  /**
+   * The numeric members of the whole enum, as far as they can be evaluated from its declaration.
+   */
   readonly numbers?: ReadonlyMap<string, number>;
 }
 
-/** The member whose value a node of this file's functions is the type of. */
+/**
+ * If a synthetic node from this file is the type of an enum's or constant's member, returns that
+ * member.
+ */
 export function enumMemberOf(node: TSType): EnumMember | undefined {
   return (node as { readonly enumMember?: EnumMember }).enumMember;
 }
@@ -44,24 +53,28 @@ function plainTypeOf({ node }: Constant): TSType {
   const annotation = (node.id as { readonly typeAnnotation?: { readonly typeAnnotation: TSType } | null })
     .typeAnnotation?.typeAnnotation;
   if (annotation === undefined) return node.init === null ? unevaluated(node) : typeOfExpression(node.init, false);
-  // That is how declaration files have the schemas of libraries such as zod.
+  // In a declaration file, a schema of a library such as zod is annotated with a generic type,
+  // which only a type checker can evaluate.
   const isGeneric =
     (annotation.type === 'TSTypeReference' || annotation.type === 'TSImportType') && annotation.typeArguments !== null;
   return isGeneric ? unevaluated(node) : annotation;
 }
 
-/** The union of an enum's values. */
+/** Builds the syntax of the union of an enum's values. */
 export function typeOfEnum(node: TSEnumDeclaration): TSType {
   return syntax(node, 'TSUnionType', { types: enumMembers(node).map(({ type }) => type) });
 }
 
-/** The numbers of an enum by their names, as far as its declaration shows them. */
+/**
+ * Returns the numeric members of an enum by name, as far as they can be evaluated from its
+ * declaration.
+ */
 export function numbersOfEnum(node: TSEnumDeclaration): ReadonlyMap<string, number> {
   const [first] = enumMembers(node);
   return (first && enumMemberOf(first.type)?.numbers) ?? new Map();
 }
 
-/** The object with an enum's members: what `typeof` gives. */
+/** Builds the syntax for `typeof SomeEnum`: an object type with a property for each member. */
 export function typeOfEnumObject(node: TSEnumDeclaration): TSType {
   return syntax(node, 'TSTypeLiteral', { members: enumMembers(node).map(({ key, type }) => property(key, type)) });
 }
@@ -109,7 +122,10 @@ function typeOfExpression(node: Expression, isConst: boolean): TSType {
   }
 }
 
-/** `Object.freeze` keeps the literal types of such an object, as `as const` does. */
+/**
+ * Whether an expression is an object whose values are all literals. `Object.freeze` preserves the
+ * literal types of such an object, as `as const` does.
+ */
 function isFlatObject(node: Expression): boolean {
   return (
     node.type === 'ObjectExpression' &&
@@ -117,7 +133,10 @@ function isFlatObject(node: Expression): boolean {
   );
 }
 
-/** Without `as const`, only its keys are known. */
+/**
+ * Builds the type of an object literal. Without `as const`, only its keys are known, and the types
+ * of the values are left unevaluated.
+ */
 function typeOfObject(node: ObjectExpression, isConst: boolean): TSType {
   const members = node.properties.map((member) => {
     if (member.type === 'SpreadElement' || member.computed) return undefined;
@@ -140,7 +159,7 @@ function enumMembers({
     values.set(name, value).set(`${owner.name}.${name}`, value);
     if (typeof value === 'number' && Number.isFinite(value)) numbers.set(name, value);
     next = typeof value === 'number' ? value + 1 : undefined;
-    // What has no value here may name a member of another enum, or a constant.
+    // An initializer that could not be evaluated here may refer to a constant or to another enum.
     const type =
       value === undefined && initializer !== null ? typeOfExpression(initializer, false) : literalType(member, value);
     return { key: id, type: asMember(type, { owner, name, numbers }) };
@@ -150,8 +169,8 @@ function enumMembers({
 type EnumValue = LiteralValue | undefined;
 
 /**
- * The initializer of an enum's member: a literal, an earlier member, or flags such as `1 << 3` and
- * `Read | Write`.
+ * Evaluates the initializer of an enum member: a literal, an earlier member, or arithmetic such as
+ * `1 << 3` and `Read | Write`. Returns `undefined` for anything else.
  */
 function evaluate(node: Expression, earlier: ReadonlyMap<string, EnumValue>): EnumValue {
   if (node.type === 'ParenthesizedExpression') return evaluate(node.expression, earlier);
@@ -183,7 +202,7 @@ export function literalValue(literal: Expression): LiteralValue | undefined {
       const value =
         literal.operator === '-' && literal.argument.type === 'Literal' ? literal.argument.value : undefined;
       if (typeof value === 'bigint') return -value;
-      // Minus zero is the same type as zero.
+      // Subtracting from 0 avoids `-0`, which TypeScript treats as the same type as `0`.
       return typeof value === 'number' ? 0 - value : undefined;
     }
     default:

@@ -6,9 +6,9 @@ import { bodyOfObjects, MAX_MEMBERS, membersOf, UNDEFINED, unionOf } from './low
 import { isObjectType, type ObjectType, type ShapeOptions } from './shapes.ts';
 
 /**
- * Lowers `A & B`: the values that have both types. Of object types, that is an object with the
- * properties of all. An object type beside any other type is a brand, as in
- * `string & { brand: 'id' }`, and values do not have it.
+ * Lowers `A & B`. An intersection of object types is an object with the properties of all of them.
+ * An object type that is intersected with any other type, as in `string & { brand: 'id' }`, is a
+ * brand: it does not exist at run time, and is dropped.
  */
 export function lowerIntersection(
   lowering: TypeLowering,
@@ -37,10 +37,10 @@ function flattenIntersection(types: readonly TSType[]): TSType[] {
 
 type Pair<T> = readonly [T, T];
 
-/** Returns `undefined` if no value has both types. */
+/** Returns the intersection of two types, or `undefined` if no value has both types. */
 function intersect(lowering: TypeLowering, [left, right]: Pair<TypeModel>, at: TypeAt): TypeModel | undefined {
   if (lowering.keys.keyOf(left) === lowering.keys.keyOf(right)) return left;
-  lowering.needsCompiler();
+  lowering.requireUntypedCodec();
   const expand = (type: TypeModel): readonly TypeModel[] =>
     membersOf(type).flatMap((member) => {
       const bare = unwrapAlias(member);
@@ -54,15 +54,16 @@ function intersect(lowering: TypeLowering, [left, right]: Pair<TypeModel>, at: T
   return members.length === 0 ? undefined : unionOf(lowering, members, at);
 }
 
-/** For two types that are no unions. */
+/** Intersects two types, neither of which is a union. */
 function intersectMembers(lowering: TypeLowering, pair: Pair<TypeModel>, at: TypeAt): TypeModel | undefined {
   if (pair.includes(UNDEFINED)) return pair.every((type) => type === UNDEFINED || isJson(type)) ? UNDEFINED : undefined;
   if (lowering.keys.keyOf(pair[0]) === lowering.keys.keyOf(pair[1])) return pair[0];
-  // Types that contain themselves lead to the same pair again.
+  // A recursive type leads to the same pair again. The key then finds the existing shape, which
+  // ends the recursion.
   const key = `& ${pair.map((type) => lowering.keys.keyOf(type)).join(' ')}`;
   if (pair.every(isObjectType)) return intersectObjects(lowering, pair, { ...at, key });
-  // The wider type second, so that each case stands once.
-  const [narrow, wide] = breadthOf(pair[0]) <= breadthOf(pair[1]) ? pair : [pair[1], pair[0]];
+  // Put the wider type second, so that each combination below has to be handled only once.
+  const [narrow, wide] = generalityOf(pair[0]) <= generalityOf(pair[1]) ? pair : [pair[1], pair[0]];
   const [one, other] = [unwrapAlias(narrow), unwrapAlias(wide)];
   if (isJson(other)) return narrow;
   if (isObjectType(other)) return one.kind === 'scalar' && one.scalar === 'null' ? undefined : narrow;
@@ -86,7 +87,7 @@ function intersectMembers(lowering: TypeLowering, pair: Pair<TypeModel>, at: Typ
   return isSized ? narrow : undefined;
 }
 
-function breadthOf(type: TypeModel): number {
+function generalityOf(type: TypeModel): number {
   const bare = unwrapAlias(type);
   if (isJson(bare)) return 5;
   if (isObjectType(bare)) return 4;
@@ -105,7 +106,10 @@ function holdsLiteral(type: TypeModel, value: LiteralValue): boolean {
   return bare.kind === 'scalar' && bare.scalar !== 'json' && SCALAR_TEXTS[bare.scalar] === typeof value;
 }
 
-/** A union among the members gives a union. */
+/**
+ * Intersects object types. If one of them is a union, the intersection distributes over its
+ * members.
+ */
 function intersectObjects(
   lowering: TypeLowering,
   members: readonly TypeModel[],
@@ -140,7 +144,10 @@ function intersectObjects(
   });
 }
 
-/** Returns the properties of both sides, or the name of one that can have no value. */
+/**
+ * Merges the properties of two object types. If a required property has conflicting types, the
+ * result is that property's name.
+ */
 function mergeObjects(
   lowering: TypeLowering,
   [left, right]: Pair<ObjectType>,

@@ -1,10 +1,13 @@
 import { type Field, type RequestModel, type TypeModel, withoutLimits } from '../model.ts';
 import type { ObjectType, Shapes } from './shapes.ts';
 
-/** What `@ownerOf` names: the path of the key in a request, or why there is none. */
+/** The result of reading an `@ownerOf` tag: the path of the key in the request, or an error. */
 type LoweredKey = { readonly path: string } | { readonly message: string; readonly hint: string };
 
-/** `text` names a parameter, a field as `parameter.field`, or a field of the only parameter. */
+/**
+ * Resolves the text of an `@ownerOf` tag. The text names a parameter, a field of a parameter as
+ * `parameter.field`, or just a field if the method has only one parameter.
+ */
 export function lowerKey(text: string, request: RequestModel, shapes: Shapes): LoweredKey {
   if (request.kind === 'stream')
     return {
@@ -32,7 +35,10 @@ export function lowerKey(text: string, request: RequestModel, shapes: Shapes): L
   return { path };
 }
 
-/** The field of an object, or that of each member of a union. */
+/**
+ * Looks up a field in each of the object types. An entry is `undefined` if that type lacks the
+ * field.
+ */
 function fieldsNamed(objects: readonly ObjectType[] | undefined, name: string): readonly (Field | undefined)[] {
   return objects?.map(({ fields }) => fields.find((field) => field.name === name)) ?? [undefined];
 }

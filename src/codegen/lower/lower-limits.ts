@@ -10,8 +10,8 @@ import { describedUnion } from './lower-union.ts';
 import { NOT_UTF8 } from './refusals.ts';
 
 /**
- * Adds the limits among some tags to a type. In a union, each limit goes to the members that it
- * fits.
+ * Applies limit tags such as `@max` and `@pattern` to a type. In a union, each limit is applied to
+ * the members that it makes sense for. A limit that fits no member is reported.
  */
 export function withLimits(
   lowering: TypeLowering,
@@ -27,9 +27,11 @@ export function withLimits(
     if (bare.kind === 'nullable' || bare.kind === 'undefinable') return { kind: bare.kind, inner: place(bare.inner) };
     if (bare.kind === 'choice') return { kind: 'choice', members: bare.members.map(place) };
     if (bare.kind === 'shape') return bare.shape.isMixed === true ? placeInMembers(bare.shape) : part;
-    const applicable = limits.filter(({ name }) => FITTING[name].includes(categoryOf(bare)));
+    const applicable = limits.filter(({ name }) => APPLICABLE_TYPES[name].includes(categoryOf(bare)));
     for (const limit of applicable) unused.delete(limit);
-    const fitting = applicable.filter((limit) => isInRange(bare, limit, report)).map((limit) => inItems(bare, limit));
+    const fitting = applicable
+      .filter((limit) => isInRange(bare, limit, report))
+      .map((limit) => toItemCount(bare, limit));
     if (fitting.length === 0) return part;
     const pattern = fitting.find(({ name }) => name === 'pattern');
     return {
@@ -47,7 +49,7 @@ export function withLimits(
     });
   };
   const limited = limits.length === 0 ? type : place(type);
-  for (const { tag, name } of unused) report(tag, `'@${name}' cannot be used with this type`, MISFIT_HINTS[name]);
+  for (const { tag, name } of unused) report(tag, `'@${name}' cannot be used with this type`, WRONG_TYPE_HINTS[name]);
   return limited;
 }
 
@@ -55,7 +57,7 @@ interface Limit {
   readonly tag: DocTag;
   readonly name: keyof Limits;
   readonly value: number | string;
-  /** Whether it was given with a unit such as `MB`. */
+  /** Whether the value was written with a unit of bytes, such as `MB`. */
   readonly isInBytes?: boolean;
 }
 
@@ -83,12 +85,15 @@ function readLimits(tags: readonly DocTag[], report: Report, warn: Report): read
   return [...limits.values()];
 }
 
-/** Whether a tag limits values. */
+/** Whether a tag is one that limits values, such as `@min` or `@pattern`. */
 export function isLimit(name: string): name is keyof Limits {
-  return Object.hasOwn(FITTING, name);
+  return Object.hasOwn(APPLICABLE_TYPES, name);
 }
 
-/** Such as `10 MB` or `64KiB`. */
+/**
+ * Parses a size such as `10 MB` or `64KiB` to bytes. Returns `undefined` for text without such a
+ * unit.
+ */
 function readByteCount(text: string): number | undefined {
   const [, count, prefix = '', binary] = /^(\d+(?:\.\d+)?) ?([KMG])(i?)B\b/iu.exec(text) ?? [];
   return count === undefined
@@ -96,18 +101,22 @@ function readByteCount(text: string): number | undefined {
     : Math.floor(Number(count) * (binary ? 1024 : 1000) ** ('KMG'.indexOf(prefix.toUpperCase()) + 1));
 }
 
-/** Words that multiply the number before them. */
+/**
+ * Matches words such as `k` or `million`, which a user may expect to multiply the number before
+ * them.
+ */
 const SCALE_WORD =
   /^(?:[kK]|M|G|[kKMGT]i?[bB]|[mg]b|[KMG]i|(?:kilo|mega|giga|kibi|mebi|gibi)\w*|thousand|million|billion|[*x×^])[.,;]?$/u;
 
 function readNumber(tag: DocTag, report: Report, warn: Report): number | undefined {
   const [word = '', next = ''] = tag.text.split(/\s+/u);
-  // Words may follow, but `1 000` is not 1.
+  // An explanation may follow the number. But `1 000` is refused, so that it is not read as 1.
   const value = word === '' || /^\d{3}$/u.test(next) ? Number.NaN : Number(word);
   const isLength = tag.name.endsWith('Length');
   if (SCALE_WORD.test(next) && !Number.isNaN(value)) {
     const message = `'@${tag.name}' does not read '${next}' after ${word}`;
-    // A number may well count megabytes, but a length does not.
+    // `@max 10 MB` may be correct for a field that counts megabytes, so it is only a warning. After
+    // a length, such a word is an error.
     if (!isLength) warn(tag, message, `the limit is ${word}; for more, write the whole number`);
     else return void report(tag, message, 'write the whole number, or for bytes a unit such as MB or MiB');
   }
@@ -122,8 +131,8 @@ function readNumber(tag: DocTag, report: Report, warn: Report): number | undefin
 
 function readPattern(tag: DocTag, report: Report, warn: Report): string | undefined {
   if (tag.text.includes('\ufffd')) return void report(tag, NOT_UTF8.message, NOT_UTF8.hint);
-  // No text has a quote before its start or after its end, so such quotes are not part of the
-  // pattern.
+  // Strip the quotes from a pattern such as `"^a$"`. A quote before `^` or after `$` could never
+  // match, so it cannot be meant as part of the pattern.
   const [, , quoted] = /^(["'`])(\^.*|.*\$)\1$/u.exec(tag.text) ?? [];
   const pattern = quoted ?? tag.text.replace(/^\/(.*)\/$/u, '$1');
   if (quoted?.includes('\\\\') === true) {
@@ -155,15 +164,16 @@ function readPattern(tag: DocTag, report: Report, warn: Report): string | undefi
   try {
     if (pattern !== '' && new RegExp(pattern, 'u')) return pattern;
   } catch {
-    // Reported below.
+    // The invalid pattern is reported below.
   }
   report(tag, "'@pattern' needs a valid regular expression", "write it like '@pattern ^[a-z]+$'; it gets the u flag");
   return undefined;
 }
 
 /**
- * Reports a limit outside the range of a sized number, a fraction as the limit of a bigint, and
- * bytes as the length of something else.
+ * Returns whether a limit is valid for a type, and reports it if not. Invalid limits are a bound
+ * outside the range of a sized number, a fractional bound for a bigint, and a length in bytes for a
+ * type that is not a typed array.
  */
 function isInRange(type: TypeModel, { tag, name, value, isInBytes = false }: Limit, report: Report): boolean {
   const refuse = (message: string, hint: string): false => {
@@ -188,8 +198,8 @@ function isInRange(type: TypeModel, { tag, name, value, isInBytes = false }: Lim
   return true;
 }
 
-/** A length in bytes as a number of items. */
-function inItems(type: TypeModel, limit: Limit): Limit {
+/** Converts a length in bytes to the number of items of a typed array. */
+function toItemCount(type: TypeModel, limit: Limit): Limit {
   return limit.isInBytes === true
     ? { ...limit, value: Math.floor((limit.value as number) / (itemBytes(type) ?? 1)) }
     : limit;
@@ -205,20 +215,23 @@ const RANGES: Readonly<Record<string, readonly [number, number]>> = {
   uint64: [0, Infinity],
 };
 
-/** What a value is in TypeScript, or the kind of a type that is no scalar. */
+/**
+ * Returns the TypeScript type of a scalar, such as `number` for `int32`, or the `kind` of any other
+ * type.
+ */
 function categoryOf(type: TypeModel): string {
   const bare = withoutLimits(type);
   if (bare.kind !== 'scalar') return bare.kind;
   return bare.scalar === 'json' ? 'json' : SCALAR_TEXTS[bare.scalar];
 }
 
-const MEASURED = ['string', 'Uint8Array', 'list', 'set', 'map', 'record', ...TYPED_ARRAY_NAMES];
+const TYPES_WITH_LENGTH = ['string', 'Uint8Array', 'list', 'set', 'map', 'record', ...TYPED_ARRAY_NAMES];
 
-const FITTING: Readonly<Record<keyof Limits, readonly string[]>> = {
+const APPLICABLE_TYPES: Readonly<Record<keyof Limits, readonly string[]>> = {
   min: ['number', 'bigint'],
   max: ['number', 'bigint'],
-  minLength: MEASURED,
-  maxLength: MEASURED,
+  minLength: TYPES_WITH_LENGTH,
+  maxLength: TYPES_WITH_LENGTH,
   pattern: ['string'],
 };
 
@@ -226,7 +239,7 @@ const RANGE_HINT =
   '@min and @max are for number and bigint; to limit the items of an array, declare a type alias for them with the tag';
 const LENGTH_HINT = '@minLength and @maxLength are for string, Uint8Array, arrays, Set, Map and Record';
 
-const MISFIT_HINTS: Readonly<Record<keyof Limits, string>> = {
+const WRONG_TYPE_HINTS: Readonly<Record<keyof Limits, string>> = {
   min: RANGE_HINT,
   max: RANGE_HINT,
   minLength: LENGTH_HINT,

@@ -2,11 +2,11 @@ import type { TSIndexedAccessType, TSTypeOperator } from 'oxc-parser';
 import { type LiteralValue, type Shape, scalar, shapesIn, type TypeModel, withoutLimits } from '../model.ts';
 import type { TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
 import { membersOf, unionOf } from './lower-union.ts';
-import type { Refusal } from './refusals.ts';
+import type { TypeRefusal } from './refusals.ts';
 
 /**
- * Lowers `T['name']` and `T[number]`. Only the properties that it names are read, so the others may
- * be of any type.
+ * Lowers an indexed access type, such as `T['name']` or `T[number]`. Only the properties that are
+ * named are lowered, so the other properties of `T` may have types that cannot be sent.
  */
 export function lowerIndexedAccess(
   lowering: TypeLowering,
@@ -25,21 +25,22 @@ export function lowerIndexedAccess(
   return typeAtKeys(lowering, object, { keys: keys as readonly Key[], node, place });
 }
 
-/** The union of what a type has at each of the keys. */
+/** Returns the union of the types that `object` has at the given keys. */
 export function typeAtKeys(
   lowering: TypeLowering,
   object: TypeModel,
   at: TypeAt & { readonly keys: readonly Key[] },
 ): TypeModel | undefined {
-  lowering.needsCompiler();
+  lowering.requireUntypedCodec();
   const types = at.keys.flatMap((key) => typesAt(lowering, object, { ...at, key }));
   if (types.includes(undefined)) return undefined;
-  // An inline object type can reach itself this way, so it cannot be written out.
+  // An inline object type can refer to itself through an indexed access. Printing its fields would
+  // then never end, so it is printed by name.
   for (const shape of (types as readonly TypeModel[]).flatMap(shapesIn)) shape.isKnownByName = true;
   return unionOf(lowering, types as readonly TypeModel[], at);
 }
 
-/** A property name, an index, or every key of a kind. */
+/** A property name, an array index, or a symbol that stands for any string or any number. */
 type Key = LiteralValue | typeof ANY_STRING | typeof ANY_NUMBER;
 
 const ANY_STRING: unique symbol = Symbol('string');
@@ -86,7 +87,8 @@ function typesAt(
       if (members !== undefined) return members.flatMap((member) => typesAt(lowering, member, at));
       const types = propertyTypes(lowering, bare.shape, name);
       if (types === undefined) return [lowering.refuse(node, place, CIRCULAR)];
-      // A property that was refused has been reported where it stands.
+      // The property may be absent because its type was refused. That has already been reported, so
+      // it is reported as missing only if there are no other errors.
       return types.includes(undefined) && lowering.diagnostics.isEmpty ? missing() : types;
     }
     default:
@@ -94,7 +96,11 @@ function typesAt(
   }
 }
 
-/** One for each member of a union; `undefined` instead of a list while the shape is being read. */
+/**
+ * Returns the type of a property in each member of a shape, with `undefined` for a member that
+ * lacks it. The whole result is `undefined` if the shape depends on itself and is still being
+ * lowered.
+ */
 function propertyTypes(
   lowering: TypeLowering,
   shape: Shape,
@@ -111,11 +117,14 @@ function propertyTypes(
   });
 }
 
-/** Lowers `keyof T`. It reads the names of the properties, and not their types. */
+/**
+ * Lowers `keyof T`. Only the names of the properties are read, so their types need not be
+ * supported.
+ */
 export function lowerKeyof(lowering: TypeLowering, node: TSTypeOperator, place: TypePlace): TypeModel | undefined {
   const type = lowering.lowerPart(node.typeAnnotation, place, '');
   if (type === undefined) return undefined;
-  lowering.needsCompiler();
+  lowering.requireUntypedCodec();
   const names = new Set<string | number>();
   const keeps = (name: string, isString = false): boolean => {
     names.add(!isString && /^-?\d+(?:\.\d+)?$/u.test(name) ? Number(name) : name);
@@ -128,17 +137,17 @@ export function lowerKeyof(lowering: TypeLowering, node: TSTypeOperator, place: 
   return members.length === 0 ? lowering.refuse(node, place, NO_KEYS) : unionOf(lowering, members, { node, place });
 }
 
-const BAD_KEY: Refusal = {
+const BAD_KEY: TypeRefusal = {
   message: 'this type cannot be an index',
   hint: "write T['name'] or T[number]",
   checker: 'mayHelp',
 };
-const NO_KEYS: Refusal = {
+const NO_KEYS: TypeRefusal = {
   message: "'keyof' requires one object type with properties",
   hint: "list the names: 'a' | 'b'",
   checker: 'mayHelp',
 };
-const CIRCULAR: Refusal = {
+const CIRCULAR: TypeRefusal = {
   message: 'this type circularly references itself',
   hint: 'declare the type of the property by name',
 };

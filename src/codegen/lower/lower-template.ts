@@ -5,8 +5,8 @@ import { membersOf } from './lower-union.ts';
 import { needsChecker } from './refusals.ts';
 
 /**
- * Lowers a template literal type, such as that of texts that begin with `user_`, to a string with a
- * pattern.
+ * Lowers a template literal type, such as the type of all strings that begin with `user_`, to a
+ * string with a pattern.
  */
 export function lowerTemplate(
   lowering: TypeLowering,
@@ -15,7 +15,7 @@ export function lowerTemplate(
 ): TypeModel | undefined {
   const types = node.types.map((type, index) => lowering.lowerPart(type, place, index + 1));
   if (types.includes(undefined)) return undefined;
-  lowering.needsCompiler();
+  lowering.requireUntypedCodec();
   const texts = node.quasis.map(({ value }) => value.cooked ?? '');
   return (
     templateOf(texts, types as readonly TypeModel[]) ??
@@ -24,14 +24,14 @@ export function lowerTemplate(
 }
 
 /**
- * The strings that have values of these types between these texts; `undefined` if one of the types
- * has no pattern.
+ * Builds a string type whose pattern matches the fixed `texts` with values of `types` between them.
+ * Returns `undefined` if one of the types cannot be expressed as a pattern.
  */
 export function templateOf(texts: readonly string[], types: readonly TypeModel[]): TypeModel | undefined {
-  const gaps = types.map((type) => membersOf(type).flatMap(patternsFor));
-  if (gaps.flat().includes(undefined)) return undefined;
+  const placeholders = types.map((type) => membersOf(type).flatMap(patternsFor));
+  if (placeholders.flat().includes(undefined)) return undefined;
   const pieces = texts.map(
-    (text, index) => `${escapePattern(text)}${gaps[index] ? `(?:${gaps[index].join('|')})` : ''}`,
+    (text, index) => `${escapePattern(text)}${placeholders[index] ? `(?:${placeholders[index].join('|')})` : ''}`,
   );
   return {
     kind: 'limited',
@@ -43,14 +43,14 @@ export function templateOf(texts: readonly string[], types: readonly TypeModel[]
 function patternsFor(type: TypeModel): readonly (string | undefined)[] {
   const bare = withoutLimits(type);
   if (bare.kind === 'literals') return bare.values.map((value) => escapePattern(String(value)));
-  return [bare.kind === 'scalar' ? GAP_PATTERNS[bare.scalar] : undefined];
+  return [bare.kind === 'scalar' ? PLACEHOLDER_PATTERNS[bare.scalar] : undefined];
 }
 
 function escapePattern(text: string): string {
   return text.replace(/[$()*+.?[\\\]^{|}]/gu, '\\$&');
 }
 
-const GAP_PATTERNS: Readonly<Record<string, string>> = {
+const PLACEHOLDER_PATTERNS: Readonly<Record<string, string>> = {
   string: '[\\s\\S]*',
   number: '-?(?:\\d+(?:\\.\\d*)?|\\.\\d+)(?:[eE][+-]?\\d+)?',
   bigint: '-?\\d+',
@@ -58,7 +58,7 @@ const GAP_PATTERNS: Readonly<Record<string, string>> = {
 };
 
 /**
- * Longer than any string, so that the default length for patterns does not apply: a `data:` URL may
- * be long.
+ * A maximum length that no string reaches. It keeps the default limit for strings with a pattern
+ * from applying to template literal types, whose values can be long, such as `data:` URLs.
  */
 const MAX_TEXT_LENGTH = 2 ** 30;

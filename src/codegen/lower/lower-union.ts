@@ -11,7 +11,7 @@ import {
 } from '../model.ts';
 import { SCALAR_TEXTS } from '../type-text.ts';
 import type { TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
-import { REFUSED_SYNTAX, type Refusal } from './refusals.ts';
+import { REFUSED_SYNTAX, type TypeRefusal } from './refusals.ts';
 import { type ObjectType, objectBody } from './shapes.ts';
 
 /** Lowers `A | B`. */
@@ -34,10 +34,11 @@ function flatten(types: readonly TSType[]): TSType[] {
 }
 
 /**
- * The union of types. All literals become one member, and all object types another. If the members
- * then differ by `typeof`, `Array.isArray` or their class, and the objects by a discriminant, the
- * union has a compact layout. Otherwise its values describe themselves. `null` and `undefined` are
- * not members: they are wrapped around the result.
+ * Builds the union of types. All literals are merged into one member, and all object types into
+ * another. The union gets a compact binary layout if the members can then be told apart by
+ * `typeof`, `Array.isArray` or their class, and the objects by a discriminant. Otherwise its values
+ * are sent in the self-describing format. `null` and `undefined` do not become members, but
+ * `nullable` and `undefinable` wrappers around the result.
  */
 export function unionOf(
   lowering: TypeLowering,
@@ -46,7 +47,7 @@ export function unionOf(
 ): TypeModel | undefined {
   const all = types.flatMap(membersOf);
   const [hasNull, hasUndefined] = [all.includes(NULL), all.includes(UNDEFINED)];
-  /** By their keys: equal types count once. */
+  /** The members, indexed by type key so that equal types appear only once. */
   const members = new Map<string, TypeModel>();
   for (const member of all.filter((type) => type !== NULL && type !== UNDEFINED)) {
     const key = lowering.keys.keyOf(member);
@@ -56,20 +57,20 @@ export function unionOf(
     return lowering.refuse(
       node,
       place,
-      REFUSED_SYNTAX[hasUndefined ? 'TSUndefinedKeyword' : 'TSNeverKeyword'] as Refusal,
+      REFUSED_SYNTAX[hasUndefined ? 'TSUndefinedKeyword' : 'TSNeverKeyword'] as TypeRefusal,
     );
   const inner = hasNull || hasUndefined ? { ...place, naming: undefined } : place;
   const merged = members.size === 0 ? NULL : mergeMembers(lowering, [...members.values()], { node, place: inner });
   const bare = unwrapAlias(merged);
-  // JSON includes null.
+  // A JSON value can already be null, so it needs no `nullable` wrapper.
   const holdsNull = bare.kind === 'scalar' && (bare.scalar === 'json' || bare.scalar === 'null');
   const nullable: TypeModel = hasNull && !holdsNull ? { kind: 'nullable', inner: merged } : merged;
   return hasUndefined ? { kind: 'undefinable', inner: nullable } : nullable;
 }
 
 /**
- * The members of a union, {@link NULL} and {@link UNDEFINED} among them; any other type is its only
- * member. Shapes stay whole.
+ * Returns the members of a union, including {@link NULL} and {@link UNDEFINED}. Any other type is
+ * its own only member. A shape is not split, even if it is a union of objects.
  */
 export function membersOf(type: TypeModel): readonly TypeModel[] {
   const bare = unwrapAlias(type);
@@ -82,12 +83,12 @@ export function membersOf(type: TypeModel): readonly TypeModel[] {
 
 const NULL: TypeModel = scalar('null');
 
-/** Stands for `undefined` among the members of a union. It is no type of its own. */
+/** A placeholder for `undefined` in a list of union members. It is not a valid type by itself. */
 export const UNDEFINED: TypeModel = { kind: 'choice', members: [] };
 
 /**
- * One type for all members. The literals among them become one member, and the object types
- * another.
+ * Combines the distinct members of a union into one type. The literals among them are merged into
+ * one member, and the object types into another.
  */
 function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
   if (members.length === 1) return members[0] as TypeModel;
@@ -101,10 +102,10 @@ function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at:
   );
   const distinct = merged.filter((member) => !shapes.includes(member) || member === shapes[0]);
   const descriptions = distinct.flatMap(describeValues);
-  const isToldApart =
+  const areDistinguishable =
     distinct.length === 1 || (!descriptions.includes('json') && new Set(descriptions).size === descriptions.length);
   const hasTooMany = literals?.kind === 'literals' && literals.values.length > MAX_MEMBERS;
-  if (!isToldApart || hasTooMany || shapes.some(isMixed)) return describedUnion(lowering, merged, at);
+  if (!areDistinguishable || hasTooMany || shapes.some(isMixed)) return describedUnion(lowering, merged, at);
   if (distinct.length === 1) return distinct[0] as TypeModel;
   const place = { ...at.place, inlineName: `${at.place.inlineName}Object`, naming: undefined };
   const objects = shapes.length > 1 ? mergeShapes(lowering, shapes, { node: at.node, place }) : shapes[0];
@@ -114,9 +115,12 @@ function mergeMembers(lowering: TypeLowering, members: readonly TypeModel[], at:
   };
 }
 
-/** A union whose values describe themselves. Without members, it is `never`. */
+/**
+ * Creates a union whose values are sent in the self-describing format. With no members, it is
+ * `never`.
+ */
 export function describedUnion(lowering: TypeLowering, members: readonly TypeModel[], at: TypeAt): TypeModel {
-  lowering.needsCompiler();
+  lowering.requireUntypedCodec();
   const type = lowering.shapes.create(at, {
     expression: { parts: members, text: (parts) => parts.join(' | ') || 'never' },
     read: () => ({ kind: 'anyOf', members }),
@@ -144,7 +148,7 @@ function mergeLiterals(members: readonly TypeModel[]): TypeModel | undefined {
   if (values.length === 2 && values.includes(true) && values.includes(false)) return scalar('boolean');
   const first = types.findIndex(({ kind }) => kind === 'literals');
   const own = types[first];
-  // If one member has all of them, it is kept, because it may be an alias with a name.
+  // If one member already has all the literals, keep that member, because it may be a named alias.
   const isAll =
     own?.kind === 'literals' &&
     own.values.length === values.length &&
@@ -162,16 +166,13 @@ function mergeShapes(lowering: TypeLowering, members: readonly TypeModel[], at: 
       if (objects.includes(undefined))
         lowering.diagnostics.report(range, `'${name}' circularly references itself`, 'write the properties out');
       const body = discriminated(objects.flatMap((some) => some ?? []));
-      if (body === undefined) lowering.needsCompiler();
+      if (body === undefined) lowering.requireUntypedCodec();
       return body ?? { kind: 'anyOf', members };
     },
   });
 }
 
-/**
- * The body of a shape whose values have one of several object types that have no names of their
- * own.
- */
+/** Returns the body for a shape whose values have one of the given unnamed object types. */
 export function bodyOfObjects(
   lowering: TypeLowering,
   objects: readonly ObjectType[],
@@ -179,7 +180,7 @@ export function bodyOfObjects(
 ): ShapeBody {
   const body = objects.length === 1 ? objectBody(objects[0] as ObjectType) : discriminated(objects);
   if (body?.kind === 'struct' || body?.kind === 'union') return body;
-  lowering.needsCompiler();
+  lowering.requireUntypedCodec();
   const member = (object: ObjectType, index: number): TypeModel => {
     const place = { ...at.place, inlineName: `${at.shape.name}${index + 1}`, naming: undefined };
     return lowering.shapes.create(
@@ -191,8 +192,8 @@ export function bodyOfObjects(
 }
 
 /**
- * What the values of a type are at run time. Two members of a union with the same description
- * cannot be told apart by it.
+ * Returns the run-time categories of a type's values, such as `string` or `list`. Two members of a
+ * union that share a category cannot be told apart by a simple type test.
  */
 function describeValues(type: TypeModel): readonly string[] {
   const bare = withoutLimits(type);
@@ -201,12 +202,13 @@ function describeValues(type: TypeModel): readonly string[] {
   return [bare.kind === 'tuple' ? 'list' : bare.kind === 'record' ? 'shape' : bare.kind];
 }
 
-/** How many literals or variants a compact layout has. */
+/** The maximum number of literals or variants in a union with a compact layout. */
 export const MAX_MEMBERS = 256;
 
 /**
- * The compact body of a union of objects: the field whose literals tell them apart, and a variant
- * for each of its values.
+ * Builds a discriminated union from object types: finds a required field whose literal values
+ * differ between all of them, and creates a variant for each value. Returns `undefined` if the
+ * objects cannot have that compact layout.
  */
 function discriminated(objects: readonly ObjectType[]): ShapeBody | undefined {
   if (objects.some(({ rest }) => rest !== undefined)) return undefined;
@@ -222,7 +224,10 @@ function discriminated(objects: readonly ObjectType[]): ShapeBody | undefined {
   return variants.length > MAX_MEMBERS ? undefined : { kind: 'union', discriminant, variants };
 }
 
-/** The literals that a field may have; none if it is optional or no literal field. */
+/**
+ * Returns the literal values of a field, or none if it is missing, optional or not of a literal
+ * type.
+ */
 function literalsOf(fields: readonly Field[], name: string): readonly LiteralValue[] {
   const field = fields.find((candidate) => candidate.name === name);
   const type = field === undefined || field.optional ? undefined : unwrapAlias(field.type);

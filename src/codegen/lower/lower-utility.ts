@@ -54,13 +54,13 @@ export function lowerUtility(
   if (name === 'Exclude' || name === 'Extract') return utility.filter(subject, argument as TypeModel);
   if (name === 'NonNullable') return utility.nonNullable(subject);
   if (name !== 'Readonly') return utility.derive(subject, argument);
-  // The model only knows read-only lists and tuples: whether a field is read-only makes no
+  // The model marks only lists and tuples as read-only here. Whether a field is read-only makes no
   // difference on the wire.
   const bare = unwrapAlias(subject);
   return bare.kind === 'list' || bare.kind === 'tuple' ? { ...bare, readonly: true } : subject;
 }
 
-/** One use of a utility type. */
+/** Evaluates one use of a utility type, such as `Pick<User, 'id'>`. */
 class Utility {
   readonly #lowering: TypeLowering;
   readonly #name: string;
@@ -72,19 +72,22 @@ class Utility {
     this.#at = { node, place: { ...place, naming: undefined } };
   }
 
-  /** `Record<never, T>` */
+  /** Lowers `Record<never, T>`, which is an object without properties. */
   emptyObject(): TypeModel {
-    this.#lowering.needsCompiler();
+    this.#lowering.requireUntypedCodec();
     return this.#lowering.shapes.create(this.#at, {
       expression: { parts: [] },
       read: () => ({ kind: 'struct', fields: [] }),
     });
   }
 
-  /** `Exclude` and `Extract`, of literals, `null` and `undefined`. */
+  /**
+   * Lowers `Exclude` and `Extract`. The second argument may only have literals, `null` and
+   * `undefined`.
+   */
   filter(subject: TypeModel, argument: TypeModel): TypeModel | undefined {
     const named = membersOf(argument).flatMap(plainValues);
-    if (named.includes(NO_VALUE))
+    if (named.includes(NOT_A_LITERAL))
       return this.#lowering.refuse(
         this.#at.node,
         this.#at.place,
@@ -97,7 +100,7 @@ class Utility {
         return bare.values.filter(keeps).map((value) => ({ kind: 'literals', values: [value] }));
       return plainValues(member).some(keeps) ? [member] : [];
     });
-    this.#lowering.needsCompiler();
+    this.#lowering.requireUntypedCodec();
     return unionOf(this.#lowering, kept, this.#at);
   }
 
@@ -113,7 +116,7 @@ class Utility {
     if (bare.kind === 'scalar' && bare.scalar === 'string') return { kind: 'record', value };
     const names = literalNames(key);
     if (bare.kind === 'literals' && bare.values.some((value) => typeof value === 'number'))
-      this.#lowering.needsCompiler();
+      this.#lowering.requireUntypedCodec();
     if (names === undefined)
       return this.#refuse("the keys of a 'Record' must be string or string literals", 'use Map<K, T> for other keys');
     const inherited = names.find((name) => INHERITED_NAMES.has(name));
@@ -130,7 +133,9 @@ class Utility {
     });
   }
 
-  /** `Partial`, `Required`, `Pick` and `Omit`; the last two have an argument. */
+  /**
+   * Lowers `Partial`, `Required`, `Pick` and `Omit`. `argument` holds the keys for the last two.
+   */
   derive(subject: TypeModel, argument: TypeModel | undefined): TypeModel | undefined {
     const name = this.#name;
     const bare = unwrapAlias(subject);
@@ -166,7 +171,7 @@ class Utility {
   ): ShapeBody | undefined {
     const name = this.#name;
     const { shapes } = this.#lowering;
-    // What `Pick` and `Omit` leave out is not read, so it may be of any type.
+    // The properties that `Pick` and `Omit` leave out are not lowered, so they may have any type.
     const selection: Selection | undefined = KEYED_TYPES.has(name)
       ? { keeps: (key) => keys.includes(key) === (name === 'Pick') }
       : undefined;
@@ -205,17 +210,20 @@ class Utility {
   }
 }
 
-/** The values of a member of a union, if they can be listed. */
+/**
+ * Lists the values of a union member that is a literal, `null` or `undefined`. Any other type
+ * yields the placeholder `NOT_A_LITERAL`.
+ */
 function plainValues(type: TypeModel): readonly PlainValue[] {
   const bare = unwrapAlias(type);
   if (bare === UNDEFINED) return [undefined];
   if (bare.kind === 'literals') return bare.values;
-  return [bare.kind === 'scalar' && bare.scalar === 'null' ? null : NO_VALUE];
+  return [bare.kind === 'scalar' && bare.scalar === 'null' ? null : NOT_A_LITERAL];
 }
 
-type PlainValue = LiteralValue | null | undefined | typeof NO_VALUE;
+type PlainValue = LiteralValue | null | undefined | typeof NOT_A_LITERAL;
 
-const NO_VALUE: unique symbol = Symbol('no value');
+const NOT_A_LITERAL: unique symbol = Symbol('no value');
 
 function toOptional(field: Field): Field {
   const { type, allowsUndefined } = optionality(field.type, true);
@@ -226,7 +234,10 @@ function toRequired(field: Field): Field {
   return { ...field, optional: false, allowsUndefined: false };
 }
 
-/** The names that a type lists as literals; `undefined` for any other type. */
+/**
+ * Returns the property names in a union of string or number literals; `undefined` for any other
+ * type.
+ */
 function literalNames(type: TypeModel): readonly string[] | undefined {
   const bare = unwrapAlias(type);
   if (bare.kind !== 'literals') return undefined;

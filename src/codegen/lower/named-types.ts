@@ -9,26 +9,28 @@ import { withLimits } from './lower-limits.ts';
 import { lowerObject } from './lower-object.ts';
 import type { Naming, TypeAt, TypeLowering, TypePlace } from './lower-type.ts';
 import { membersOf } from './lower-union.ts';
-import { REFUSED_SYNTAX, type Refusal } from './refusals.ts';
+import { REFUSED_SYNTAX, type TypeRefusal } from './refusals.ts';
 import { isObjectType } from './shapes.ts';
 
-/** A declared type with one list of type arguments. */
-interface Instance {
+/** One instantiation of a declared type: the declaration with one list of type arguments. */
+interface Instantiation {
   readonly place: TypePlace & { readonly naming: Naming };
   isRead: boolean;
-  /** What the declaration stands for; `undefined` if it was refused. */
+  /** The lowered type; `undefined` if it was refused or is still being lowered. */
   target?: TypeModel | undefined;
-  /** For an alias that contains itself: the shape that stands for it, because only a shape can. */
+  /**
+   * For an alias that contains itself, the shape that represents it. Only shapes can be recursive.
+   */
   recursive?: Extract<TypeModel, { kind: 'shape' }>;
 }
 
 /** Lowers declared types: each once, and a generic one once for each list of type arguments. */
 export class NamedTypes {
   readonly #lowering: TypeLowering;
-  /** By declaration and arguments. */
-  readonly #instances = new Map<Declaration, Map<string, Instance>>();
-  /** The shapes of recursive aliases that are still being read. */
-  readonly #open = new Set<Shape>();
+  /** The instantiations of each declaration, by the key of their type arguments. */
+  readonly #instances = new Map<Declaration, Map<string, Instantiation>>();
+  /** The shapes of recursive aliases that are still being lowered. */
+  readonly #unfinishedShapes = new Set<Shape>();
   readonly #values = new Map<Constant | Declaration, TypeModel | undefined>();
 
   constructor(lowering: TypeLowering) {
@@ -36,12 +38,12 @@ export class NamedTypes {
   }
 
   /**
-   * Returns the type that a declaration stands for with these type arguments; `at` is where it is
-   * used.
+   * Returns the type that a declaration defines for these type arguments. `at` is the reference to
+   * the declaration, where errors are reported.
    */
   instantiate(declaration: Declaration, typeArguments: readonly TypeModel[], at: TypeAt): TypeModel | undefined {
     const { keys } = this.#lowering;
-    const instances = this.#instances.get(declaration) ?? new Map<string, Instance>();
+    const instances = this.#instances.get(declaration) ?? new Map<string, Instantiation>();
     this.#instances.set(declaration, instances);
     const key = typeArguments.map((type) => keys.keyOf(type)).join(' ');
     const known = instances.get(key);
@@ -54,30 +56,30 @@ export class NamedTypes {
       });
     }
     if (instances.size === 0) checkStrayTags(this.#lowering, declaration);
-    const instance: Instance = { place: placeOf(declaration, typeArguments), isRead: false };
+    const instance: Instantiation = { place: placeOf(declaration, typeArguments), isRead: false };
     instances.set(key, instance);
     instance.target = this.#read(declaration, instance.place);
     instance.isRead = true;
-    if (instance.recursive !== undefined) this.#closeCircle(instance, instance.recursive.shape);
+    if (instance.recursive !== undefined) this.#finishRecursiveAlias(instance, instance.recursive.shape);
     return typeOfInstance(instance);
   }
 
   /** Returns the type of a constant, or of the object with the members of an enum. */
   typeOfValue(value: Constant | Declaration, at: TypeAt): TypeModel | undefined {
-    this.#lowering.needsCompiler();
+    this.#lowering.requireUntypedCodec();
     const { node, scope } = value;
     const syntax = node.type === 'TSEnumDeclaration' ? typeOfEnumObject(node) : typeOfConstant(value as Constant);
     if ((syntax.type as string) === UNEVALUATED)
-      return this.#lowering.refuse(at.node, at.place, REFUSED_SYNTAX[UNEVALUATED] as Refusal);
+      return this.#lowering.refuse(at.node, at.place, REFUSED_SYNTAX[UNEVALUATED] as TypeRefusal);
     const inlineName = toPascalCase((node.id as { readonly name: string }).name);
     if (!this.#values.has(value)) this.#values.set(value, this.#lowering.lower(syntax, { scope, inlineName }));
     return this.#values.get(value);
   }
 
-  #read({ node, file, statementStart }: Declaration, place: Instance['place']): TypeModel | undefined {
+  #read({ node, file, statementStart }: Declaration, place: Instantiation['place']): TypeModel | undefined {
     const { tags } = docCommentBefore(file, statementStart);
     checkTags(this.#lowering, { file, tags, place: node.type === 'TSTypeAliasDeclaration' ? 'alias' : 'declaration' });
-    if (node.type === 'TSEnumDeclaration') this.#lowering.needsCompiler();
+    if (node.type === 'TSEnumDeclaration') this.#lowering.requireUntypedCodec();
     const lower = (syntax: TSType): TypeModel | undefined =>
       withLimits(this.#lowering, this.#lowering.lower(syntax, place), { file, tags });
     const target =
@@ -87,58 +89,64 @@ export class NamedTypes {
     return target === undefined || isNamedBy(target, place.naming) ? target : aliasOf(place.naming, target);
   }
 
-  /** For an alias that is needed while it is being read. */
-  #recursive(instance: Instance): TypeModel {
+  /**
+   * Returns a placeholder shape for an alias that is referenced while it is still being lowered.
+   */
+  #recursive(instance: Instantiation): TypeModel {
     const { place } = instance;
     const { shapes } = this.#lowering;
     const read = (): ShapeBody => {
       const { target } = instance;
-      if (!instance.isRead) this.#refuseCircle(place);
+      if (!instance.isRead) this.#refuseCycle(place);
       if (target === undefined) return { kind: 'anyOf', members: [] };
       const bare = unwrapAlias(target);
       return (bare.kind === 'shape' ? shapes.bodyOf(bare.shape) : undefined) ?? { kind: 'anyOf', members: [bare] };
     };
     const members = (): readonly TypeModel[] => {
-      if (!instance.isRead) this.#refuseCircle(place);
+      if (!instance.isRead) this.#refuseCycle(place);
       return instance.target === undefined ? [] : [instance.target];
     };
-    this.#lowering.needsCompiler();
+    this.#lowering.requireUntypedCodec();
     instance.recursive ??= shapes.create(
       { node: place.naming.declaration.node, place },
       { expression: { parts: [] }, read, members },
     );
     instance.recursive.shape.isMixed = true;
-    this.#open.add(instance.recursive.shape);
+    this.#unfinishedShapes.add(instance.recursive.shape);
     return instance.recursive;
   }
 
-  /** An alias may contain itself, but not be one of its own members. */
-  #closeCircle(instance: Instance, shape: Shape): void {
+  /**
+   * Completes a recursive alias after it has been lowered. It may contain itself, as in
+   * `type A = string | A[]`, but it is refused if it is one of its own members, as in
+   * `type A = string | A`.
+   */
+  #finishRecursiveAlias(instance: Instantiation, shape: Shape): void {
     const types = new Set(instance.target === undefined ? [] : [instance.target]);
     for (const type of types) {
       for (const member of membersOf(type).map(unwrapAlias)) {
         if (member.kind !== 'shape' || member.shape.isMixed !== true) continue;
-        if (member.shape === shape) instance.target = this.#refuseCircle(instance.place);
-        else if (!this.#open.has(member.shape))
+        if (member.shape === shape) instance.target = this.#refuseCycle(instance.place);
+        else if (!this.#unfinishedShapes.has(member.shape))
           for (const inner of this.#lowering.shapes.membersOf(member.shape) ?? []) types.add(inner);
       }
     }
-    this.#open.delete(shape);
+    this.#unfinishedShapes.delete(shape);
     shape.isMixed = instance.target === undefined || !isObjectType(instance.target);
   }
 
-  #refuseCircle({ naming: { declaration } }: Instance['place']): undefined {
+  #refuseCycle({ naming: { declaration } }: Instantiation['place']): undefined {
     const { name, file, node } = declaration;
     const hint = 'put the reference into an array or a property';
     this.#lowering.diagnostics.report(rangeOf(file, node.id), `'${name}' circularly references itself`, hint);
   }
 }
 
-function typeOfInstance({ target, recursive }: Instance): TypeModel | undefined {
+function typeOfInstance({ target, recursive }: Instantiation): TypeModel | undefined {
   return target && (recursive ?? target);
 }
 
-function placeOf(declaration: Declaration, typeArguments: readonly TypeModel[]): Instance['place'] {
+function placeOf(declaration: Declaration, typeArguments: readonly TypeModel[]): Instantiation['place'] {
   const { scope, name } = declaration;
   const isGeneric = typeArguments.length > 0;
   const naming: Naming = {
@@ -159,8 +167,8 @@ function aliasOf({ declaration, expression }: Naming, target: TypeModel): TypeMo
 }
 
 /**
- * Whether a type already has the name of its alias. Only object types, and unions and intersections
- * of them, take it.
+ * Whether a lowered type already carries the name of its declaration, and so needs no alias around
+ * it. Only shapes, such as object types and their unions and intersections, take that name.
  */
 function isNamedBy(type: TypeModel, { declaration, expression }: Naming): boolean {
   return (
@@ -174,8 +182,11 @@ export function parametersOf({ node }: Declaration): NonNullable<TSTypeAliasDecl
   return node.type === 'TSEnumDeclaration' ? [] : (node.typeParameters?.params ?? []);
 }
 
-/** Type arguments nested deeper than this grow with every use. */
+/**
+ * Type arguments that are nested this deep are assumed to grow without end, as in a generic type
+ * that refers to itself with a larger argument.
+ */
 const MAX_DEPTH = 16;
 
-/** A generic type with more different arguments than this is taken to be endless. */
+/** A generic type with more instantiations than this is assumed to expand without end. */
 const MAX_INSTANCES = 10_000;

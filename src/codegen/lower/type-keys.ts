@@ -1,8 +1,8 @@
 import { type BareType, partsOf, type Shape, type TypeModel, unwrapAlias } from '../model.ts';
 
 /**
- * Compares types by short keys. Comparing their full text would be slow, because nested types
- * repeat their parts.
+ * Computes short keys that identify types by structure, and measures the depth and size of types.
+ * Comparing types by their full text would be slow, because nested types repeat their parts.
  */
 export class TypeKeys {
   readonly #numbers = new Map<object | string, number>();
@@ -10,7 +10,9 @@ export class TypeKeys {
   readonly #depths = new WeakMap<TypeModel | Shape, number>();
   readonly #sizes = new WeakMap<TypeModel | Shape, number>();
 
-  /** Equal types have equal keys. Shapes are equal when they are the same shape. */
+  /**
+   * Returns a key that is the same for structurally equal types. Shapes are compared by identity.
+   */
   keyOf(type: TypeModel): string {
     const bare = unwrapAlias(type);
     const key = this.#keys.get(bare) ?? this.#makeKey(bare);
@@ -19,7 +21,7 @@ export class TypeKeys {
   }
 
   /**
-   * How deep a type is nested: a type argument that grows with every use gets deeper without end.
+   * Returns the nesting depth of a type. It is used to detect type arguments that grow without end.
    */
   depthOf(type: TypeModel): number {
     const bare = unwrapAlias(type);
@@ -33,7 +35,7 @@ export class TypeKeys {
   }
 
   /**
-   * How many types a type consists of, with those that it contains several times counted each time.
+   * Returns the number of parts in a type. A part that occurs several times is counted each time.
    */
   sizeOf(type: TypeModel): number {
     const bare = unwrapAlias(type);
@@ -50,7 +52,7 @@ export class TypeKeys {
     return Math.max(0, ...types.map((type) => this.depthOf(type)));
   }
 
-  /** Returns a number that identifies an object or a text. */
+  /** Interns an object or a string: returns a number that is unique to it. */
   numberOf(value: object | string): number {
     const number = this.#numbers.get(value) ?? this.#numbers.size;
     this.#numbers.set(value, number);
@@ -64,18 +66,24 @@ export class TypeKeys {
       type.kind === 'literals'
         ? type.values.map((value) => `${typeof value} ${JSON.stringify(String(value))}`).sort()
         : partsOf(type).map((part) => this.keyOf(part));
-    // A number instead of the text, so that keys of nested types stay short.
-    return `${type.kind}:${this.numberOf(`${type.kind} ${marksOf(type)}(${parts.join()})`)}`;
+    // The description is interned as a number, so that the keys of nested types stay short.
+    return `${type.kind}:${this.numberOf(`${type.kind} ${attributesOf(type)}(${parts.join()})`)}`;
   }
 }
 
-/** The types that a type is made of; for objects those that its name mentions. */
+/**
+ * Returns the parts of a type. For a shape, those are the types that it is derived from, not its
+ * fields.
+ */
 function partsWithin(type: BareType): readonly TypeModel[] {
   return type.kind === 'shape' ? (type.shape.expression?.parts ?? []) : partsOf(type);
 }
 
-/** What a type says besides its kind and parts. */
-function marksOf(type: BareType): string {
+/**
+ * Returns, as text, what distinguishes a type apart from its kind and parts: `readonly`, for
+ * example.
+ */
+function attributesOf(type: BareType): string {
   switch (type.kind) {
     case 'list':
     case 'set':
