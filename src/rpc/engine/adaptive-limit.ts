@@ -1,159 +1,191 @@
 /**
- * Finds out how many calls a service should handle at once, from how long they take.
+ * An adaptive concurrency limit: learns from call durations how many calls a service should handle
+ * at once.
  *
- * Every now and then it allows only half as many for a while. If calls then take much less time,
- * the others had only waited for each other, and the limit goes down; if not, it goes up. Both are
- * measured alike, so it does not matter how long calls take, how much they differ, or whether they
- * become slower for good. It settles between 1 and 1.6 times as many calls as the service can work
- * on, which keeps it busy for at least nine tenths of the time.
+ * The limit is measured in phases. A baseline phase allows only half of the limit, and the phases
+ * that follow allow all of it. If calls are much faster in the baseline phase, the additional calls
+ * were only queueing, so the limit is lowered. Otherwise the limit is raised. Both kinds of phase
+ * are measured in the same way, so it does not matter how long calls take, how much they vary, or
+ * whether they become permanently slower. The limit settles between 1 and 1.6 times the number of
+ * calls that the service can work on at once, which keeps the service busy at least 90 % of the
+ * time.
  *
- * Calls that do not end, such as subscriptions, teach nothing and could take all slots. So while
- * none ends, slots are added.
+ * Calls that never end, such as subscriptions, provide no measurements and could occupy all slots.
+ * Extra slots are therefore added while the limit is reached and no call ends.
  *
  * Times are monotonic milliseconds.
  */
 export class AdaptiveLimit {
   #limit = FIRST_LIMIT;
-  /** Counts down to 0, in which only half of the calls are allowed. */
+  /**
+   * How many phases remain until the baseline phase, which is phase 0 and allows half the limit.
+   */
   #phase = 0;
   #phaseStartedAt = 0;
-  #wasReached = false;
+  #wasLimitReached = false;
   #samples = 0;
-  /** How many of them their callers gave up. */
-  #abandoned = 0;
-  /** Of the time that calls took. Logarithms, so that a few long calls do not hide the others. */
-  #logSum = 0;
-  /** The time that calls took, and the part of it that went to abandoned ones. */
+  /** How many of this phase's samples are calls that their callers abandoned. */
+  #abandonedSamples = 0;
+  /**
+   * The sum of the logarithms of this phase's call durations. Logarithms keep a few very long calls
+   * from dominating the average.
+   */
+  #logMsSum = 0;
+  /** The total duration of this phase's calls, and the part that was spent on abandoned calls. */
   #totalMs = 0;
   #wastedMs = 0;
-  /** That part with half of the calls, from 0 to 1. */
-  #halfWaste = 0;
-  /** The average logarithm with half of the calls. */
-  #halfLog = 0;
-  /** The limit when that was measured. */
-  #halfOf = FIRST_LIMIT;
-  /** The lowest {@link #halfLog} from which a cut below {@link LOW_LIMIT} was made. */
-  #cutLog = Number.POSITIVE_INFINITY;
-  /** Places that were added, and when the last one was. */
-  #extra = 0;
-  #extraAt = Number.NEGATIVE_INFINITY;
-  /** The logarithm of how long calls took lately; undefined before the first. */
-  #usualLog: number | undefined;
+  /** The fraction of time that went to abandoned calls in the last baseline phase, from 0 to 1. */
+  #baselineWaste = 0;
+  /** The average logarithm of the call durations in the last baseline phase. */
+  #baselineLogMs = 0;
+  /** The limit at the time of the last baseline phase. */
+  #limitAtBaseline = FIRST_LIMIT;
+  /**
+   * The lowest {@link #baselineLogMs} that has led to a cut of the limit below {@link LOW_LIMIT}.
+   * Infinity while the limit is not that low.
+   */
+  #logMsAtCut = Number.POSITIVE_INFINITY;
+  /** How many slots {@link addSlot} has added on top of the limit, and when it last added one. */
+  #extraSlots = 0;
+  #slotAddedAt = Number.NEGATIVE_INFINITY;
+  /** A moving average of the logarithms of call durations. Undefined until a call has ended. */
+  #recentLogMs: number | undefined;
 
   /** How many calls may be in flight now. */
   get max(): number {
-    return Math.max(1, Math.round(this.#phase === 0 ? this.#limit / 2 : this.#limit)) + this.#extra;
+    return Math.max(1, Math.round(this.#phase === 0 ? this.#limit / 2 : this.#limit)) + this.#extraSlots;
   }
 
   /**
-   * How long it may be full without an end before {@link addSlot} is due. Until a call has ended,
-   * they may just be long.
+   * How long all slots may stay occupied, with no call ending, before {@link addSlot} should be
+   * called. Until the first call has ended, the calls may simply be slow, so the time doubles with
+   * each added slot.
    */
   get stuckMs(): number {
-    return this.#usualLog === undefined
-      ? MIN_STUCK_MS * 2 ** this.#extra
-      : Math.max(MIN_STUCK_MS, 4 * Math.exp(this.#usualLog));
-  }
-
-  /** Only streams may never end, so there is one slot at most for each of them. */
-  addSlot(now: number, streams: number): void {
-    if (this.#extra >= streams) return;
-    this.#extra++;
-    this.#extraAt = now;
+    return this.#recentLogMs === undefined
+      ? MIN_STUCK_MS * 2 ** this.#extraSlots
+      : Math.max(MIN_STUCK_MS, 4 * Math.exp(this.#recentLogMs));
   }
 
   /**
-   * A call is gone, in whatever way. If it was one of those that were stuck, a slot is taken back.
+   * Adds an extra slot because no call has ended for a while. Only streams can run forever, so
+   * there is at most one extra slot for each of the `streams` in flight.
    */
-  noteGone(startedAt: number): void {
-    if (startedAt < this.#extraAt && this.#extra > 0) this.#extra--;
+  addSlot(now: number, streams: number): void {
+    if (this.#extraSlots >= streams) return;
+    this.#extraSlots++;
+    this.#slotAddedAt = now;
   }
 
-  /** There are as many calls as allowed. */
+  /**
+   * Records that a call has freed its slot, whatever its outcome. If the call was already running
+   * when the last extra slot was added, one extra slot is removed again.
+   */
+  recordSlotFreed(startedAt: number): void {
+    if (startedAt < this.#slotAddedAt && this.#extraSlots > 0) this.#extraSlots--;
+  }
+
+  /** Records that the calls in flight have reached the limit during this phase. */
   noteReached(): void {
-    this.#wasReached = true;
+    this.#wasLimitReached = true;
   }
 
-  /** A call has ended, or its caller gave up after a long time. */
+  /**
+   * Records the duration of a call that has ended, or that its caller abandoned after a long time.
+   */
   noteEnd(startedAt: number, now: number, isAbandoned = false): void {
     if (startedAt < this.#phaseStartedAt) return;
-    const ms = Math.max(now - startedAt, MIN_MS);
-    const log = Math.log(ms);
-    this.#usualLog = log + 0.9 * ((this.#usualLog ?? log) - log);
+    const ms = Math.max(now - startedAt, MIN_DURATION_MS);
+    const logMs = Math.log(ms);
+    this.#recentLogMs = logMs + 0.9 * ((this.#recentLogMs ?? logMs) - logMs);
     this.#samples++;
     this.#totalMs += ms;
     if (isAbandoned) {
-      this.#abandoned++;
+      this.#abandonedSamples++;
       this.#wastedMs += ms;
     }
-    this.#logSum += log;
+    this.#logMsSum += logMs;
     if (this.#limit < LOW_LIMIT && this.#isOutdated) {
       this.#limit = LOW_LIMIT;
-      this.#cutLog = Number.POSITIVE_INFINITY;
+      this.#logMsAtCut = Number.POSITIVE_INFINITY;
       this.#beginPhase(0, now);
     } else if (this.#samples >= Math.max(MIN_SAMPLES, this.#limit)) this.#endPhase(now);
   }
 
   /**
-   * Whether the limit was learned from much quicker calls than the present ones. A client can bring
-   * it down with those in a minute, and long calls would need hours to raise it again. Few samples
-   * have to differ more.
+   * Whether a low limit was learned from calls that were much faster than the current ones. A
+   * client can drive the limit down within a minute with fast calls, and slow calls would then need
+   * hours to raise it again. The fewer samples there are, the larger the difference must be.
    */
   get #isOutdated(): boolean {
     const samples = this.#samples;
     return (
-      samples >= FEW_SAMPLES && this.#logSum / samples - this.#cutLog > OUTDATED_LOG + CHANCE_LOG / Math.sqrt(samples)
+      samples >= MIN_SAMPLES_FOR_RESET &&
+      this.#logMsSum / samples - this.#logMsAtCut > OUTDATED_LOG_RATIO + LOG_NOISE_MARGIN / Math.sqrt(samples)
     );
   }
 
   #endPhase(now: number): void {
-    const log = this.#logSum / this.#samples;
-    // If all calls time out, they show no slowdown. If only many do, the cause may be elsewhere,
-    // and a cut would harm the rest.
-    const isTimingOut = this.#wasReached && this.#abandoned > 0.9 * this.#samples;
+    const logMs = this.#logMsSum / this.#samples;
+    // If nearly all calls time out, their durations equal the timeout and show no slowdown, so that
+    // case is detected separately. If fewer time out, the cause may lie elsewhere, and lowering the
+    // limit would harm the calls that succeed.
+    const isTimingOut = this.#wasLimitReached && this.#abandonedSamples > 0.9 * this.#samples;
     const waste = this.#wastedMs / this.#totalMs;
-    if (this.#phase === 0) [this.#halfLog, this.#halfWaste, this.#halfOf] = [log, waste, this.#limit];
-    else if (this.#wasReached && !isTimingOut) {
-      // Quick calls hide that slow ones time out, and timeouts hide how slow those are.
-      const isWasting = waste > this.#halfWaste + MAX_ADDED_WASTE && this.#limit > LOW_LIMIT;
-      const slowdown = isWasting ? Number.POSITIVE_INFINITY : Math.exp(log - this.#halfLog);
-      this.#limit *= Math.min(Math.max(WANTED_SLOWDOWN / slowdown, 0.8), 1.1);
+    if (this.#phase === 0)
+      [this.#baselineLogMs, this.#baselineWaste, this.#limitAtBaseline] = [logMs, waste, this.#limit];
+    else if (this.#wasLimitReached && !isTimingOut) {
+      // The average duration can hide an overload: fast calls outnumber the slow ones, and timeouts
+      // cut the slow ones short. So the limit is also lowered if much more time goes to abandoned
+      // calls than in the baseline phase.
+      const isWasting = waste > this.#baselineWaste + MAX_ADDED_WASTE && this.#limit > LOW_LIMIT;
+      const slowdown = isWasting ? Number.POSITIVE_INFINITY : Math.exp(logMs - this.#baselineLogMs);
+      this.#limit *= Math.min(Math.max(TARGET_SLOWDOWN / slowdown, 0.8), 1.1);
       this.#limit = Math.min(Math.max(this.#limit, 1), MAX_LIMIT);
-      if (this.#limit >= LOW_LIMIT) this.#cutLog = Number.POSITIVE_INFINITY;
-      else if (slowdown > WANTED_SLOWDOWN) this.#cutLog = Math.min(this.#cutLog, this.#halfLog);
+      if (this.#limit >= LOW_LIMIT) this.#logMsAtCut = Number.POSITIVE_INFINITY;
+      else if (slowdown > TARGET_SLOWDOWN) this.#logMsAtCut = Math.min(this.#logMsAtCut, this.#baselineLogMs);
     }
-    // Strangers can give calls up too, so not below where it started.
+    // Any anonymous client can abandon calls on purpose, so timeouts never push the limit below
+    // LOW_LIMIT.
     if (isTimingOut) this.#limit = Math.max(this.#limit / 2, Math.min(this.#limit, LOW_LIMIT));
-    const next = this.#phase === 0 ? PHASES : this.#phase - 1;
-    // Calls may have become slower for another reason, and then no cut would help.
-    this.#beginPhase(this.#limit < 0.75 * this.#halfOf ? 0 : next, now);
+    const next = this.#phase === 0 ? PHASES_PER_BASELINE : this.#phase - 1;
+    // Measure a new baseline once the limit has fallen by a quarter. Calls may have become slower
+    // for a reason other than load, and then further cuts would not help.
+    this.#beginPhase(this.#limit < 0.75 * this.#limitAtBaseline ? 0 : next, now);
   }
 
   #beginPhase(phase: number, now: number): void {
     this.#phase = phase;
     this.#phaseStartedAt = now;
-    this.#wasReached = false;
+    this.#wasLimitReached = false;
     this.#samples = 0;
-    this.#abandoned = 0;
-    this.#logSum = 0;
+    this.#abandonedSamples = 0;
+    this.#logMsSum = 0;
     this.#totalMs = 0;
     this.#wastedMs = 0;
   }
 }
 
 const FIRST_LIMIT = 16;
-/** As many as the first phase allows. */
+/** The number of calls that the very first phase allows, which is a baseline phase. */
 const LOW_LIMIT = FIRST_LIMIT / 2;
 const MAX_LIMIT = 65_536;
-/** How many phases with all calls follow one with half of them. */
-const PHASES = 16;
+/** How many phases with the full limit follow each baseline phase. */
+const PHASES_PER_BASELINE = 16;
 const MIN_SAMPLES = 100;
-const FEW_SAMPLES = 5;
-/** Twice the slowdown that doubling the calls can explain. */
-const OUTDATED_LOG = Math.log(4);
-/** Three standard deviations of very uneven calls. */
-const CHANCE_LOG = 6;
+const MIN_SAMPLES_FOR_RESET = 5;
+/**
+ * Calls that have become four times slower make a low limit outdated. That is twice the slowdown
+ * that doubling the number of calls can explain.
+ */
+const OUTDATED_LOG_RATIO = Math.log(4);
+/**
+ * The margin for random noise: three standard deviations of the logarithm of very uneven call
+ * durations.
+ */
+const LOG_NOISE_MARGIN = 6;
 const MIN_STUCK_MS = 1_000;
-const MIN_MS = 0.01;
-const WANTED_SLOWDOWN = 1.6;
+const MIN_DURATION_MS = 0.01;
+/** The limit aims for calls to take this many times as long as in the baseline phase. */
+const TARGET_SLOWDOWN = 1.6;
 const MAX_ADDED_WASTE = 0.25;

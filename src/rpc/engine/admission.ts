@@ -7,8 +7,8 @@ import { CallLimit } from './call-limit.ts';
 import { MemoryBudget } from './memory-budget.ts';
 
 /**
- * Decides whether a call may start, for all connections of a server. As a {@link CallLimit} it
- * counts the calls against `maxServerCalls`.
+ * Admission control: decides whether a call may start, for all connections of a server. The
+ * inherited {@link CallLimit} counts the calls against `maxServerCalls`.
  */
 export class Admission extends CallLimit {
   /**
@@ -21,18 +21,23 @@ export class Admission extends CallLimit {
    * cluster is closed.
    */
   clusterName: string | undefined;
-  /** Whether a method takes calls from cluster clients; undefined while all do. */
+  /**
+   * Returns whether a method accepts calls from cluster clients. Undefined while all methods do.
+   */
   isServing: ((method: AnyMethod) => boolean) | undefined;
-  /** Whether `isServing` applies to all clients, because the handlers are not complete yet. */
+  /**
+   * Whether the server is still being set up. Its handlers are incomplete then, so `isServing`
+   * applies to all clients and not only to cluster clients.
+   */
   isInSetup = false;
-  /** Handlers that still run although their calls have ended. */
+  /** How many handlers are still running although their calls have ended. */
   abandoned = 0;
   /** How many `abandoned` handlers still hold a slot, and so count in `inFlight`. */
   slotsOfAbandoned = 0;
-  /** The calls of `inFlight`, by the names of their methods. */
+  /** How many of the `inFlight` calls belong to each method, by method name. */
   readonly byMethod: Map<string, { inFlight: number }> = new Map();
   readonly memory: MemoryBudget;
-  /** Calls that reached no handler. */
+  /** How many calls the server has refused, by reason. */
   readonly refusals: Map<RefusalReason, number> = new Map();
   readonly #options: AdmissionOptions;
 
@@ -42,12 +47,14 @@ export class Admission extends CallLimit {
     this.memory = new MemoryBudget(options.maxBufferedBytes, options.clock);
   }
 
-  /** The counted calls that have not ended. */
+  /** How many of the calls that hold a slot have not ended yet. */
   get openCalls(): number {
     return this.inFlight - this.slotsOfAbandoned;
   }
 
-  /** Why a call that arrives is refused; undefined when it is not. */
+  /**
+   * Returns the error with which a newly arrived call must be refused, or undefined to accept it.
+   */
   refusalAtArrival(served: Served, head: RequestHead, peer: object): RpcError | undefined {
     const { method, isAlwaysTaken, limit } = served;
     if (this.#isReadOnlyFor(served)) return this.#readOnly(method.name);
@@ -55,15 +62,16 @@ export class Admission extends CallLimit {
     if (limit?.isFullFor(peer, head.metadata)) return this.#serviceFull(method.name, limit);
     if (this.memory.isOverdrawn) return this.memoryFull(true);
     if (head.remainingMs > 0) return undefined;
-    this.noteRefusal('late');
+    this.recordRefusal('late');
     return peerError('DEADLINE_EXCEEDED', `The deadline of ${method.name} had passed before it began`, {
       notTaken: true,
     });
   }
 
   /**
-   * Refuses a cluster client's call to a method that is `NOT_SERVING`. Until gossip brings that
-   * news, the client treats the worker as full.
+   * Returns the error for a cluster client's call to a method whose health is `NOT_SERVING`, or
+   * undefined if the method is serving. The error is that of a full server, so the client treats
+   * this worker as full until gossip reports the change of health.
    */
   refusalOfHealth({ method }: Served): RpcError | undefined {
     if (this.isServing?.(method) !== false) return undefined;
@@ -71,37 +79,39 @@ export class Admission extends CallLimit {
   }
 
   /**
-   * Why a call that has waited is refused now: the server may have become read-only or full since
-   * the call arrived.
+   * Checks a call again after it has waited, because the server may have become read-only or full
+   * since the call arrived. Returns the error to refuse it with, or undefined.
    */
-  refusalAtStart(call: Applicant): RpcError | undefined {
+  refusalAtStart(call: PendingCall): RpcError | undefined {
     return this.#isReadOnlyFor(call) ? this.#readOnly(call.method.name) : this.refusalOfSlot(call);
   }
 
-  /** Why there is no slot for the call, at the server or in its service. */
-  refusalOfSlot({ isCounted, isAlwaysTaken, limit, peer, metadata, method }: Applicant): RpcError | undefined {
+  /** Returns an error if the server or the call's service has no free slot for the call. */
+  refusalOfSlot({ isCounted, isAlwaysTaken, limit, peer, metadata, method }: PendingCall): RpcError | undefined {
     if (isCounted) return undefined;
     if (this.isFull && !isAlwaysTaken) return this.#serverFull();
     return limit?.isFullFor(peer, metadata) ? this.#serviceFull(method.name, limit) : undefined;
   }
 
-  /** Gives the call its slots. Idempotent. */
-  count(call: Applicant): void {
+  /**
+   * Gives the call a slot at the server, and one in its service if that has a limit. Idempotent.
+   */
+  count(call: PendingCall): void {
     if (call.isCounted) return;
     call.isCounted = true;
     this.inFlight++;
-    const ofMethod = this.byMethod.get(call.method.name);
-    if (ofMethod) ofMethod.inFlight++;
+    const methodCounter = this.byMethod.get(call.method.name);
+    if (methodCounter) methodCounter.inFlight++;
     else this.byMethod.set(call.method.name, { inFlight: 1 });
     if (!call.limit) return;
     call.limit.inFlight++;
     if (call.method.kind !== 'unary') call.limit.streams++;
   }
 
-  /** Frees the slot of `maxServerCalls` that a counted call has. */
+  /** Frees the `maxServerCalls` slot that {@link count} gave to a call. */
   release({ method }: Served): void {
-    const ofMethod = this.byMethod.get(method.name);
-    if (ofMethod) ofMethod.inFlight--;
+    const methodCounter = this.byMethod.get(method.name);
+    if (methodCounter) methodCounter.inFlight--;
     this.callEnded();
   }
 
@@ -114,22 +124,23 @@ export class Admission extends CallLimit {
   }
 
   /**
-   * The error for a call that would add to memory that is overdrawn. `notTaken`: no handler ran.
+   * Returns the error for a call that needs memory while the server holds more than twice its
+   * budget. `notTaken` is true if no handler has run for the call.
    */
   memoryFull(notTaken: boolean): RpcError {
     const { bytes, limitBytes } = this.memory;
-    const what = `The server holds ${Math.round(bytes)} bytes for its clients, over twice its limit of ${limitBytes} (maxBufferedBytes)`;
-    return this.#refusal('memoryFull', what, notTaken);
+    const reasonText = `The server holds ${Math.round(bytes)} bytes for its clients, over twice its limit of ${limitBytes} (maxBufferedBytes)`;
+    return this.#refusal('memoryFull', reasonText, notTaken);
   }
 
-  /** The error for a call whose response cannot wait to be read. */
+  /** Returns the error for a call whose response is dropped because too many are already unread. */
   outputFull(method: string): RpcError {
-    const what = `${method} ran, but its response was dropped: ${this.memory.outputBytes} bytes of responses are unread (maxBufferedBytes)`;
-    return this.#refusal('memoryFull', what, false);
+    const reasonText = `${method} ran, but its response was dropped: ${this.memory.outputBytes} bytes of responses are unread (maxBufferedBytes)`;
+    return this.#refusal('memoryFull', reasonText, false);
   }
 
   /** Counts a refusal whose error was made elsewhere. */
-  noteRefusal(reason: RefusalReason): void {
+  recordRefusal(reason: RefusalReason): void {
     this.refusals.set(reason, (this.refusals.get(reason) ?? 0) + 1);
   }
 
@@ -138,8 +149,8 @@ export class Admission extends CallLimit {
   }
 
   #serverFull(): RpcError {
-    const what = `The server has ${this.inFlight} calls in flight, and its limit is ${this.#options.maxServerCalls} (maxServerCalls)`;
-    return this.#refusal('serverFull', what);
+    const reasonText = `The server has ${this.inFlight} calls in flight, and its limit is ${this.#options.maxServerCalls} (maxServerCalls)`;
+    return this.#refusal('serverFull', reasonText);
   }
 
   #serviceFull(method: string, { inFlight }: CallLimit): RpcError {
@@ -150,19 +161,23 @@ export class Admission extends CallLimit {
   }
 
   #readOnly(method: string): RpcError {
-    this.noteRefusal('readOnly');
-    const retryAfterMs = READ_ONLY_PAUSE * this.#options.retryAfterMs();
+    this.recordRefusal('readOnly');
+    const retryAfterMs = READ_ONLY_RETRY_FACTOR * this.#options.retryAfterMs();
     const message = `This server is read-only and ${method} is not marked safe: ${this.readOnlyBecause}`;
     return refusedBecause('readOnly', `${message}. Send it to another server, or try again later`, retryAfterMs);
   }
 
-  #refusal(reason: RefusalReason, what: string, notTaken = true): RpcError {
-    this.noteRefusal(reason);
+  #refusal(reason: RefusalReason, reasonText: string, notTaken = true): RpcError {
+    this.recordRefusal(reason);
     const retryAfterMs = this.#options.retryAfterMs();
-    return peerError('RESOURCE_EXHAUSTED', `${what}. Retry in ${Math.ceil(retryAfterMs)} ms, or on another server`, {
-      notTaken,
-      retryAfterMs,
-    });
+    return peerError(
+      'RESOURCE_EXHAUSTED',
+      `${reasonText}. Retry in ${Math.ceil(retryAfterMs)} ms, or on another server`,
+      {
+        notTaken,
+        retryAfterMs,
+      },
+    );
   }
 }
 
@@ -184,15 +199,16 @@ export interface AdmissionOptions {
 export interface Served {
   readonly method: AnyMethod;
   /**
-   * Served even when the server is full or read-only, because a health check must not fail then.
+   * Whether the method is served even when the server is full or read-only. A health check, for
+   * example, must not fail in those states.
    */
   readonly isAlwaysTaken: boolean;
   /** The call limit of the method's service, if the service has a capacity. */
   readonly limit: CallLimit | undefined;
 }
 
-/** A call that wants to start. */
-interface Applicant extends Served {
+/** A call that has arrived and needs a slot before its handler can start. */
+interface PendingCall extends Served {
   readonly peer: object;
   readonly metadata: Metadata;
   isCounted: boolean;
@@ -211,5 +227,8 @@ export type RefusalReason =
   | 'late'
   | 'metadata';
 
-/** A partition lasts longer than a peak of load, so callers wait longer by this factor. */
-const READ_ONLY_PAUSE = 5;
+/**
+ * A read-only server multiplies its retry hint by this factor, because a network partition, the
+ * usual cause, lasts longer than a load peak.
+ */
+const READ_ONLY_RETRY_FACTOR = 5;

@@ -2,15 +2,20 @@ import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
- * Backpressure of one connection at a server. A complete request waits, undecoded, while the server
- * is busy, while the client has yet to read responses that take an eighth of `maxBufferedBytes`, or
- * while the handlers of cancelled calls take its slot. It waits until the deadline of its call.
+ * Backpressure for one connection at a server. A complete request is queued, still undecoded, while
+ * any of the following holds:
+ *
+ * - The server's memory budget is busy (see `MemoryBudget`).
+ * - The responses that wait to be sent to this client exceed an eighth of `maxBufferedBytes`.
+ * - Handlers of cancelled calls are still running and occupy the slot that the request needs.
+ *
+ * A request stays in the queue until its call's deadline at the latest.
  */
 export class Backpressure {
   readonly #memory: MemoryAccount;
   readonly #unsent: UnsentBytes;
   readonly #hasSlot: () => boolean;
-  /** By call, in the order of arrival. */
+  /** The queued requests by call, in the order of arrival. */
   readonly #requests = new Map<object, PendingRequest>();
   #largeRequests = 0;
 
@@ -25,23 +30,23 @@ export class Backpressure {
     return this.#requests.size;
   }
 
-  /** Whether there is memory for the handler of a request that comes now. */
+  /** Whether a new request may start at once: no other request is queued, and there is memory. */
   hasCapacity(): boolean {
     return this.#requests.size === 0 && this.#hasMemory();
   }
 
-  /** Calls `start` when the request's handler may start. */
+  /** Queues a request. `request.start` is called when its handler may start. */
   holdRequest(call: object, request: PendingRequest): void {
     this.#requests.set(call, request);
-    if (request.bytes > MAX_FRAME_PAYLOAD_BYTES) this.#countLarge(1);
+    if (request.bytes > MAX_FRAME_PAYLOAD_BYTES) this.#countLargeRequests(1);
   }
 
-  /** A call has ended, perhaps one that waits. */
+  /** Removes the request of a call that has ended, if that request is still queued. */
   remove(call: object): void {
     this.#takeRequest(call);
   }
 
-  /** Starts requests until they have to wait again or `mustYield` says so. */
+  /** Starts queued requests in order, until memory or slots run out or `mustYield` returns true. */
   run(mustYield: () => boolean): void {
     for (const call of this.#requests.keys()) {
       if (!this.#hasMemory() || !this.#hasSlot() || mustYield()) return;
@@ -50,32 +55,39 @@ export class Backpressure {
   }
 
   #hasMemory(): boolean {
-    return !this.#memory.mustWait() && this.#unsent.unaryQueuedBytes <= this.#memory.budget.limitBytes / UNREAD_SHARE;
+    return (
+      !this.#memory.mustWait() && this.#unsent.unaryQueuedBytes <= this.#memory.budget.limitBytes / UNSENT_LIMIT_DIVISOR
+    );
   }
 
   #takeRequest(call: object): PendingRequest | undefined {
     const request = this.#requests.get(call);
     this.#requests.delete(call);
-    if (request !== undefined && request.bytes > MAX_FRAME_PAYLOAD_BYTES) this.#countLarge(-1);
+    if (request !== undefined && request.bytes > MAX_FRAME_PAYLOAD_BYTES) this.#countLargeRequests(-1);
     return request;
   }
 
-  #countLarge(change: number): void {
+  #countLargeRequests(change: number): void {
     this.#largeRequests += change;
     this.#memory.hasLargePendingRequests = this.#largeRequests > 0;
     if (this.#largeRequests === 0) this.#memory.budget.wait(this.#memory);
   }
 }
 
-/** What the client has yet to read, in bytes. */
+/** The output that waits to be sent to the client, in bytes. */
 export interface UnsentBytes {
-  /** Only of responses: a stream may pause for as long as its reader likes. */
+  /**
+   * Counts single responses but not stream items, because a client may leave a stream unread for as
+   * long as it likes.
+   */
   readonly unaryQueuedBytes: number;
 }
 
+/** A complete request that waits for its handler to start. */
 export interface PendingRequest {
   readonly bytes: number;
   start(): void;
 }
 
-const UNREAD_SHARE = 8;
+/** The unsent responses of one connection may use `maxBufferedBytes` divided by this number. */
+const UNSENT_LIMIT_DIVISOR = 8;

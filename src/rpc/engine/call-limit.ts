@@ -6,24 +6,28 @@ import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { AdaptiveLimit } from './adaptive-limit.ts';
 
 /**
- * Limits how many calls are served at once: all of a server, or those of a service. Clients that
- * were refused can wait for a slot: the highest priority first, and then in order.
+ * A concurrency limit for all calls of a server, or for those of one service. A client whose call
+ * was refused can queue for a slot. The queue is ordered by priority, and then by arrival.
  */
 export class CallLimit {
-  /** Calls being served right now, without those that are always taken. */
+  /** How many calls are being served, not counting the methods that are always accepted. */
   inFlight = 0;
-  /** How many of them are streams. Only counted for a service. */
+  /** How many of the calls in flight are streams. Counted only for the limit of a service. */
   streams = 0;
   #max: number | AdaptiveLimit;
-  /** Clients that were refused and wait for a slot, the next one first. */
+  /**
+   * The clients that were refused and are waiting for a slot, in the order in which they get one.
+   */
   readonly #waiting: WaitingClient[] = [];
   /** Clients for which a slot is reserved. */
   readonly #reserved = new Set<WaitingClient>();
   /**
-   * The threshold for reservations, as a multiple of the limit. It follows the last admitted call,
-   * so that one high-priority client cannot starve the others.
+   * Slots are reserved for waiting clients until the calls and reservations reach this multiple of
+   * the limit. High-priority calls may exceed an adaptive limit, so the multiple follows the most
+   * recently admitted call. Otherwise one high-priority client could keep the count above the limit
+   * and starve the waiting clients.
    */
-  #reservedShare = 1;
+  #reservationFactor = 1;
 
   readonly #clock: Clock;
   /** Runs while an adaptive limit is reached and no call ends. */
@@ -34,13 +38,13 @@ export class CallLimit {
     this.#clock = clock;
   }
 
-  /** Calls in flight go on, and count against the new limit. */
+  /** Changes the limit. Calls in flight continue, and count against the new limit. */
   resize(max: number | AdaptiveLimit): void {
     this.#max = max;
-    this.#reservedShare = 1;
+    this.#reservationFactor = 1;
     this.#stuckTimer?.cancel();
     this.#stuckTimer = undefined;
-    this.#reserve();
+    this.#reserveFreeSlots();
   }
 
   /** Whether clients wait for a slot. */
@@ -48,36 +52,37 @@ export class CallLimit {
     return this.#waiting.length > 0;
   }
 
-  /** The limit, if it does not change by itself. */
+  /** The limit if it is a fixed number, or undefined if it is adaptive. */
   get fixedMax(): number | undefined {
     return typeof this.#max === 'number' ? this.#max : undefined;
   }
 
-  /** The limit right now, for operators. */
+  /** The current limit as a whole number, for reports to operators. */
   get capacity(): number {
-    return Math.ceil(this.#maxNow);
+    return Math.ceil(this.#currentMax);
   }
 
   /** Whether a call must be refused. */
   get isFull(): boolean {
-    return this.inFlight >= this.#maxNow;
+    return this.inFlight >= this.#currentMax;
   }
 
-  get #maxNow(): number {
+  get #currentMax(): number {
     return typeof this.#max === 'number' ? this.#max : this.#max.max;
   }
 
   /**
-   * Whether a new call of this client must be refused. Slots that are reserved for others count as
-   * taken. Important calls may exceed an adaptive limit a little.
+   * Returns whether a new call from `peer` must be refused. Slots that are reserved for other
+   * clients count as occupied. With an adaptive limit, the call's priority raises or lowers the
+   * limit that applies to it, by up to a half.
    */
   isFullFor(peer: object, metadata: Metadata = NO_METADATA): boolean {
     let { inFlight } = this;
     if (this.#reserved.size > 0) for (const client of this.#reserved) if (client.peer !== peer) inFlight++;
     if (typeof this.#max === 'number') return inFlight >= this.#max;
-    const share = 1 + RESERVED_SHARE * importanceOf(metadata);
-    if (inFlight < this.#max.max * share) {
-      this.#reservedShare = Math.max(1, share);
+    const limitFactor = 1 + PRIORITY_HEADROOM * importanceOf(metadata);
+    if (inFlight < this.#max.max * limitFactor) {
+      this.#reservationFactor = Math.max(1, limitFactor);
       return false;
     }
     this.#max.noteReached();
@@ -90,7 +95,7 @@ export class CallLimit {
     return this.#reserved.size > 0 && this.#reservationOf(peer) !== undefined;
   }
 
-  /** A call of this client was counted or refused, so its reservation is used up. */
+  /** Ends a reservation of `peer`, because a call from that client has been admitted or refused. */
   endReservation(peer: object): void {
     this.#reservationOf(peer)?.leave();
   }
@@ -106,15 +111,16 @@ export class CallLimit {
     const addSlot = (): void => {
       this.#stuckTimer = undefined;
       max.addSlot(clock.now(), this.streams);
-      this.#reserve();
+      this.#reserveFreeSlots();
     };
     this.#stuckTimer ??= clock.schedule(max.stuckMs, addSlot, { unref: true });
   }
 
   /**
-   * A call is about to end after `ms` milliseconds. If it is more urgent than all that wait, its
-   * client may have another such call, and can send it only after the response. So the slot is
-   * reserved for that client, for a small part of the call's time.
+   * Reserves the slot of a call that is about to end for the same client, if the call has a higher
+   * priority than every waiting client. That client may have another urgent call, which it can send
+   * only after it has received the response. The reservation lasts for a quarter of `ms`, the
+   * call's duration, and 100 ms at most.
    */
   keepIfUrgent(call: { readonly peer: object; readonly metadata: Metadata }, ms: number): void {
     const [next] = this.#waiting;
@@ -122,62 +128,65 @@ export class CallLimit {
     const leave = (): void => {
       timer.cancel();
       this.#reserved.delete(client);
-      this.#reserve();
+      this.#reserveFreeSlots();
     };
     const client: WaitingClient = { peer: call.peer, priority: 0, reservation: new Deferred(), leave };
-    const timer = this.#clock.schedule(Math.min(ms / 4, MAX_KEPT_FOR_URGENT_MS), leave, { unref: true });
+    const timer = this.#clock.schedule(Math.min(ms / 4, MAX_URGENT_RESERVATION_MS), leave, { unref: true });
     this.#reserved.add(client);
   }
 
   /**
-   * A call has ended. An adaptive limit learns from its times, in monotonic milliseconds, if
-   * `endedAt` is given.
+   * Frees the slot of a call that has ended. If `endedAt` is given, an adaptive limit also records
+   * the call's duration. Times are monotonic milliseconds.
    */
   callEnded(startedAt = 0, endedAt?: number, isAbandoned = false): void {
     this.inFlight--;
     if (typeof this.#max !== 'number') {
       this.#stuckTimer?.cancel();
       this.#stuckTimer = undefined;
-      this.#max.noteGone(startedAt);
+      this.#max.recordSlotFreed(startedAt);
       if (endedAt !== undefined) this.#max.noteEnd(startedAt, endedAt, isAbandoned);
     }
-    if (this.hasWaiting) this.#reserve();
+    if (this.hasWaiting) this.#reserveFreeSlots();
   }
 
   /**
-   * Yields when there is a slot for a call of this client, and reserves it until its call comes, it
-   * leaves the stream or a signal aborts. Without that, a client whose call has just ended would
-   * always be faster with its next one, and those that wait would starve.
+   * Queues a client for a slot, and yields once when a slot has been reserved for it. The
+   * reservation lasts until the client's call arrives, the client stops iterating, or one of the
+   * signals aborts. Without reservations, a client whose call has just ended would always win the
+   * free slot with its next call, and the waiting clients would starve.
    */
-  async *waitForSlot({ peer, signals, priority = 0 }: SlotAsker): AsyncGenerator<undefined, undefined> {
+  async *waitForSlot({ peer, signals, priority = 0 }: SlotRequest): AsyncGenerator<undefined, undefined> {
     if (signals.some(({ aborted }) => aborted)) return undefined;
-    const left = new Deferred<void>();
-    // Not only at the end of the stream, which does not go on while its client gives no credit.
+    const hasLeft = new Deferred<void>();
+    // The abort signals call this function directly. The `finally` block alone is not enough,
+    // because the generator stays suspended at `yield` while the client grants no credit.
     const leave = (): void => {
-      left.resolve();
+      hasLeft.resolve();
       const index = this.#waiting.indexOf(client);
       if (index >= 0) this.#waiting.splice(index, 1);
       this.#reserved.delete(client);
-      this.#reserve();
+      this.#reserveFreeSlots();
     };
     const client: WaitingClient = { peer, priority, reservation: new Deferred(), leave };
-    const stops = signals.map((signal) => onAbort(signal, leave));
+    const removeListeners = signals.map((signal) => onAbort(signal, leave));
     this.#waiting.splice(this.#waiting.findLastIndex((other) => other.priority >= priority) + 1, 0, client);
-    this.#reserve();
+    this.#reserveFreeSlots();
     try {
-      await Promise.race([client.reservation.promise, left.promise]);
+      await Promise.race([client.reservation.promise, hasLeft.promise]);
       if (this.#reserved.has(client)) yield undefined;
-      await left.promise;
+      await hasLeft.promise;
       return undefined;
     } finally {
-      for (const stop of stops) stop();
+      for (const stop of removeListeners) stop();
       leave();
     }
   }
 
-  #reserve(): void {
+  #reserveFreeSlots(): void {
     while (this.hasWaiting) {
-      if (this.inFlight + this.#reserved.size >= this.#maxNow * this.#reservedShare) return this.#watchForStuck();
+      if (this.inFlight + this.#reserved.size >= this.#currentMax * this.#reservationFactor)
+        return this.#watchForStuck();
       const client = this.#waiting.shift() as WaitingClient;
       this.#reserved.add(client);
       client.reservation.resolve();
@@ -185,33 +194,36 @@ export class CallLimit {
   }
 }
 
-interface SlotAsker {
+interface SlotRequest {
   readonly peer: object;
   readonly signals: readonly AbortSignal[];
-  /** Of the most urgent call that waits at the client. */
+  /** The priority of the most urgent call that is waiting at the client. */
   readonly priority?: number;
 }
 
 interface WaitingClient {
-  /** Stands for the connection. */
+  /** Identifies the client's connection. */
   readonly peer: object;
   readonly priority: number;
   readonly reservation: Deferred<void>;
   readonly leave: () => void;
 }
 
-/** 0 for a call without one. */
+/** Returns the priority in a call's metadata, or 0 if the call has none. */
 export function priorityOf(metadata: Metadata): number {
   return (metadata !== NO_METADATA && Number(metadataText(metadata, PRIORITY_KEY))) || 0;
 }
 
-/** Between -1 and 1; 0 for a call without a priority. */
+/** Maps a call's priority to a number between -1 and 1. Returns 0 for a call without a priority. */
 function importanceOf(metadata: Metadata): number {
   const priority = priorityOf(metadata);
   return Number.isFinite(priority) ? priority / (1 + Math.abs(priority)) : 0;
 }
 
-const MAX_KEPT_FOR_URGENT_MS = 100;
+const MAX_URGENT_RESERVATION_MS = 100;
 
-/** So much more or less than the limit is for the most and for the least important calls. */
-const RESERVED_SHARE = 0.5;
+/**
+ * The fraction by which an adaptive limit is raised for calls of the highest priority, and lowered
+ * for calls of the lowest.
+ */
+const PRIORITY_HEADROOM = 0.5;

@@ -15,17 +15,18 @@ export interface CallSettings {
   /**
    * The flow-control window of a stream: how many unread bytes are accepted, at least 64 KiB. By
    * default, the window starts at 256 KiB and grows to fit the link. A value that you set stays
-   * fixed, and a stream then moves less than that in each round trip.
+   * fixed, and a stream then transfers less than that many bytes per round trip.
    */
   readonly callCreditBytes: number;
   /** Whether the program has set `callCreditBytes`, so that windows must not grow. @internal */
   readonly isCallCreditFixed?: boolean;
   /**
-   * The flow-control window for all streams of a connection together. Default 4 MiB. Their own
-   * windows can grow by the same amount in total, so slow readers can cost twice this much memory.
+   * The flow-control window for all streams of a connection together. Default 4 MiB. The windows of
+   * the individual streams can grow by the same amount in total, so slow readers can cost twice
+   * this much memory.
    */
   readonly connectionCreditBytes: number;
-  /** How many lanes a connection may open. Default 8. */
+  /** How many lanes (QUIC streams that carry calls) a connection may open. Default 8. */
   readonly maxLanes: number;
   /** How many calls are served at once on one connection. Default 16,384. */
   readonly maxCalls: number;
@@ -33,13 +34,13 @@ export interface CallSettings {
   readonly keepAliveMs: number;
   /**
    * A connection is closed when the peer stays silent this long after a ping. Default 20,000. Raise
-   * it when handlers or callers block their event loop for longer; lower it to notice earlier that
-   * a machine is gone. That a process ended is noticed at once in any case.
+   * it if handlers or callers block their event loop for longer. Lower it to detect a lost machine
+   * sooner. A process that exits is detected at once, whatever this value is.
    */
   readonly livenessTimeoutMs: number;
-  /** How long to wait for the peer's HELLO. Default 5,000. */
+  /** How long to wait for the peer's HELLO, the first frame of a connection. Default 5,000. */
   readonly helloTimeoutMs: number;
-  /** For a client: a server of another cluster refuses the connection. */
+  /** The cluster that a client expects. A server of another cluster refuses the connection. */
   readonly clusterName?: string | undefined;
 }
 
@@ -55,7 +56,7 @@ export const DEFAULT_CALL_SETTINGS: CallSettings = {
   helloTimeoutMs: 5_000,
 };
 
-/** What the engine needs from its surroundings. */
+/** The clock, timers and scheduler that the call engine needs, since it has none of its own. */
 export interface CallEnvironment {
   readonly clock: Clock;
   /** One timer for all connections of the process. */

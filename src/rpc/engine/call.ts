@@ -14,27 +14,28 @@ export interface TableEntry<T> {
 }
 
 /**
- * The calls in flight of one connection, by id: a hash table whose chains run through the calls
- * themselves, so that adding and removing allocate nothing and take constant time. Fibonacci
- * hashing (Knuth, The Art of Computer Programming, volume 3, section 6.4) spreads the ids:
- * consecutive ones, which clients use, never share a bucket.
+ * The calls in flight on one connection, by id. This is an intrusive hash table: each call holds
+ * the link to the next call in its bucket, so adding and removing take constant time and allocate
+ * nothing. Fibonacci hashing (Knuth, The Art of Computer Programming, volume 3, section 6.4)
+ * spreads the consecutive ids that clients use evenly over the buckets.
  *
- * A `Map` would do, but when entries come and go all the time it rehashes into a new table again
- * and again, and old tables that were promoted keep finished calls alive until a full collection.
- * Measured at 256 calls in flight: a third of the client's time.
+ * A `Map` would work too, but under constant insertion and deletion it keeps rehashing into new
+ * tables. Old tables that V8 has promoted to the old generation then keep finished calls alive
+ * until a full garbage collection. With 256 calls in flight, that cost a third of the client's
+ * time.
  */
 export class CallTable<T extends TableEntry<T>> {
-  #places: (T | undefined)[] = emptyPlaces(MIN_PLACES);
-  #shift = shiftFor(MIN_PLACES);
+  #buckets: (T | undefined)[] = emptyBuckets(MIN_BUCKETS);
+  #shift = shiftFor(MIN_BUCKETS);
   #size = 0;
   readonly #factor: number;
 
   /**
-   * When a peer chooses the ids, it must not know the seed: it could choose ids that all share one
-   * bucket.
+   * If the peer chooses the ids, pass a `seed` that the peer cannot guess. Otherwise the peer could
+   * choose ids that all fall into one bucket (hash flooding).
    */
   constructor(seed = 0) {
-    this.#factor = GOLDEN ^ (seed << 1);
+    this.#factor = GOLDEN_RATIO_FACTOR ^ (seed << 1);
   }
 
   get size(): number {
@@ -42,7 +43,7 @@ export class CallTable<T extends TableEntry<T>> {
   }
 
   get(id: number): T | undefined {
-    let entry = this.#places[Math.imul(id, this.#factor) >>> this.#shift];
+    let entry = this.#buckets[Math.imul(id, this.#factor) >>> this.#shift];
     while (entry !== undefined && entry.id !== id) entry = entry.nextInTable;
     return entry;
   }
@@ -53,33 +54,33 @@ export class CallTable<T extends TableEntry<T>> {
 
   /** Adds a call whose id is not in the table. */
   add(entry: T): void {
-    if (this.#size === this.#places.length) this.#resize(this.#size * 2);
-    this.#place(entry);
+    if (this.#size === this.#buckets.length) this.#resize(this.#size * 2);
+    this.#insert(entry);
     this.#size++;
   }
 
   /** Removes the call with this id, if there is one. */
   delete(id: number): void {
-    const places = this.#places;
-    const place = Math.imul(id, this.#factor) >>> this.#shift;
-    let before: T | undefined;
-    let entry = places[place];
+    const buckets = this.#buckets;
+    const bucket = Math.imul(id, this.#factor) >>> this.#shift;
+    let previous: T | undefined;
+    let entry = buckets[bucket];
     while (entry !== undefined && entry.id !== id) {
-      before = entry;
+      previous = entry;
       entry = entry.nextInTable;
     }
     if (entry === undefined) return;
-    if (before === undefined) places[place] = entry.nextInTable;
-    else before.nextInTable = entry.nextInTable;
+    if (previous === undefined) buckets[bucket] = entry.nextInTable;
+    else previous.nextInTable = entry.nextInTable;
     entry.nextInTable = undefined;
     this.#size--;
-    if (this.#size === 0 && places.length > LARGE_PLACES) this.#resize(MIN_PLACES);
+    if (this.#size === 0 && buckets.length > SHRINK_ABOVE_BUCKETS) this.#resize(MIN_BUCKETS);
   }
 
-  /** The calls as they are now, in no particular order. */
+  /** Returns a snapshot of the calls, in no particular order. */
   values(): T[] {
     const entries: T[] = [];
-    for (const first of this.#places)
+    for (const first of this.#buckets)
       for (let entry = first; entry !== undefined; entry = entry.nextInTable) entries.push(entry);
     return entries;
   }
@@ -87,45 +88,50 @@ export class CallTable<T extends TableEntry<T>> {
   clear(): void {
     for (const entry of this.values()) entry.nextInTable = undefined;
     this.#size = 0;
-    this.#resize(MIN_PLACES);
+    this.#resize(MIN_BUCKETS);
   }
 
-  #place(entry: T): void {
-    const place = Math.imul(entry.id, this.#factor) >>> this.#shift;
-    entry.nextInTable = this.#places[place];
-    this.#places[place] = entry;
+  #insert(entry: T): void {
+    const bucket = Math.imul(entry.id, this.#factor) >>> this.#shift;
+    entry.nextInTable = this.#buckets[bucket];
+    this.#buckets[bucket] = entry;
   }
 
-  #resize(places: number): void {
+  #resize(buckets: number): void {
     const entries = this.#size === 0 ? [] : this.values();
-    this.#places = emptyPlaces(places);
-    this.#shift = shiftFor(places);
-    for (const entry of entries) this.#place(entry);
+    this.#buckets = emptyBuckets(buckets);
+    this.#shift = shiftFor(buckets);
+    for (const entry of entries) this.#insert(entry);
   }
 }
 
-function emptyPlaces<T>(count: number): (T | undefined)[] {
+function emptyBuckets<T>(count: number): (T | undefined)[] {
   return new Array<T | undefined>(count).fill(undefined);
 }
 
-/** The hash's upper bits are its best. */
-function shiftFor(places: number): number {
-  return Math.clz32(places) + 1;
+/**
+ * Returns the right shift that turns a 32-bit hash into a bucket index. The index uses the upper
+ * bits, because multiplication mixes those best.
+ */
+function shiftFor(buckets: number): number {
+  return Math.clz32(buckets) + 1;
 }
 
 /** 2^32 divided by the golden ratio. */
-const GOLDEN = 0x9e37_79b1;
+const GOLDEN_RATIO_FACTOR = 0x9e37_79b1;
 
-/** Powers of two. */
-const MIN_PLACES = 64;
-const LARGE_PLACES = 4_096;
+/** The number of buckets must be a power of two. */
+const MIN_BUCKETS = 64;
+/** A table with more buckets than this shrinks when it becomes empty. */
+const SHRINK_ABOVE_BUCKETS = 4_096;
 
 /**
  * Ends the calls of one connection at their deadlines.
  *
- * Nearly every call ends long before its deadline, so a deadline must cost next to nothing. Only
- * calls whose deadline is near wait in the heap of the process. A sweep over the connection's calls
- * finds the others before they are due, about every quarter of a second at most.
+ * Nearly every call ends long before its deadline, so tracking a deadline must be very cheap. Only
+ * calls whose deadline is near are added to the timer heap that the whole process shares. The other
+ * calls are found shortly before they are due, by a sweep over the connection's calls that runs at
+ * most about four times a second.
  */
 export class CallDeadlines implements DeadlineEntry {
   /** The time of the next sweep. */
@@ -140,25 +146,26 @@ export class CallDeadlines implements DeadlineEntry {
     this.#calls = calls;
   }
 
-  /** A call begins, `remainingMs` before its `deadlineAt`. */
+  /** Starts tracking a call whose `deadlineAt` is `remainingMs` from now. */
   begin(call: Call, remainingMs: number): void {
     if (remainingMs < NEAR_MS) this.#timer.add(call);
-    else if (call.deadlineAt - AHEAD_MS < this.deadlineAt) this.#sweepAt(call.deadlineAt - AHEAD_MS);
+    else if (call.deadlineAt - SWEEP_LEAD_MS < this.deadlineAt) this.#sweepAt(call.deadlineAt - SWEEP_LEAD_MS);
   }
 
-  /** The call has ended. */
+  /** Stops tracking a call that has ended. */
   end(call: Call): void {
     this.#timer.remove(call);
   }
 
-  /** The connection has ended, and every call with it. */
+  /** Cancels the next sweep, because the connection and all its calls have ended. */
   stop(): void {
     this.#timer.remove(this);
     this.deadlineAt = Number.POSITIVE_INFINITY;
   }
 
   /**
-   * Sweeps: the timer takes over calls whose deadline is near, and the next sweep finds the others.
+   * Runs a sweep: adds the calls whose deadline is near to the timer's heap, and schedules the next
+   * sweep for the remaining calls.
    */
   onDeadline(now: number): void {
     let earliest = Number.POSITIVE_INFINITY;
@@ -168,7 +175,7 @@ export class CallDeadlines implements DeadlineEntry {
       else if (call.deadlineAt < earliest) earliest = call.deadlineAt;
     }
     this.deadlineAt = Number.POSITIVE_INFINITY;
-    if (earliest !== Number.POSITIVE_INFINITY) this.#sweepAt(earliest - AHEAD_MS);
+    if (earliest !== Number.POSITIVE_INFINITY) this.#sweepAt(earliest - SWEEP_LEAD_MS);
   }
 
   #sweepAt(at: number): void {
@@ -177,67 +184,74 @@ export class CallDeadlines implements DeadlineEntry {
   }
 }
 
-/** A call with less time than this waits in the timer's heap. */
+/** A call whose deadline is less than this far away is added to the timer's heap. */
 const NEAR_MS = 512;
 
 /**
- * How long before the first deadline the sweep runs. Half of {@link NEAR_MS}, so that a late timer
- * does no harm.
+ * How long before the earliest deadline the sweep runs. This is half of {@link NEAR_MS}, so the
+ * sweep finds the call in time even if the timer fires a little late.
  */
-const AHEAD_MS = 256;
+const SWEEP_LEAD_MS = 256;
 
 /**
- * What client and server keep of a call. What a small unary call does not need is made only when it
- * is needed, but all fields exist from the start, so that all calls have one shape.
+ * The state of a call that is common to client and server. The helpers that a small unary call does
+ * not need are created on demand. All fields are still initialized from the start, so that V8 gives
+ * all calls the same hidden class.
  */
 export abstract class Call implements DeadlineEntry {
   /** Unique among the calls of the connection that have not ended. */
   id = 0;
   /**
-   * Carries the frames of the call, unless its {@link outbound} has moved; set when the call
-   * starts.
+   * The lane that carries the call's frames, set when the call starts. Outgoing messages use
+   * another lane once {@link outbound} has moved to the bulk lane.
    */
   lane: FrameLane | undefined = undefined;
   deadlineAt: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
   nextInTable: this | undefined = undefined;
-  /** Sends messages that need credit. */
+  /**
+   * Sends the call's messages that are subject to flow control: stream items and large messages.
+   */
   outbound: OutboundMessages | undefined = undefined;
   /** Receives the messages of a stream. */
   inbound: InboundMessages | undefined = undefined;
   /** Receives a request or response of several frames. */
   whole: InboundWhole | undefined = undefined;
-  /** Ended on this side: nothing may be sent, and what arrives is dropped. */
+  /**
+   * Whether the call has ended locally. Nothing more may be sent, and incoming frames are dropped.
+   */
   isEnded = false;
 
-  /** The lane for a frame that must follow the messages that this side has sent. */
+  /** The lane to use for a frame that must arrive after the messages that the call has sent. */
   get sendLane(): FrameLane {
     return this.outbound?.lane ?? (this.lane as FrameLane);
   }
 
   abstract onDeadline(now: number): void;
 
-  /** After `sendMessage` returned false: the next message may be sent. */
+  /** Called when the next message may be sent, after `sendMessage` has returned false. */
   onWritable(): void {}
 
   /**
-   * Prepares a call that is not unary for its streams, seen from this side. It counts as load of
-   * its lane until it ends.
+   * Sets up the outgoing and incoming message streams of a streaming call. The call adds to the
+   * `load` of its lane until it ends.
    */
   openStreams(connection: CallChannels, streams: { readonly out: boolean; readonly in: boolean }): void {
     const lane = this.lane as FrameLane;
     if (streams.out) this.outbound = new OutboundMessages(connection.sending, lane, this.id, () => this.onWritable());
     if (streams.in) {
       this.inbound = new InboundMessages(connection.unfinished, lane, this.id);
-      // The method may have been registered after the connection was opened.
+      // A server normally measures the round trip when the connection opens, but only if it has a
+      // method with a client stream. This method may have been registered later.
       connection.prepareForStreams();
     }
     lane.load++;
   }
 
   /**
-   * Sends the rest of a REQUEST or RESPONSE that was begun at `start` and does not fit one frame.
-   * All of it takes the bulk lane, if there is one.
+   * Sends a REQUEST or RESPONSE that is too large for one frame. The message is already encoded, in
+   * the frame that begins at offset `start` of the lane's buffer. All of its frames use the bulk
+   * lane, if the connection has one.
    */
   sendInParts(connection: CallChannels, start: number): void {
     const lane = this.lane as FrameLane;
@@ -246,8 +260,8 @@ export abstract class Call implements DeadlineEntry {
   }
 
   /**
-   * Takes the first frame of a request or response whose message, from `start` on, is incomplete or
-   * too large.
+   * Starts reassembling a request or response from its first frame, in which the message begins at
+   * offset `start`. Used when the message continues in further frames or exceeds the size limit.
    */
   receiveFirst(connection: CallChannels, frame: Frame, start: number): 'complete' | 'partial' | 'tooLarge' {
     this.whole = new InboundWhole(connection.unfinished, this.lane as FrameLane, this.id);
@@ -255,8 +269,8 @@ export abstract class Call implements DeadlineEntry {
   }
 
   /**
-   * Takes a MESSAGE frame. After `complete`, the message is in {@link whole}; `unexpected` means
-   * that the call takes none.
+   * Handles a MESSAGE frame of this call. After the result `complete`, the reassembled message is
+   * in {@link whole}. The result `unexpected` means that the call expects no MESSAGE frames.
    */
   receive(frame: Frame): 'ok' | 'partial' | 'complete' | 'overdrawn' | 'tooLarge' | 'unexpected' {
     if (this.inbound) return this.inbound.receive(frame);
@@ -264,7 +278,7 @@ export abstract class Call implements DeadlineEntry {
   }
 }
 
-/** The parts of a connection that messages go through. */
+/** The parts of a connection that a call uses to send and receive messages. */
 export interface CallChannels {
   readonly sending: SendScheduler;
   readonly unfinished: UnfinishedMessages;

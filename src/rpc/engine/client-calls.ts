@@ -17,17 +17,19 @@ import { encodeInto } from './outbound.ts';
 import { ServedMethods } from './served-methods.ts';
 
 /**
- * The client's calls on one connection: starts them and hands each frame to the call it belongs to.
+ * The client's side of one connection: starts calls, and dispatches each incoming frame to its
+ * call.
  *
- * A call is in the table from {@link start} until its result, error, END, cancellation or the end
- * of the connection. Frames that come later are dropped; only their credit is returned.
+ * A call stays in the table from {@link start} until it receives its result, an error or END, is
+ * cancelled, or loses its connection. Frames that arrive later are dropped, but their flow control
+ * credit is still returned to the server.
  */
 export class ClientCalls implements ConnectionCalls {
   readonly methods: readonly HelloMethod[] = [];
   readonly connection: CallConnection;
   /**
-   * Ids are never used twice, because a call may outlive billions of others. After the last one,
-   * calls need a new connection.
+   * The id of the most recent call. Ids are never reused, because a call may outlive billions of
+   * others. Once the ids are used up, further calls need a new connection.
    */
   lastId = 0;
   readonly #events: ClientConnectionEvents;
@@ -35,8 +37,8 @@ export class ClientCalls implements ConnectionCalls {
   readonly #deadlines: CallDeadlines;
   readonly #served = new ServedMethods();
   /** Calls started in this tick whose deadline is not set yet. */
-  readonly #untimed: ClientCall[] = [];
-  /** The last call that was sent before the server's HELLO. */
+  readonly #callsWithoutDeadline: ClientCall[] = [];
+  /** The id of the last call that was sent before the server's HELLO arrived. */
   #lastEarlyId = 0;
   #isDraining = false;
   #hasGoaway = false;
@@ -64,14 +66,15 @@ export class ClientCalls implements ConnectionCalls {
     return this.connection.isOpen && !this.#isDraining;
   }
 
-  /** Whether it has as many calls in flight as the server allows. */
+  /** Whether the connection has as many calls in flight as the server allows. */
   get isFull(): boolean {
     const { hello } = this.connection;
     return hello !== undefined && this.#calls.size >= hello.maxCalls;
   }
 
   /**
-   * Whether this call may be started now: before the server's HELLO, only one that can go early.
+   * Returns whether the call may be started now. Before the server's HELLO has arrived, that is
+   * true only for a call with `canGoEarly`.
    */
   accepts(call: ClientCall): boolean {
     const { hello, closed } = this.connection;
@@ -79,15 +82,16 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   /**
-   * Whether the server was silent for so long that it should be asked before the next call: it may
-   * have been restarted, or this machine was asleep.
+   * Whether the server has been silent for so long that the client should ping it before the next
+   * call. The server may have been restarted, or the local machine may have been asleep.
    */
   get isStale(): boolean {
     const { liveness } = this.connection;
     if (this.#calls.size === 0) return liveness.isStale;
-    // While calls are open the server is watched, and its silence may mean that it is busy. A call
-    // of this tick has looked at the clock already.
-    return this.#untimed.length === 0 && liveness.isStale && liveness.wasAway;
+    // While calls are in flight, the liveness check watches the server, and silence may only mean
+    // that the server is busy. So the connection is stale only if the local process could not
+    // watch. If a call has started in this tick, the check was already made for that call.
+    return this.#callsWithoutDeadline.length === 0 && liveness.isStale && liveness.wasAway;
   }
 
   /** Starts no more calls, and closes the connection after the last one. */
@@ -98,23 +102,25 @@ export class ClientCalls implements ConnectionCalls {
 
   /**
    * Starts a call.
-   * @throws RpcError before anything was sent (`notTaken`): `UNAVAILABLE` when closed or draining,
-   * `RESOURCE_EXHAUSTED` at a limit, `FAILED_PRECONDITION` or `UNIMPLEMENTED` when the server's
-   * method differs, `UNAVAILABLE` while it {@link mustCompare}, `INVALID_ARGUMENT` when the request
-   * does not match its type.
+   * @throws RpcError before anything was sent (`notTaken`): `UNAVAILABLE` if the connection is
+   * closed or draining, `RESOURCE_EXHAUSTED` at a limit, `FAILED_PRECONDITION` or `UNIMPLEMENTED`
+   * if the server's method differs, `UNAVAILABLE` while {@link mustCompare} is true for the method,
+   * `INVALID_ARGUMENT` if the request does not match its type.
    */
   start(call: ClientCall, options: CallStart): void {
     const { connection } = this;
     call.timeoutMs = options.timeoutMs;
     if (connection.sending.isEncoding) throw calledWhileEncoding(call.method);
-    const obstacle = this.#obstacle(call);
-    if (obstacle) throw obstacle;
+    const startError = this.#startError(call);
+    if (startError) throw startError;
     const { kind } = call.method;
-    const place = connection.hello === undefined ? call.method : this.#served.place(call.method, this.address);
+    const methodReference =
+      connection.hello === undefined ? call.method : this.#served.referenceTo(call.method, this.address);
     call.lane = connection.chooseLane(kind !== 'unary');
     call.id = this.lastId + 1;
-    this.#writeRequest(call, place, options);
-    // No frame of the call may overtake a large request on the bulk lane.
+    this.#writeRequest(call, methodReference, options);
+    // A large request is sent on the bulk lane. The call's later frames must use the same lane, or
+    // they could overtake the request.
     call.lane = call.sendLane;
     if (++this.lastId === MAX_CALL_ID) this.#isDraining = true;
     call.owner = this;
@@ -124,12 +130,13 @@ export class ClientCalls implements ConnectionCalls {
     this.#calls.add(call);
     if (options.timeoutMs !== 0) this.#beginDeadline(call);
     connection.liveness.callStarted();
-    if (kind === 'unary' && call.lane.unaryBegun(call.isPooled ? MIN_POOLED_HALF : 1)) connection.transport.flush?.();
+    if (kind === 'unary' && call.lane.unaryBegun(call.isPooled ? MIN_POOLED_EARLY_FLUSH_CALLS : 1))
+      connection.transport.flush?.();
   }
 
   /**
-   * Reading the clock is a tenth of the cost of a small call, so calls with long timeouts share one
-   * reading when they are sent.
+   * Starts the timeout of a call. Reading the clock is a tenth of the cost of a small call, so
+   * unary calls with long timeouts are collected and share one reading at the next flush.
    */
   #beginDeadline(call: ClientCall): void {
     if (
@@ -137,21 +144,24 @@ export class ClientCalls implements ConnectionCalls {
       call.method.kind === 'unary' &&
       call.deadlineAt === Number.POSITIVE_INFINITY
     )
-      return void this.#untimed.push(call);
+      return void this.#callsWithoutDeadline.push(call);
     call.startClock(this.connection.clock.now());
     this.#deadlines.begin(call, call.timeoutMs);
   }
 
   onFlushed(): void {
-    if (this.#untimed.length === 0) return;
+    if (this.#callsWithoutDeadline.length === 0) return;
     const now = this.connection.clock.now();
-    for (let call = this.#untimed.pop(); call !== undefined; call = this.#untimed.pop()) {
+    for (let call = this.#callsWithoutDeadline.pop(); call !== undefined; call = this.#callsWithoutDeadline.pop()) {
       call.startClock(now);
       if (!call.isEnded) this.#deadlines.begin(call, call.timeoutMs);
     }
   }
 
-  /** Whether the server's HELLO named the method. It may have registered others since. */
+  /**
+   * Returns whether the server's HELLO listed the method. The server may also have methods that it
+   * registered later.
+   */
   hasAnnounced(name: string): boolean {
     return this.#served.has(name);
   }
@@ -165,14 +175,18 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   /**
-   * Takes the server's layout of a method; undefined when it could not tell. After that the method
-   * can be called, or {@link start} throws what differs.
+   * Records the server's layout (wire schema) of a method. `served` is undefined if the server
+   * could not provide one. Afterwards the method can be called, or {@link start} throws an error
+   * that describes the difference.
    */
   learnLayout(method: AnyMethod, served: ServedLayout | undefined): void {
     this.#served.learnLayout(method, served, this.address);
   }
 
-  /** Ends a call from this side. */
+  /**
+   * Ends a call with `error` and sends CANCEL to the server. With `keepsItems`, the stream items
+   * that have already arrived can still be read.
+   */
   cancel(call: ClientCall, error: RpcError, keepsItems = false): void {
     if (call.isEnded) return;
     if (this.connection.sending.isEncoding)
@@ -180,12 +194,12 @@ export class ClientCalls implements ConnectionCalls {
     call.lane?.sendEmpty(FrameType.CANCEL, call.id);
     this.#finish(call);
     call.inbound?.finish(error);
-    // The caller gave up, so unread messages are dropped at once: other calls need their credit.
+    // Drop the unread messages at once, because they hold credit that other calls need.
     if (!keepsItems) call.inbound?.discard();
     call.onEnded(error);
   }
 
-  /** Ends all calls from this side. */
+  /** Cancels all calls in flight with `error`. */
   cancelAll(error: RpcError): void {
     for (const call of this.#calls.values()) this.cancel(call, error);
   }
@@ -240,15 +254,15 @@ export class ClientCalls implements ConnectionCalls {
     if (this.#hasGoaway) fromShutdown(error);
     for (const call of calls) {
       this.#finish(call);
-      const wentEarly = this.connection.hello === undefined && error.code !== 'CANCELLED';
-      call.onEnded(wentEarly ? tooEarly(this.address, error) : error);
+      const wasSentBeforeHello = this.connection.hello === undefined && error.code !== 'CANCELLED';
+      call.onEnded(wasSentBeforeHello ? notOpenYetError(this.address, error) : error);
     }
     this.#events.onClosed(error, info);
   }
 
   #onResponse(call: ClientCall | undefined, frame: Frame): void {
     if (!call) return;
-    if (call.inbound) return this.#misused(call, 'a single response');
+    if (call.inbound) return this.#failWrongKind(call, 'a single response');
     const start = (frame.flags & FrameFlag.METADATA) === 0 ? frame.start : this.#takeMetadata(call, frame);
     if (call.isEnded) return;
     if ((frame.flags & FrameFlag.MORE) === 0 && frame.end - start <= this.connection.settings.maxMessageBytes) {
@@ -256,7 +270,7 @@ export class ClientCalls implements ConnectionCalls {
       return call.onResponse(frame.bytes, start, frame.end);
     }
     if (call.whole) return this.connection.violate('a second RESPONSE for one call');
-    if (call.receiveFirst(this.connection, frame, start) === 'tooLarge') this.#tooLarge(call);
+    if (call.receiveFirst(this.connection, frame, start) === 'tooLarge') this.#failTooLarge(call);
   }
 
   #onMessage(frame: Frame): void {
@@ -266,8 +280,8 @@ export class ClientCalls implements ConnectionCalls {
     if (!call) return receiving.giveBack(frame.charge);
     const outcome = call.receive(frame);
     if (outcome === 'overdrawn') return this.connection.violate(`more bytes than ${call.method.name} has credit for`);
-    if (outcome === 'tooLarge') return this.#tooLarge(call);
-    if (outcome === 'unexpected') return this.#misused(call, 'a stream');
+    if (outcome === 'tooLarge') return this.#failTooLarge(call);
+    if (outcome === 'unexpected') return this.#failWrongKind(call, 'a stream');
     if (outcome !== 'complete' || !call.whole) return;
     const { bytes, start, end } = call.whole.message;
     this.#finish(call);
@@ -276,7 +290,7 @@ export class ClientCalls implements ConnectionCalls {
 
   #onEnd(call: ClientCall | undefined, frame: Frame): void {
     if (!call) return;
-    if (!call.inbound) return this.#misused(call, 'a stream');
+    if (!call.inbound) return this.#failWrongKind(call, 'a stream');
     if (call.inbound.isPartial) return this.connection.violate('END in the middle of a message');
     if ((frame.flags & FrameFlag.METADATA) !== 0) this.#takeMetadata(call, frame);
     if (call.isEnded) return;
@@ -287,11 +301,14 @@ export class ClientCalls implements ConnectionCalls {
   #onError(call: ClientCall | undefined, frame: Frame): void {
     if (!call) return;
     const { reader, settings } = this.connection;
-    const answer = readCallError(call.method, frame, { reader, maxMetadataBytes: settings.maxMetadataBytes });
-    // A call that went early knew neither the server's definition nor its `maxCalls`.
-    const wasTooMany =
-      answer.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
-    const error = wasTooMany || this.mustCompare(call.method) ? tooEarly(this.address, answer) : answer;
+    const received = readCallError(call.method, frame, { reader, maxMetadataBytes: settings.maxMetadataBytes });
+    // A call that was sent before the server's HELLO could not respect the server's `maxCalls` or
+    // its definition of the method. If either may be the cause, report an error that leads to a
+    // retry.
+    const exceededMaxCalls =
+      received.notTaken && call.id <= this.#lastEarlyId && call.id > (this.connection.hello?.maxCalls ?? 0);
+    const error =
+      exceededMaxCalls || this.mustCompare(call.method) ? notOpenYetError(this.address, received) : received;
     if (this.#hasGoaway) fromShutdown(error);
     this.#finish(call);
     const checked =
@@ -306,15 +323,15 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   #onGoaway(frame: Frame): void {
-    // Each one walks through all calls.
+    // Ignore repeated GOAWAY frames, because handling one iterates over all calls.
     if (this.#hasGoaway) return;
     this.#hasGoaway = true;
     const reader = this.connection.reader.reset(frame.bytes, frame.start, frame.end);
-    const lastTaken = reader.readUint32();
+    const lastAcceptedId = reader.readUint32();
     const reason = reader.readString();
     this.#isDraining = true;
     for (const call of this.#calls.values()) {
-      if (call.id <= lastTaken) continue;
+      if (call.id <= lastAcceptedId) continue;
       this.#finish(call);
       call.onEnded(
         new RpcError('UNAVAILABLE', `${this.address} did not accept ${call.method.name}: ${reason}`, {
@@ -331,8 +348,8 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   /**
-   * The call of a frame; undefined when it has ended here. An id that was never used is a
-   * violation.
+   * Returns the call that a frame belongs to, or undefined if the call has already ended. A call id
+   * that this client never used is a protocol violation, and closes the connection.
    */
   #callOf(frame: Frame): ClientCall | undefined {
     const call = this.#calls.get(frame.callId);
@@ -342,25 +359,26 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   /**
-   * The server's method has another kind, which HELLO could not show because it was registered
-   * later.
+   * Fails a call whose response shows that the server's method is of another kind, for example a
+   * stream instead of a single response. The client cannot detect that in advance if the server
+   * registered the method after its HELLO.
    */
-  #misused(call: ClientCall, answer: string): void {
+  #failWrongKind(call: ClientCall, received: string): void {
     const { kind, name } = call.method;
     this.cancel(
       call,
-      new RpcError('INTERNAL', `${this.address} answered ${name} with ${answer}, but the client knows it as ${kind}`),
+      new RpcError('INTERNAL', `${this.address} answered ${name} with ${received}, but the client knows it as ${kind}`),
     );
   }
 
-  #tooLarge(call: ClientCall): void {
+  #failTooLarge(call: ClientCall): void {
     const { maxMessageBytes } = this.connection.settings;
     const message = `The response to ${call.method.name} has more than ${maxMessageBytes} bytes. Stream it, or raise maxMessageBytes`;
     this.cancel(call, new RpcError('RESOURCE_EXHAUSTED', message, { retryable: false }));
   }
 
-  /** Why no call can be started; undefined when one can. */
-  #obstacle(call: ClientCall): RpcError | undefined {
+  /** Returns the error that prevents the call from starting on this connection, if there is one. */
+  #startError(call: ClientCall): RpcError | undefined {
     const { hello, closed } = this.connection;
     const inFlight = this.#calls.size;
     if (hello && inFlight < hello.maxCalls && !closed && !this.#isDraining) return undefined;
@@ -369,35 +387,35 @@ export class ClientCalls implements ConnectionCalls {
         notTaken: true,
       });
     if (closed) return new RpcError(closed.code, closed.message, { notTaken: true, cause: closed });
-    if (!hello) return call.canGoEarly ? undefined : tooEarly(this.address);
+    if (!hello) return call.canGoEarly ? undefined : notOpenYetError(this.address);
     const message = `${inFlight} calls are in flight to ${this.address}, which is its limit (maxCalls). Make fewer at once, or raise the limit there`;
     return new RpcError('RESOURCE_EXHAUSTED', message, { notTaken: true });
   }
 
-  #writeRequest(call: ClientCall, place: number | HelloMethod, options: CallStart): void {
+  #writeRequest(call: ClientCall, methodReference: number | HelloMethod, options: CallStart): void {
     const { connection } = this;
     const lane = call.lane as FrameLane;
     const { out } = lane;
-    const sendsOne = call.method.kind === 'unary' || call.method.kind === 'serverStreaming';
+    const hasSingleRequest = call.method.kind === 'unary' || call.method.kind === 'serverStreaming';
     const start = out.begin(
       FrameType.REQUEST,
-      (sendsOne ? FrameFlag.DATA : 0) | (call.isRelayed ? FrameFlag.RELAYED : 0),
+      (hasSingleRequest ? FrameFlag.DATA : 0) | (call.isRelayed ? FrameFlag.RELAYED : 0),
       call.id,
     );
     const remainingMs = options.timeoutMs === 0 ? Number.POSITIVE_INFINITY : options.timeoutMs;
     try {
-      const head = { method: place, remainingMs, metadata: options.metadata };
+      const head = { method: methodReference, remainingMs, metadata: options.metadata };
       out.addFlags(start, writeRequestHead(head, out.writer, connection.settings.maxMetadataBytes));
     } catch (error) {
       lane.dropFrame(start);
       throw error;
     }
-    if (sendsOne) {
+    if (hasSingleRequest) {
       const size = encodeInto(lane, start, call.method.request, options.request, connection.sending);
       if (size > MAX_FRAME_PAYLOAD_BYTES && connection.hello === undefined) {
-        // The rest would need credit, which comes with HELLO.
+        // The frames after the first need credit, and the server grants that only in its HELLO.
         lane.dropFrame(start);
-        throw tooEarly(this.address);
+        throw notOpenYetError(this.address);
       }
       if (size > MAX_FRAME_PAYLOAD_BYTES) return call.sendInParts(connection, start);
     }
@@ -418,9 +436,9 @@ export class ClientCalls implements ConnectionCalls {
   }
 
   /**
-   * Passes the metadata at the beginning of the payload to the call and returns where the rest
-   * begins. Metadata that is too large, or that the caller's listener throws at, ends the call and
-   * not the connection.
+   * Passes the metadata at the start of a frame's payload to the call, and returns the offset of
+   * the remaining payload. If the metadata is too large, or the caller's listener throws, the call
+   * fails but the connection stays open.
    */
   #takeMetadata(call: ClientCall, frame: Frame): number {
     const reader = this.connection.reader.reset(frame.bytes, frame.start, frame.end);
@@ -440,17 +458,17 @@ export class ClientCalls implements ConnectionCalls {
 }
 
 /**
- * A call as its client sees it. `rpc/` extends it with the promise or iterator that the caller
- * waits for.
+ * The client's side of a call. Subclasses in `rpc/client` add the promise or iterator that the
+ * caller waits on.
  */
 export abstract class ClientCall extends Call {
   readonly method: AnyMethod;
   /**
-   * The client makes the call for a caller of its own, and passes its streams on, as a gateway
-   * does.
+   * Whether the client makes this call on behalf of a caller of its own and forwards the streams,
+   * as a gateway does.
    */
   isRelayed = false;
-  /** The call is one of a pool, which keeps several servers busy. */
+  /** Whether the call was made by a pool, which spreads its calls over several servers. */
   isPooled = false;
   /** Set when the call has started. */
   owner: ClientCalls | undefined = undefined;
@@ -462,38 +480,44 @@ export abstract class ClientCall extends Call {
     this.method = method;
   }
 
-  /** Sets the deadline from {@link timeoutMs}, unless it is set. */
+  /** Sets the deadline to `now` plus {@link timeoutMs}, unless the call already has a deadline. */
   startClock(now: number): void {
     if (this.timeoutMs !== 0 && this.deadlineAt === Number.POSITIVE_INFINITY) this.deadlineAt = now + this.timeoutMs;
   }
 
   /**
-   * Whether the call may go together with HELLO, before the server has answered. It may then be
-   * made a second time.
+   * Whether the call may be sent together with the client's HELLO, before the server's HELLO has
+   * arrived. Such a call may be sent a second time.
    */
   get canGoEarly(): boolean {
     return false;
   }
 
   /**
-   * The result of a unary or client-streaming call. The bytes are valid during this call only,
-   * unless they are kept as a view.
+   * Receives the encoded result of a unary or client-streaming call. The range of `bytes` is valid
+   * only until this method returns, unless the method keeps a view of it.
    */
   abstract onResponse(bytes: Buffer, start: number, end: number): void;
-  /** The call ended without a result: with an error, or with undefined at the end of a stream. */
+  /**
+   * Called when the call ends without a result. `error` is undefined if a stream ended normally.
+   */
   abstract onEnded(error: RpcError | undefined): void;
   /**
-   * Waits for an asynchronous schema to check what the server sent. `rpc/` ends the wait at the
-   * call's deadline or signal.
+   * Waits for an asynchronous schema to validate what the server sent. Subclasses end the wait when
+   * the call's deadline passes or its signal aborts.
    */
   waitForSchema<T>(checked: Promise<T>): Promise<T> {
     return checked;
   }
-  /** Metadata from the server: with the result or the end, or before items of a stream. */
+  /**
+   * Receives metadata from the server, which arrives with the result, with the end of a stream, or
+   * before a stream's items.
+   */
   onMetadata(_metadata: Metadata): void {}
   /**
-   * For a call that has other servers to try: finds out whether one could read its request. Returns
-   * a promise of the call's error if it does.
+   * Lets a call that could try other servers check whether `error` only means that this server's
+   * definition is too old to read the request. Returns a promise of the call's final error, or
+   * undefined if no check is made.
    */
   checkRequest(_error: RpcError, _layout: MethodLayout | undefined): Promise<RpcError> | undefined {
     return undefined;
@@ -503,15 +527,15 @@ export abstract class ClientCall extends Call {
   onConfirmed(): void {}
 
   /**
-   * Sends a message of the client's stream. False: wait for {@link onWritable}. Dropped when the
-   * call has ended.
+   * Sends a message on the client's stream. If this returns false, wait for {@link onWritable}
+   * before sending the next message. The message is dropped if the call has ended.
    */
   sendMessage(value: unknown): boolean {
     if (this.isEnded || !this.outbound) return true;
     return this.outbound.send(this.method.request, value);
   }
 
-  /** Ends the client's stream after the messages that wait. */
+  /** Ends the client's stream, once all queued messages have been sent. */
   endMessages(): void {
     this.outbound?.whenDrained(() => {
       if (!this.isEnded) this.sendLane.sendEmpty(FrameType.END, this.id);
@@ -519,8 +543,8 @@ export abstract class ClientCall extends Call {
   }
 
   /**
-   * Ends the call with an error and tells the server to stop its handler. Does nothing after the
-   * end.
+   * Ends the call with an error and tells the server to stop the handler. Does nothing if the call
+   * has already ended.
    */
   cancel(error: RpcError, options?: { readonly keepsItems: boolean }): void {
     this.owner?.cancel(this, error, options?.keepsItems);
@@ -539,8 +563,12 @@ export abstract class ClientCall extends Call {
 
 const LONG_TIMEOUT_MS = 10_000;
 
-/** A pool has other servers to keep it busy, so an extra packet pays only for this many calls. */
-const MIN_POOLED_HALF = 4;
+/**
+ * The smallest batch of a pool's calls that is flushed before the end of the tick (see
+ * `FrameLane.unaryBegun`). Other servers keep a pool busy while it waits for this one, so the extra
+ * packet is worthwhile only for this many calls.
+ */
+const MIN_POOLED_EARLY_FLUSH_CALLS = 4;
 
 const MAX_CALL_ID = 2 ** 31 - 1;
 
@@ -550,10 +578,11 @@ function calledWhileEncoding({ name }: AnyMethod): RpcError {
 }
 
 /**
- * The error of a call that has to be made again when the connection is open. Only idempotent calls
- * go before, so it is safe in any case.
+ * Returns the error for a call that must be sent again once the connection is open. The error is
+ * marked `notTaken` even if the call was already sent. That is safe, because only idempotent calls
+ * are sent before the server's HELLO.
  */
-function tooEarly(address: string, cause?: RpcError): RpcError {
+function notOpenYetError(address: string, cause?: RpcError): RpcError {
   const reason = cause === undefined ? 'it is not open yet' : cause.message;
   return new RpcError('UNAVAILABLE', `The connection to ${address} could not take the call early: ${reason}`, {
     notTaken: true,
@@ -562,8 +591,8 @@ function tooEarly(address: string, cause?: RpcError): RpcError {
 }
 
 /**
- * Reads the error in an ERROR frame, with its details in the service's own type. @throws
- * MalformedBytesError
+ * Reads the error in an ERROR frame, and decodes its details as the service's error type.
+ * @throws MalformedBytesError
  */
 function readCallError(
   method: AnyMethod,
@@ -584,8 +613,8 @@ function readCallError(
 }
 
 /**
- * Unreadable details must not hide the error: they are passed on as bytes. An asynchronous schema
- * returns a promise.
+ * Decodes the details of an error. Details that cannot be decoded are returned as raw bytes, so
+ * that the caller still sees the error itself. Returns a promise if the schema is asynchronous.
  */
 function decodeDetails(method: AnyMethod, details: Buffer): unknown {
   if (!method.error) return details;
@@ -600,20 +629,21 @@ function decodeDetails(method: AnyMethod, details: Buffer): unknown {
   }
 }
 
-/** What happens to a client's connection. */
+/** The events that a client's connection reports to its owner. */
 export interface ClientConnectionEvents {
   onOpen(): void;
-  /** The server accepts no new calls; those it accepted continue. */
+  /** The server accepts no new calls. The calls that it has already accepted continue. */
   onDraining(reason: string): void;
-  /** A slot is free. The listener must not start a call before it returns. */
+  /** A call has ended and freed its slot. The listener must not start a call synchronously. */
   onCallEnded?(): void;
   onClosed(error: RpcError, info: CloseInfo): void;
 }
 
+/** The arguments with which a call is started. */
 export interface CallStart {
   /** The request of a unary or server-streaming call. */
   readonly request?: unknown;
   readonly metadata: Metadata;
-  /** 0 means no deadline. */
+  /** The call's timeout. 0 means that the call has no deadline. */
   readonly timeoutMs: number;
 }

@@ -15,7 +15,7 @@ export const CloseCode = {
   NO_HELLO: 0x4e_04,
   /** The server's limit of connections is reached. */
   TOO_MANY: 0x4e_05,
-  /** The peer reads too slowly, and too many bytes wait for it. */
+  /** The peer reads too slowly, so too much output has piled up for it. */
   NOT_READING: 0x4e_06,
   /** A bug in this library. */
   INTERNAL: 0x4e_07,

@@ -29,17 +29,19 @@ import { UnfinishedMessages } from './unfinished-messages.ts';
 import { MessageAssembler } from './whole-message.ts';
 
 /**
- * What both ends of a connection do: exchange HELLO, open lanes, flush once a tick, answer pings,
- * and close.
+ * The part of a connection that is the same for client and server: it exchanges HELLO frames, opens
+ * lanes, flushes output once per tick, responds to pings, and closes.
  *
- * The folder `rpc/engine/` is the engine for the calls of one connection. It is synchronous and
- * pure: time, deadlines and the tick come from a {@link CallEnvironment}, bytes through the
- * `Connection` port. It knows no promises, and of codecs only their interface.
+ * The folder `rpc/engine` implements the calls of one connection as a sans-I/O state machine. It is
+ * synchronous: time, deadlines and ticks come from a {@link CallEnvironment}, and bytes pass
+ * through the `Connection` interface. It uses codecs only through their interface.
  *
- * Where the transport has several lanes, one is the bulk lane. Messages of more than one frame
- * travel there, so that small ones of other calls do not wait behind them.
+ * A lane is an ordered byte stream that carries the frames of many calls: a QUIC stream, or the
+ * whole TLS connection. If the transport has several lanes, one of them is the bulk lane. Messages
+ * of more than one frame are sent there, so that the small messages of other calls do not queue
+ * behind them (head-of-line blocking).
  *
- * States: opening (the peer's HELLO has not come, and no other frame is allowed), open, closed.
+ * States: opening (the peer's HELLO has not arrived, and no other frame is allowed), open, closed.
  */
 export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner {
   readonly isServer: boolean;
@@ -47,16 +49,16 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   readonly settings: CallSettings;
   readonly clock: Clock;
   readonly scope: AsyncScope;
-  /** For reading the payload of the current frame; never kept across frames. */
+  /** A shared reader for the payload of the current frame. It is reset for each frame. */
   readonly reader: ByteReader = new ByteReader(EMPTY);
   readonly lanes: FrameLane[] = [];
   bulkLane: FrameLane | undefined;
   /** The peer's HELLO; undefined while opening. */
   hello: Hello | undefined;
-  /** Why the connection ended; undefined while it lives. */
+  /** Why the connection ended, or undefined if it has not ended. */
   closed: RpcError | undefined;
   readonly liveness: Liveness;
-  /** What the peer makes this side hold. */
+  /** Counts the memory that is held locally because of this connection. */
   readonly memory: MemoryAccount;
   readonly traffic: Traffic;
   readonly readSlice: ReadSlice;
@@ -68,15 +70,18 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   readonly #dirtyLanes: FrameLane[] = [];
   readonly #flush = (): void => {
     this.#flushLanes();
-    // Not when closing: a handler that starts then may close again, and so on until the stack
-    // overflows.
+    // `onFlushed` may start queued handlers, so the flush in `close` does not call it. Such a
+    // handler could call `close` again, which would recurse until the stack overflows.
     if (!this.closed) this.#calls.onFlushed?.();
   };
   readonly #batch: ItemBatch;
   /** A flush is scheduled or running. */
   #isFlushScheduled = false;
-  /** How the connection ended, while responses that came before are still being handled. */
-  #lateEnd: CloseInfo | undefined;
+  /**
+   * The transport's close event, if it is deferred because responses that arrived earlier have yet
+   * to be handled.
+   */
+  #deferredClose: CloseInfo | undefined;
   readonly #helloParts: MessageAssembler;
   readonly #maxHelloBytes: number;
 
@@ -98,12 +103,12 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.traffic = traffic;
     this.#maxHelloBytes = isServer ? MAX_FRAME_PAYLOAD_BYTES : MAX_HELLO_BYTES;
     this.#helloParts = new MessageAssembler(this.#maxHelloBytes);
-    this.memory = new MemoryAccount(budget, () => this.#onRelief());
+    this.memory = new MemoryAccount(budget, () => this.#onMemoryAvailable());
     this.sending = new SendScheduler(this.memory, () => this.flushSoon(), transport.usefulBurstBytes);
     this.receiving = new ReceiveCredit({ settings, memory: this.memory, clock: environment.clock, owner: this });
     this.unfinished = new UnfinishedMessages(this.receiving);
     this.readSlice = new ReadSlice(environment.scheduler, this.lanes, () =>
-      this.#lateEnd ? this.#end(this.#lateEnd) : this.flushSoon(),
+      this.#deferredClose ? this.#end(this.#deferredClose) : this.flushSoon(),
     );
     this.#batch = new ItemBatch(environment.clock, () => {
       if (this.#dirtyLanes.length > 0) this.flushSoon();
@@ -125,7 +130,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     return this.liveness.roundTripMs;
   }
 
-  /** Measures the round trip, which growing windows need, unless that was begun already. */
+  /**
+   * Starts measuring the round-trip time, which streams need in order to grow their flow control
+   * windows. Does nothing if the windows are fixed or a measurement has already begun.
+   */
   prepareForStreams(): void {
     if (!this.settings.isCallCreditFixed && !this.liveness.hasTimedPeer)
       this.liveness.measureRoundTrip(this.lanes[0] as FrameLane);
@@ -137,8 +145,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   /**
-   * The lane for a new call: the least loaded. A streaming call opens another one while every lane
-   * has work and the peer allows more.
+   * Returns the least loaded lane for a new call. For a streaming call, a new lane is opened
+   * instead if every lane is in use and the peer allows another.
    */
   chooseLane(isStreaming: boolean): FrameLane {
     const best = leastLoaded(this.lanes, this.bulkLane);
@@ -147,8 +155,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   /**
-   * The lane for a server's frames of a call whose REQUEST came on `lane`. The response to a large
-   * request may be small.
+   * Returns the lane on which the server responds to a REQUEST that arrived on `lane`. This is
+   * never the bulk lane, because the response to a large request may be small.
    */
   replyLane(lane: FrameLane): FrameLane {
     return lane === this.bulkLane ? (this.lanes[0] as FrameLane) : lane;
@@ -168,12 +176,15 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     try {
       return this.#addLane(this.transport.openLane());
     } catch {
-      // The transport allows no more: the lanes there are will do.
+      // The transport allows no more lanes, so the caller uses the existing ones.
       return undefined;
     }
   }
 
-  /** Opened before the first call, because a client cannot know which response will be large. */
+  /**
+   * Opens the bulk lane. The client does this as soon as the server's HELLO arrives, because it
+   * cannot know in advance which response will be large.
+   */
   #openBulkLane(): void {
     this.bulkLane = this.#openLane();
     this.bulkLane?.sendEmpty(FrameType.BULK, 0);
@@ -185,12 +196,12 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     this.bulkLane = lane;
   }
 
-  /** The peer broke the protocol: closes the connection with the reason. */
+  /** Closes the connection because the peer has violated the protocol. */
   violate(reason: string): void {
     this.close(CloseCode.PROTOCOL_ERROR, `protocol error: ${reason}`);
   }
 
-  /** Sends what waits and closes. Every call that has not ended fails. Idempotent. */
+  /** Flushes pending output and closes the connection. Calls in flight fail. Idempotent. */
   close(code: number, reason: string): void {
     if (this.closed) return;
     this.#flushLanes();
@@ -199,12 +210,12 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   /**
-   * Closes the connection if its client wants a worker of another cluster, whose address this
-   * server has got.
+   * Closes the connection if the client's HELLO names a different cluster than the server's own.
+   * That happens when this server has been given an address that a worker of that cluster had.
    */
   expectCluster(hello: Hello | undefined = this.hello): void {
-    const [wanted, own] = [hello?.clusterName, this.#calls.clusterName];
-    if (wanted !== undefined && own !== undefined && wanted !== own)
+    const [expectedName, ownName] = [hello?.clusterName, this.#calls.clusterName];
+    if (expectedName !== undefined && ownName !== undefined && expectedName !== ownName)
       this.close(CloseCode.NORMAL, 'the server belongs to another cluster');
   }
 
@@ -216,28 +227,30 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   onClose(info: CloseInfo): void {
-    // What came before is handled, if it can still matter: a server can no longer answer.
+    // A client first handles the responses that have arrived but were paused. A server drops paused
+    // requests, because it could no longer respond to them.
     if (this.isServer || !this.readSlice.isWaiting) this.#end(info);
-    else this.#lateEnd = info;
+    else this.#deferredClose = info;
   }
 
   beginInput(lane: FrameLane, bytes: number): boolean {
     if (this.closed) return false;
-    this.liveness.noteInput(lane, bytes);
-    this.readSlice.use(CHUNK_CHARGE);
-    // The lane was opened since the others were paused, or the transport cannot wait.
+    this.liveness.recordInput(lane, bytes);
+    this.readSlice.use(CHUNK_OVERHEAD_BYTES);
+    // This lane is still delivering although input is paused. Either it was opened after the other
+    // lanes were paused, or its transport cannot pause.
     if (this.readSlice.isPaused) lane.pause();
     return true;
   }
 
   endInput(): void {
-    // An idle connection keeps no input in memory.
+    // Release the last chunk of input, so that an idle connection does not keep it in memory.
     this.reader.reset(EMPTY, 0, 0);
   }
 
   onFrame(lane: FrameLane, frame: Frame): void {
     if (this.closed) return;
-    // A client runs no handlers, so its frames take less time.
+    // A client runs no handlers and handles frames faster, so it counts a quarter of their size.
     this.readSlice.use(this.isServer ? frame.charge : frame.charge >> 2);
     try {
       if (this.hello === undefined) this.#onHello(lane, frame);
@@ -248,15 +261,18 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     }
   }
 
-  /** A bug in this library must cost this connection and not the process. */
+  /**
+   * Closes the connection after an unexpected exception while handling a frame, so that a bug in
+   * this library ends one connection and does not crash the process.
+   */
   closeForBug(frameType: number, error: unknown): void {
     const message = isError(error) ? error.message : String(error);
     this.close(CloseCode.INTERNAL, `internal error at ${frameName(frameType)}: ${message}`);
   }
 
   /**
-   * Takes a frame that {@link ConnectionCalls} does not handle: one for the connection, or one that
-   * this peer may not send.
+   * Handles a frame that {@link ConnectionCalls} does not handle: either a control frame, or a
+   * frame that this peer is not allowed to send.
    */
   onOtherFrame(lane: FrameLane, frame: Frame): void {
     switch (frame.type) {
@@ -265,8 +281,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       case FrameType.PULL:
         return this.#onPull(frame);
       case FrameType.PING:
-        // No PONG is needed: the output that waits on this lane shows the peer that this side is
-        // alive.
+        // No PONG is needed while output is queued on this lane, because that output will show the
+        // peer that the local side is alive.
         if (lane.backlogBytes > 0) return;
         return lane.sendPing(FrameType.PONG, this.reader.reset(frame.bytes, frame.start, frame.end).readUint64());
       case FrameType.BULK:
@@ -294,7 +310,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
           this.liveness.recordPong(this.reader.reset(frame.bytes, frame.start, frame.end).readUint64());
         return;
       default:
-      // Types of later versions are skipped.
+      // Unknown frame types are ignored, because a later protocol version may define them.
     }
   }
 
@@ -323,8 +339,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   /**
-   * Whether the server confirms streams of requests. It does for cluster clients, which can try
-   * another worker until then.
+   * Whether the server sends CONFIRM when it accepts a call with a client stream. It does so for
+   * cluster clients, which can move the call to another worker until it is confirmed.
    */
   get confirmsStreams(): boolean {
     return this.isServer
@@ -332,7 +348,7 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       : ((this.hello?.features ?? 0) & CONFIRMS_STREAMS) !== 0;
   }
 
-  /** What was written although the transport's buffers are full, in bytes. */
+  /** How many bytes the lanes have been given since the transport's buffers became full. */
   get backlogBytes(): number {
     let bytes = 0;
     for (const lane of this.lanes) bytes += lane.backlogBytes;
@@ -340,35 +356,42 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   /**
-   * How long a peer may make no progress. One that may block its event loop for longer gets that
-   * long.
+   * How long the peer may make no progress in reading or sending. If `livenessTimeoutMs` allows the
+   * peer to block its event loop for longer than the usual limit, that longer time applies.
    */
   get stallTimeoutMs(): number {
     return Math.max(STALL_TIMEOUT_MS, this.settings.livenessTimeoutMs);
   }
 
   /**
-   * Small requests and responses need no credit, so a peer that never reads is noticed here. A
-   * server then reads no more either. A client reads on, or both could wait for each other. The
-   * backlog is too large when it has two frames for each call that may be in flight: most of it is
-   * then for calls that have ended.
+   * Protects against a peer that does not read. Small requests and responses need no credit, so
+   * flow control does not keep them from piling up.
+   *
+   * A server with a large backlog stops reading from the client. A client always keeps reading,
+   * because otherwise both sides could wait for each other. Either side closes the connection if a
+   * lane stays blocked for the stall timeout, or if the backlog exceeds two full frames for each
+   * call that may be in flight. At that size, most of the backlog belongs to calls that have ended.
    */
   onBacklog(): void {
     const { backlogBytes } = this;
     if (this.isServer && backlogBytes > MAX_BACKLOG_BYTES) this.readSlice.hold();
     const now = this.clock.now();
-    const maxCalls = Math.max(this.settings.maxCalls, this.isServer ? 0 : (this.hello?.maxCalls ?? 0), FEW_CALLS);
+    const maxCalls = Math.max(
+      this.settings.maxCalls,
+      this.isServer ? 0 : (this.hello?.maxCalls ?? 0),
+      MIN_BACKLOG_CALLS,
+    );
     const isTooLarge = backlogBytes > 2 * maxCalls * MAX_FRAME_PAYLOAD_BYTES;
     const isStuck = this.lanes.some((lane) => lane.isBlocked && now - lane.blockedSince > this.stallTimeoutMs);
     if (!isTooLarge && !isStuck) return this.#calls.onBacklog?.();
-    // This is the middle of a write. Its call may not be in the table yet, and would never learn of
-    // the end.
+    // Close in the next tick, because this method runs in the middle of a write. The call that is
+    // writing may not be in the call table yet, and would then never be told of the close.
     this.#environment.nextTick(() =>
       this.close(CloseCode.NOT_READING, `${backlogBytes} bytes wait to be read at the other side`),
     );
   }
 
-  #onRelief(): void {
+  #onMemoryAvailable(): void {
     if (this.closed) return;
     this.#calls.onFlushed?.();
     this.receiving.resume();
@@ -384,8 +407,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   #onPull(frame: Frame): void {
     const reader = this.reader.reset(frame.bytes, frame.start, frame.end);
     const index = reader.readVarint();
-    const bonusBytes = reader.readVarint();
-    this.#calls.find(frame.callId)?.outbound?.onPull(index, bonusBytes);
+    const extraCreditBytes = reader.readVarint();
+    this.#calls.find(frame.callId)?.outbound?.onPull(index, extraCreditBytes);
   }
 
   #onHello(lane: FrameLane, frame: Frame): void {
@@ -398,10 +421,10 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     const hello = readHello(new ByteReader(bytes, start, end), !this.isServer);
     this.#helloParts.clear();
     if (commonVersion(hello) === undefined) {
-      const theirs = `${hello.minVersion} to ${hello.maxVersion}`;
+      const peerVersions = `${hello.minVersion} to ${hello.maxVersion}`;
       return this.close(
         CloseCode.INCOMPATIBLE,
-        `protocol versions differ: ${VERSIONS.min} to ${VERSIONS.max} here, ${theirs} there`,
+        `protocol versions differ: ${VERSIONS.min} to ${VERSIONS.max} here, ${peerVersions} there`,
       );
     }
     this.expectCluster(hello);
@@ -412,8 +435,9 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
       this.#sendHello();
       if (this.#calls.methods.some(({ kind }) => kind === 'clientStreaming' || kind === 'bidirectional'))
         this.prepareForStreams();
-      // Now, because a call that came with the client's HELLO may compute for longer than the
-      // client waits for ours.
+      // Send the server's HELLO at once. A request may have arrived together with the client's
+      // HELLO, and its handler could block the event loop for longer than the client waits for the
+      // reply.
       lane.endTick();
     } else if ((hello.features & TAKES_BULK_LANE) !== 0) this.#openBulkLane();
     this.liveness.opened();
@@ -446,13 +470,15 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
     lane.flushSoon();
   }
 
-  #addLane(port: Lane): FrameLane {
-    const lane = new FrameLane(port, this.lanes.length, this);
+  #addLane(transportLane: Lane): FrameLane {
+    const lane = new FrameLane(transportLane, this.lanes.length, this);
     this.lanes.push(lane);
     return lane;
   }
 
-  /** Sends what waits when this tick ends, and lets the calls go on that waited for it. */
+  /**
+   * Schedules a flush for the end of this tick. Calls that wait for output to be sent resume then.
+   */
   flushSoon(): void {
     if (this.#isFlushScheduled || this.closed) return;
     this.#isFlushScheduled = true;
@@ -460,8 +486,8 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
   }
 
   /**
-   * Sends an item that was written at `now`, together with those of other streams. Resolves when it
-   * has left.
+   * Schedules a flush for a stream item that was written at `now`, batched with the items of other
+   * streams (see {@link ItemBatch}). Resolves when the item has been flushed.
    */
   flushBatched(now: number): Promise<void> {
     return this.#batch.add(now);
@@ -469,12 +495,13 @@ export class CallConnection implements ConnectionHandler, LaneOwner, CreditOwner
 
   #flushLanes(): void {
     if (this.closed) return;
-    // Set while flushing too: what the senders write in their steps leaves with this flush.
+    // The flag stays set during the flush. The frames that senders write now are part of this
+    // flush, and must not schedule another one.
     this.#isFlushScheduled = true;
     this.sending.run();
     while (this.#dirtyLanes.length > 0) this.#dirtyLanes.shift()?.endTick();
     this.#isFlushScheduled = this.sending.hasReady;
-    // More is ready than one tick may send: input gets its chance in between.
+    // If senders have more than one flush may send, continue after input has been handled.
     if (this.#isFlushScheduled) this.clock.afterInput(this.#flush);
   }
 
@@ -494,34 +521,34 @@ export interface CallConnectionOptions {
   readonly settings: CallSettings;
   readonly environment: CallEnvironment;
   readonly isServer: boolean;
-  /** Shared by all connections of a server. Default: no limit. */
+  /** The memory budget that all connections of a server share. Default: no limit. */
   readonly budget?: MemoryBudget;
   /** The async context that a server's handlers start from. */
   readonly scope?: AsyncScope;
-  /** Counts the bytes, together with those of other connections. */
+  /** Counters for the bytes sent and received, which several connections may share. */
   readonly traffic?: Traffic | undefined;
 }
 
-/** The calls of a connection: the half that differs between client and server. */
+/** The calls of a connection. Client and server each have their own implementation. */
 export interface ConnectionCalls {
-  /** Calls that have not ended. */
+  /** How many calls have not ended yet. */
   readonly inFlight: number;
-  /** Announced in HELLO; empty for a client. */
+  /** The methods that HELLO announces. Empty for a client. */
   readonly methods: readonly HelloMethod[];
   /** The name of the server's cluster, if the server is in one. */
   readonly clusterName?: string | undefined;
   find(callId: number): Call | undefined;
   all(): readonly Call[];
-  /** The peer's HELLO came: calls may start. */
+  /** Called when the peer's HELLO has arrived, after which calls may start. */
   onOpen(hello: Hello): void;
   /**
-   * Takes every frame after HELLO. Those that concern no call go to
-   * {@link CallConnection.onOtherFrame}.
+   * Handles every frame after HELLO. The implementation passes the frame types that it does not
+   * handle itself to {@link CallConnection.onOtherFrame}.
    */
   onFrame(lane: FrameLane, frame: Frame): void;
-  /** Bytes left, or memory was freed: calls that waited for that may go on. */
+  /** Called after output was sent or memory was freed, so that waiting calls can continue. */
   onFlushed?(): void;
-  /** More was written than the transport takes. */
+  /** Called when output is queued because the transport's buffer is full. */
   onBacklog?(): void;
   /** The connection has ended, and every call with it. Called once. */
   onClosed(error: RpcError, info: CloseInfo): void;
@@ -531,14 +558,18 @@ const EMPTY = Buffer.alloc(0);
 const NO_SCOPE: AsyncScope = { runInAsyncScope: (task, self, ...args) => task.apply(self, args) };
 
 /**
- * A peer can send its bytes one by one, in packets or TLS records of their own. Each costs about as
- * much as a small frame.
+ * Each chunk of input counts as this many bytes towards the read slice, in addition to its frames.
+ * A peer can send every byte in a packet or TLS record of its own, and each of those costs about as
+ * much time as a small frame.
  */
-const CHUNK_CHARGE = 64;
+const CHUNK_OVERHEAD_BYTES = 64;
 
-/** Enough to keep a fast connection busy, and little enough for a slow one to read in a minute. */
+/**
+ * A server stops reading from a client when more output than this is queued for it. The value is
+ * enough to keep a fast connection busy, and small enough for a slow one to read within a minute.
+ */
 const MAX_BACKLOG_BYTES = 1_048_576;
 
-/** A backlog for this many calls, 16 MiB, is never held against a peer. */
-const FEW_CALLS = 512;
+/** The backlog limit is computed for at least this many calls, so it is never below 16 MiB. */
+const MIN_BACKLOG_CALLS = 512;
 const STALL_TIMEOUT_MS = 60_000;

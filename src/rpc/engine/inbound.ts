@@ -8,26 +8,31 @@ import { WindowGrowth } from './window-growth.ts';
 
 /** The reader of a stream of messages. */
 export interface InboundReader {
-  /** A message while the reader was waiting for one; valid after the call. */
+  /** Delivers the message that the reader was waiting for. The bytes stay valid afterwards. */
   onMessage(bytes: Buffer, start: number, end: number): void;
   /** The stream ended, with an error or without, while the reader was waiting. */
   onFinished(error: RpcError | undefined): void;
 }
 
 /**
- * The receiving side of a stream, with its flow control. The sender's credit bounds what is unread.
- * Credit is granted again, in batches, as the application reads, and {@link WindowGrowth} adds to
- * it. Fragments of an incomplete message are granted again at once when nothing else waits, because
- * they cannot be read yet.
+ * The receiving side of a stream, with credit-based flow control. Credit is the number of bytes
+ * that the sender may still send, so it bounds the unread data. Each frame uses up its "charge":
+ * its payload size plus a fixed overhead. Credit is granted again in batches as the application
+ * reads, and {@link WindowGrowth} adds to it.
  *
- * States: open, finished (END, ERROR or a lost connection; queued messages can still be read),
- * discarded (the application reads no more).
+ * The application cannot read an incomplete message. So the credit for the fragments of such a
+ * message is granted again as they arrive, provided that no unread message is ahead of them.
+ *
+ * States: open, finished (after END, ERROR or a lost connection; queued messages can still be
+ * read), discarded (the application has stopped reading).
  */
 export class InboundMessages extends UnfinishedMessage implements Compactable {
   readonly #credit: ReceiveCredit;
   /** Unread messages. After {@link take}, its fields hold the message that was taken. */
   readonly queue: InboundQueue = new InboundQueue();
-  /** Whether unread messages hold credit of the connection too, and not only of their call. */
+  /**
+   * Whether unread messages also hold the connection's credit, in addition to the call's credit.
+   */
   #holdsConnectionCredit = true;
   #isRelayed = false;
   #reader: InboundReader | undefined;
@@ -35,22 +40,25 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #isFinished = false;
   #isDiscarded = false;
   #error: RpcError | undefined;
-  /** How much the sender may still send. */
+  /** How many more bytes the sender may send on this stream. */
   #window: number;
-  /** Consumed and not granted again yet. */
-  #owed = 0;
-  /** Created at the first grant, because most streams end before they need one. */
+  /** Credit that the reader has consumed, and that has not been granted to the sender again yet. */
+  #ungrantedBytes = 0;
+  /** Created at the first grant of credit, because most streams end before any grant is needed. */
   #growth: WindowGrowth | undefined;
   /** Compaction is scheduled for the end of this event-loop iteration. */
   #isCompactionDue = false;
-  /** The charge of the fragments of an incomplete message, as far as it was not consumed. */
+  /** The credit used by the fragments of the incomplete message that has not been released yet. */
   #partialCharge = 0;
   /**
-   * The part of the first unread message whose credit was granted again while it arrived. It counts
-   * as memory all the same.
+   * How many bytes of the first unread message had their credit released while the message was
+   * still arriving. These bytes hold no credit, so they are counted separately as memory.
    */
   #grantedBytes = 0;
-  /** What the fragments behind unread messages take in memory beyond their charge. */
+  /**
+   * How much memory the fragments of the incomplete message occupy beyond their length, while their
+   * credit is not released.
+   */
   #slackBytes = 0;
 
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number) {
@@ -61,20 +69,21 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   get isHeldBack(): boolean {
-    return this.#owed * 2 >= this.#credit.settings.callCreditBytes;
+    return this.#ungrantedBytes * 2 >= this.#credit.settings.callCreditBytes;
   }
 
   releaseCredit(): void {
     this.#growth ??= new WindowGrowth(this.#credit);
-    this.#owed += this.#growth.grow(this.#owed);
-    this.#window += this.#owed;
-    this.lane.sendCredit(this.callId, this.#owed);
-    this.#owed = 0;
+    this.#ungrantedBytes += this.#growth.grow(this.#ungrantedBytes);
+    this.#window += this.#ungrantedBytes;
+    this.lane.sendCredit(this.callId, this.#ungrantedBytes);
+    this.#ungrantedBytes = 0;
   }
 
   /**
-   * Call it before the first message. If the reader stalls, only the call's credit is received
-   * ahead, however large a message is.
+   * Makes the stream release the credit of an incomplete message only while the reader is waiting
+   * for that message. If the reader stalls, no more than the call's window is then buffered,
+   * however large a message is. Call this before the first message arrives.
    */
   relay(): void {
     this.#isRelayed = true;
@@ -85,8 +94,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   /**
-   * Takes a MESSAGE frame. Returns what is wrong with it, if anything: the sender exceeded its
-   * credit, or the message is too large.
+   * Handles a MESSAGE frame. Returns `partial` if the message continues in another frame,
+   * `overdrawn` if the sender exceeded its credit, and `tooLarge` if the message exceeds the limit.
    */
   receive(frame: Frame): 'ok' | 'partial' | 'overdrawn' | 'tooLarge' {
     const { charge } = frame;
@@ -105,7 +114,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     if (outcome === 'tooLarge') return 'tooLarge';
     if (outcome === 'partial') {
       if (this.#isRelayed ? this.#isWaiting : this.queue.length === 0) this.#releasePartial();
-      else this.#countSlack(this.message.partialBytes() - this.message.partialLength);
+      else this.#setSlackBytes(this.message.partialBytes() - this.message.partialLength);
       return 'partial';
     }
     this.unfinished.remove(this);
@@ -114,7 +123,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     return 'ok';
   }
 
-  /** Whether a message is incomplete: END must not come now. */
+  /** Whether a message is only partly received. An END frame in this state is a protocol error. */
   get isPartial(): boolean {
     return this.message.isPartial;
   }
@@ -130,21 +139,21 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   /**
-   * Takes the next message out of the {@link queue}, into the queue's fields. False when there is
-   * none.
+   * Removes the next message from the {@link queue} and exposes it in the queue's fields. Returns
+   * false if the queue is empty.
    */
   take(): boolean {
     if (!this.queue.take()) return false;
     this.#compactLater();
-    if (this.#grantedBytes > 0) this.#countGranted(0);
+    if (this.#grantedBytes > 0) this.#setGrantedBytes(0);
     this.#consume(this.queue.charge);
     if (this.queue.length === 0 && this.message.isPartial && !this.#isRelayed) this.#releasePartial();
     return true;
   }
 
   /**
-   * Calls the reader once, with the next message or the end. Only valid when nothing is queued and
-   * the stream is not finished.
+   * Requests one callback to the reader, with the next message or the end of the stream. Call this
+   * only when the queue is empty and the stream has not finished.
    */
   wait(): void {
     this.#isWaiting = true;
@@ -156,7 +165,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     if (this.#isWaiting) this.pull();
   }
 
-  /** No more messages will come. Queued ones can still be read. */
+  /** Marks the stream as finished, with `error` if it failed. Queued messages can still be read. */
   finish(error: RpcError | undefined): void {
     if (this.#isFinished) return;
     this.#isFinished = true;
@@ -170,8 +179,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   /**
-   * The call has ended. Its caller may never read the rest, which therefore stops holding credit of
-   * the connection.
+   * Returns the credit of the unread messages to the connection, after the call has ended. The
+   * caller may never read those messages, and they must not hold up other calls.
    */
   leaveConnection(): void {
     this.#giveBack(this.queue.unreadCharge);
@@ -179,8 +188,9 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   /**
-   * Call it before {@link discard} if the reader may go on. A stream that has ended well fails too
-   * if messages are unread, or it would seem complete without them.
+   * Fails the stream with `error`. Call this before {@link discard} if the application may continue
+   * to read. Even a stream that has already ended normally fails if it has unread messages, because
+   * it would otherwise appear complete without them.
    */
   cutOff(error: RpcError): void {
     if (this.queue.length > 0) this.#error ??= error;
@@ -188,7 +198,8 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   /**
-   * The application reads no more: drops what is queued and returns its credit to the connection.
+   * Drops the queued messages and returns their credit to the connection, because the application
+   * has stopped reading.
    */
   discard(): void {
     if (this.#isDiscarded) return;
@@ -196,7 +207,7 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     this.#isWaiting = false;
     this.#giveBack(this.queue.unreadCharge);
     this.queue.clear();
-    this.#countGranted(0);
+    this.#setGrantedBytes(0);
     this.#dropPartial();
     this.#growth?.repay(0);
   }
@@ -205,23 +216,23 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
     const { bytes, start, end } = this.message;
     this.message.release();
     const charge = this.#takePartialCharge();
-    if (!this.#isWaiting && end - start > charge) this.#countGranted(end - start - charge);
+    if (!this.#isWaiting && end - start > charge) this.#setGrantedBytes(end - start - charge);
     this.#deliver(bytes, start, end, charge);
   }
 
   #takePartialCharge(): number {
     const charge = this.#partialCharge;
     this.#partialCharge = 0;
-    this.#countSlack(0);
+    this.#setSlackBytes(0);
     return charge;
   }
 
-  #countSlack(bytes: number): void {
+  #setSlackBytes(bytes: number): void {
     this.#credit.memory.addInput(bytes - this.#slackBytes);
     this.#slackBytes = bytes;
   }
 
-  #countGranted(bytes: number): void {
+  #setGrantedBytes(bytes: number): void {
     this.#credit.memory.addInput(bytes - this.#grantedBytes);
     this.#grantedBytes = bytes;
   }
@@ -244,15 +255,18 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   }
 
   /**
-   * A fast reader has read everything by now. What waits for a slow one is copied out of its
-   * chunks.
+   * Copies the unread messages out of their input chunks. This runs at the end of the event-loop
+   * iteration, when a fast reader has already read everything, so only slow readers cause a copy.
    */
   compact(): void {
     this.#isCompactionDue = false;
     this.queue.compact();
   }
 
-  /** Nothing waits before the incomplete message: its sender may go on. */
+  /**
+   * Releases the credit of the incomplete message's fragments, so that the sender can send the
+   * rest. Called when no unread message is ahead of that message.
+   */
   #releasePartial(): void {
     const charge = this.#takePartialCharge();
     this.unfinished.count(this);
@@ -268,10 +282,11 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
   #consume(charge: number): void {
     this.#giveBack(charge);
     if (this.#isFinished) return this.#growth?.repay(this.queue.unreadCharge);
-    this.#owed += charge;
+    this.#ungrantedBytes += charge;
     if (!this.isHeldBack) return;
     if (this.list === undefined || this.unfinished.mayGrow(this)) this.releaseCredit();
-    // Other messages go first. Without a word, the sender would take this reader for a stalled one.
+    // Memory is short and older messages have priority. A grant of 0 tells the sender that the
+    // reader is still waiting, so that the sender does not fail the stream as stalled.
     else if (this.#isRelayed) this.lane.sendCredit(this.callId, 0);
   }
 
@@ -281,11 +296,12 @@ export class InboundMessages extends UnfinishedMessage implements Compactable {
 }
 
 /**
- * The unread messages of a stream, in order. Messages from one chunk of input share a segment, a
- * buffer and three numbers for each message, so that an unread message costs no object.
+ * The unread messages of a stream, in order. Messages from the same chunk of input share a segment,
+ * which consists of the buffer and three numbers per message. Queueing a message therefore needs no
+ * object of its own.
  */
 export class InboundQueue {
-  /** The message that {@link take} returned. */
+  /** This field and the next three describe the message that {@link take} removed last. */
   bytes: Buffer = EMPTY;
   start = 0;
   end = 0;
@@ -294,7 +310,7 @@ export class InboundQueue {
   unreadCharge = 0;
   #length = 0;
   #segments: Segment[] = [];
-  #first = 0;
+  #firstIndex = 0;
 
   get length(): number {
     return this.#length;
@@ -306,28 +322,28 @@ export class InboundQueue {
     if (last !== undefined && last.bytes === bytes) {
       last.bounds.push(start, end, charge);
     } else {
-      this.#segments.push({ bytes, bounds: [start, end, charge], read: 0, isOwn: false });
+      this.#segments.push({ bytes, bounds: [start, end, charge], readIndex: 0, hasOwnBuffer: false });
     }
     this.#length++;
     this.unreadCharge += charge;
   }
 
   /**
-   * Takes the oldest message into the fields bytes, start, end and charge, where it stays until the
-   * next call. False when there is none.
+   * Removes the oldest message, and exposes it in the fields `bytes`, `start`, `end` and `charge`
+   * until the next call. Returns false if the queue is empty.
    */
   take(): boolean {
     if (this.#length === 0) return false;
-    const segment = this.#segments[this.#first] as Segment;
-    const { bounds, read } = segment;
+    const segment = this.#segments[this.#firstIndex] as Segment;
+    const { bounds, readIndex } = segment;
     this.bytes = segment.bytes;
-    this.start = bounds[read] as number;
-    this.end = bounds[read + 1] as number;
-    this.charge = bounds[read + 2] as number;
-    segment.read = read + BOUNDS;
+    this.start = bounds[readIndex] as number;
+    this.end = bounds[readIndex + 1] as number;
+    this.charge = bounds[readIndex + 2] as number;
+    segment.readIndex = readIndex + NUMBERS_PER_MESSAGE;
     this.#length--;
     this.unreadCharge -= this.charge;
-    if (segment.read === bounds.length) this.#dropFirst();
+    if (segment.readIndex === bounds.length) this.#dropFirst();
     return true;
   }
 
@@ -338,37 +354,39 @@ export class InboundQueue {
   }
 
   /**
-   * Copies unread messages out of their chunks of input, and out of a copy that is mostly read. A
-   * message may be much smaller than its buffer: a slow reader would otherwise keep far more in
-   * memory than its credit allows.
+   * Copies the unread messages out of their input chunks, and out of an earlier copy that has
+   * mostly been read. A small message keeps its whole buffer alive, so without this a slow reader
+   * could hold far more memory than its credit allows.
    */
   compact(): void {
     this.bytes = EMPTY;
     const segments = this.#segments;
-    const first = segments[this.#first];
-    if (first?.isOwn && isMostlyRead(first) && !isDetached(first)) segments[this.#first] = toOwn([first]);
-    let fresh = segments.length;
-    while (fresh > this.#first && !(segments[fresh - 1] as Segment).isOwn) fresh--;
-    for (const segment of segments.splice(fresh)) {
-      const last = segments.length > this.#first ? segments[segments.length - 1] : undefined;
-      // Messages that arrive one by one share a buffer: a buffer for each would cost many times
-      // their size.
-      if (isDetached(segment) || fillsItsBuffer(segment)) segments.push({ ...segment, isOwn: true });
-      else if (last === undefined || !isSmall(last) || isDetached(last)) segments.push(toOwn([segment]));
-      else segments[segments.length - 1] = toOwn([last, segment]);
+    const first = segments[this.#firstIndex];
+    if (first?.hasOwnBuffer && isMostlyRead(first) && !isDetached(first))
+      segments[this.#firstIndex] = copyToOwnBuffer([first]);
+    let firstUncompacted = segments.length;
+    while (firstUncompacted > this.#firstIndex && !(segments[firstUncompacted - 1] as Segment).hasOwnBuffer)
+      firstUncompacted--;
+    for (const segment of segments.splice(firstUncompacted)) {
+      const last = segments.length > this.#firstIndex ? segments[segments.length - 1] : undefined;
+      // Small segments are merged. For messages that arrive one at a time, a separate buffer for
+      // each would cost many times their size.
+      if (isDetached(segment) || fillsItsBuffer(segment)) segments.push({ ...segment, hasOwnBuffer: true });
+      else if (last === undefined || !isSmall(last) || isDetached(last)) segments.push(copyToOwnBuffer([segment]));
+      else segments[segments.length - 1] = copyToOwnBuffer([last, segment]);
     }
   }
 
   #dropFirst(): void {
-    this.#first++;
-    if (this.#first === this.#segments.length) {
+    this.#firstIndex++;
+    if (this.#firstIndex === this.#segments.length) {
       this.#segments.length = 0;
-      this.#first = 0;
-    } else if (this.#first > COMPACT_ABOVE && this.#first * 2 > this.#segments.length) {
-      this.#segments = this.#segments.slice(this.#first);
-      this.#first = 0;
+      this.#firstIndex = 0;
+    } else if (this.#firstIndex > MAX_CONSUMED_SEGMENTS && this.#firstIndex * 2 > this.#segments.length) {
+      this.#segments = this.#segments.slice(this.#firstIndex);
+      this.#firstIndex = 0;
     } else {
-      this.#segments[this.#first - 1] = TAKEN;
+      this.#segments[this.#firstIndex - 1] = CONSUMED_SEGMENT;
     }
   }
 }
@@ -377,71 +395,80 @@ interface Segment {
   readonly bytes: Buffer;
   /** Start, end and charge of each message. */
   readonly bounds: number[];
-  /** Where the bounds of the next message begin. */
-  read: number;
+  /** The index in `bounds` at which the next unread message begins. */
+  readIndex: number;
   /** Whether the buffer holds only these messages. */
-  readonly isOwn: boolean;
+  readonly hasOwnBuffer: boolean;
 }
 
 function isSmall({ bytes, bounds }: Segment): boolean {
-  return bytes.length < JOINED_BYTES && bounds.length < JOINED_MESSAGES * BOUNDS;
-}
-
-/** Empty messages take memory too, for their bounds. */
-function isMostlyRead({ bytes, bounds, read }: Segment): boolean {
-  const readBytes = (bounds[read] as number) + read * NUMBER_BYTES;
-  return readBytes > KEPT_BYTES && readBytes * 2 > bytes.length + bounds.length * NUMBER_BYTES;
+  return bytes.length < MERGE_BELOW_BYTES && bounds.length < MERGE_BELOW_MESSAGES * NUMBERS_PER_MESSAGE;
 }
 
 /**
- * Whether a segment is one large message whose buffer is no larger than its charge, so that a copy
- * would free nothing. That holds for a large message that was joined from several frames, which
- * therefore keeps a buffer that the application can transfer.
+ * Returns whether most of a segment's memory belongs to messages that have been read. The `bounds`
+ * array is counted too, because even empty messages take memory there.
+ */
+function isMostlyRead({ bytes, bounds, readIndex }: Segment): boolean {
+  const readBytes = (bounds[readIndex] as number) + readIndex * NUMBER_BYTES;
+  return readBytes > MIN_FREED_BYTES && readBytes * 2 > bytes.length + bounds.length * NUMBER_BYTES;
+}
+
+/**
+ * Returns whether a segment is a single large message whose buffer is no larger than its charge, so
+ * that copying it would free nothing. This is true of a large message that was reassembled from
+ * several frames, which therefore keeps a buffer that the application can transfer.
  */
 function fillsItsBuffer({ bytes, bounds }: Segment): boolean {
   const size = (bounds[1] as number) - (bounds[0] as number);
-  return bounds.length === BOUNDS && size >= JOINED_BYTES && bytes.buffer.byteLength <= size + MESSAGE_CHARGE_BYTES;
+  return (
+    bounds.length === NUMBERS_PER_MESSAGE &&
+    size >= MERGE_BELOW_BYTES &&
+    bytes.buffer.byteLength <= size + MESSAGE_CHARGE_BYTES
+  );
 }
 
 /**
- * The application took the memory away with an earlier message. Reading these fails their call;
- * copying them would throw where nothing catches it.
+ * Returns whether the segment's buffer is detached, which happens if the application transferred it
+ * together with an earlier message. Such a segment must not be copied, because the copy would throw
+ * where nothing catches the error. Reading its messages later fails only their call.
  */
 function isDetached({ bytes, bounds }: Segment): boolean {
   return bytes.length < (bounds[bounds.length - 2] as number);
 }
 
 /** Copies the unread messages of some segments into a new buffer. */
-function toOwn(parts: readonly Segment[]): Segment {
+function copyToOwnBuffer(parts: readonly Segment[]): Segment {
   let total = 0;
-  for (const { bounds, read } of parts) {
-    for (let i = read; i < bounds.length; i += BOUNDS) total += (bounds[i + 1] as number) - (bounds[i] as number);
+  for (const { bounds, readIndex } of parts) {
+    for (let i = readIndex; i < bounds.length; i += NUMBERS_PER_MESSAGE)
+      total += (bounds[i + 1] as number) - (bounds[i] as number);
   }
   const copy = Buffer.allocUnsafeSlow(total);
   const moved: number[] = [];
   let position = 0;
-  for (const { bytes, bounds, read, isOwn } of parts) {
+  for (const { bytes, bounds, readIndex, hasOwnBuffer } of parts) {
     // In a buffer of their own, messages have no gaps between them.
-    if (isOwn) bytes.copy(copy, position, bounds[read], bounds[bounds.length - 2]);
-    for (let i = read; i < bounds.length; i += BOUNDS) {
+    if (hasOwnBuffer) bytes.copy(copy, position, bounds[readIndex], bounds[bounds.length - 2]);
+    for (let i = readIndex; i < bounds.length; i += NUMBERS_PER_MESSAGE) {
       const start = position;
-      if (!isOwn) bytes.copy(copy, position, bounds[i], bounds[i + 1]);
+      if (!hasOwnBuffer) bytes.copy(copy, position, bounds[i], bounds[i + 1]);
       position += (bounds[i + 1] as number) - (bounds[i] as number);
       moved.push(start, position, bounds[i + 2] as number);
     }
   }
-  return { bytes: copy, bounds: moved, read: 0, isOwn: true };
+  return { bytes: copy, bounds: moved, readIndex: 0, hasOwnBuffer: true };
 }
 
 const EMPTY = Buffer.alloc(0);
-const TAKEN: Segment = { bytes: EMPTY, bounds: [], read: 0, isOwn: true };
-const BOUNDS = 3;
+const CONSUMED_SEGMENT: Segment = { bytes: EMPTY, bounds: [], readIndex: 0, hasOwnBuffer: true };
+const NUMBERS_PER_MESSAGE = 3;
 const NUMBER_BYTES = 8;
-const COMPACT_ABOVE = 64;
+const MAX_CONSUMED_SEGMENTS = 64;
 
-/** Freeing less is not worth a new buffer. */
-const KEPT_BYTES = 256;
+/** A segment is copied only if that frees more than this many bytes. */
+const MIN_FREED_BYTES = 256;
 
-/** While a segment is below both, the messages of the next one are added to it. */
-const JOINED_BYTES = 4_096;
-const JOINED_MESSAGES = 64;
+/** Compaction merges the next segment into a segment that is below both of these limits. */
+const MERGE_BELOW_BYTES = 4_096;
+const MERGE_BELOW_MESSAGES = 64;

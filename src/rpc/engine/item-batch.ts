@@ -1,39 +1,40 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 
 /**
- * Decides when the slow items of a connection's streams leave. Each comes from a timer or a socket
- * of its own, so they share a packet only if they wait for the end of the event-loop iteration. In
- * a long iteration, they leave every {@link MAX_BATCH_MS}.
+ * Write coalescing for the slow streams of a connection. Each item of such a stream is produced by
+ * a separate timer or socket event, so items share a packet only if the flush waits for the end of
+ * the event-loop iteration. During a long iteration, a batch is flushed every {@link MAX_BATCH_MS}.
  *
- * Nothing can leave while code blocks the event loop. Once that has held an item, the next ones
- * leave one by one for a while.
+ * Nothing can be sent while application code blocks the event loop. Once that has delayed an item,
+ * batching is switched off for a while, and each item is flushed at once.
  */
 export class ItemBatch {
   readonly #clock: Pick<Clock, 'now' | 'afterInput'>;
   readonly #flush: () => void;
-  /** When the oldest item of the batch was added; undefined without a batch. */
-  #since: number | undefined;
-  #singlyUntil = Number.NEGATIVE_INFINITY;
+  /** When the oldest item of the current batch was added, or undefined if there is no batch. */
+  #batchStartedAt: number | undefined;
+  #unbatchedUntil = Number.NEGATIVE_INFINITY;
 
-  /** `flush` sends what waits, if anything, when the tick ends. */
+  /** `flush` must send the connection's pending output, if there is any, at the end of the tick. */
   constructor(clock: Pick<Clock, 'now' | 'afterInput'>, flush: () => void) {
     this.#clock = clock;
     this.#flush = flush;
   }
 
   /**
-   * An item was written at `now`. Resolves when it has left: for each item in a task of its own,
-   * after what other handlers wrote has too.
+   * Adds an item that was written at `now` to the batch. Resolves when the item has been flushed.
+   * Each item's promise resolves in a task of its own, so whatever the handlers that resumed
+   * earlier have written is flushed before the next handler resumes.
    */
   add(now: number): Promise<void> {
-    if (this.#since === undefined) {
-      this.#since = now;
+    if (this.#batchStartedAt === undefined) {
+      this.#batchStartedAt = now;
       this.#clock.afterInput(this.#onIterationEnd);
-    } else if (now - this.#since >= MAX_BATCH_MS) {
+    } else if (now - this.#batchStartedAt >= MAX_BATCH_MS) {
       this.#send(now);
-      this.#since = now;
+      this.#batchStartedAt = now;
     }
-    if (now < this.#singlyUntil) this.#flush();
+    if (now < this.#unbatchedUntil) this.#flush();
     return new Promise((resolve) =>
       this.#clock.afterInput(() => {
         this.#flush();
@@ -44,20 +45,26 @@ export class ItemBatch {
 
   readonly #onIterationEnd = (): void => {
     this.#send(this.#clock.now());
-    this.#since = undefined;
+    this.#batchStartedAt = undefined;
   };
 
   #send(now: number): void {
-    const heldMs = now - (this.#since ?? now);
-    if (heldMs >= BLOCKED_MS) this.#singlyUntil = now + SINGLY_FACTOR * heldMs;
+    const heldMs = now - (this.#batchStartedAt ?? now);
+    if (heldMs >= BLOCKED_MS) this.#unbatchedUntil = now + UNBATCHED_TIME_FACTOR * heldMs;
     this.#flush();
   }
 }
 
 const MAX_BATCH_MS = 1;
 
-/** More than usual garbage collections take. */
+/**
+ * An item that was delayed this long shows that the event loop was blocked. Ordinary garbage
+ * collections take less time.
+ */
 const BLOCKED_MS = 10;
 
-/** For so many times as long as an item was held, none is batched. */
-const SINGLY_FACTOR = 10;
+/**
+ * After a blocked event loop has delayed an item, batching stays off for this multiple of the
+ * delay.
+ */
+const UNBATCHED_TIME_FACTOR = 10;

@@ -10,65 +10,84 @@ import type { MemoryAccount } from './memory-budget.ts';
 import { type Sender, SendSlots } from './send-scheduler.ts';
 
 /**
- * One lane of a connection: reads bytes as frames, collects outgoing frames, and knows how busy it
- * is.
+ * The framing layer of one lane, which is an ordered byte stream: a QUIC stream, or the TLS
+ * connection. It decodes incoming bytes into frames, buffers outgoing frames until they are
+ * flushed, and tracks the lane's load and backpressure.
  */
 export class FrameLane implements LaneHandler {
   /** Outgoing frames. After writing one, call {@link flushSoon}. */
   readonly out: FrameBuffer = new FrameBuffer();
-  /** The first lane carries HELLO, PING, GOAWAY and connection credit. */
+  /**
+   * The lane's position in its connection. Lane 0 carries HELLO, GOAWAY, keep-alive pings and the
+   * connection's credit.
+   */
   readonly index: number;
-  /** Streaming calls and large messages on this lane: what "least loaded" means. */
+  /** How many streaming calls use this lane. New calls choose the lane with the lowest load. */
   load = 0;
   /**
-   * Streams and large messages wait, because the transport's buffer is full. Small unary frames are
-   * still sent.
+   * Whether streams and large messages must wait because the transport's buffer is full. The small
+   * frames of unary calls can still be written.
    */
   isBlocked = false;
   /** Senders that continue when the transport's buffer has drained. */
   readonly awaitingDrain: LinkedList<Sender> = new LinkedList();
   /**
-   * For requests or responses of several frames. Those that leave in one step do not wait for
+   * These semaphores limit how many multi-frame requests or responses are sent at a time. Messages
+   * that fit into one scheduler step have their own semaphore, so that they do not wait behind
    * larger ones.
    */
   readonly largeSlots: SendSlots = new SendSlots();
   readonly smallSlots: SendSlots = new SendSlots();
-  /** When bytes last came on this lane. The {@link Liveness} keeps this and the next three. */
+  /** When bytes last arrived on this lane. `Liveness` maintains this field and the next three. */
   heardAt: number;
   /**
-   * 0: nothing is asked. 1: a PING is unanswered. Above: how many checks have passed since, plus 1.
+   * 0 while no PING is outstanding. Otherwise 1 plus the number of liveness checks that have found
+   * no sign of life since the PING was sent.
    */
   missedChecks = 0;
-  /** When an unanswered PING is checked next. Other lanes may cause checks before. */
+  /**
+   * When the outstanding PING is checked next. A check that runs earlier, for another lane, does
+   * not count against this lane.
+   */
   checkAt = 0;
-  /** The last sign of life was an answer to PING: the lane has nothing to say. */
+  /**
+   * Whether the last frame received was a PONG, which means that the peer has no data to send here.
+   */
   isPongLast = false;
-  /** What came since this side last wrote, and when the first of it came. */
-  unansweredBytes = 0;
-  unansweredSince = 0;
-  /** Written although the transport's buffer is full, in bytes. */
+  /**
+   * How many bytes have arrived since the last write to this lane, and when the first one arrived.
+   */
+  receivedSinceWriteBytes = 0;
+  firstInputSinceWriteAt = 0;
+  /**
+   * How many bytes were flushed while the transport's buffer was full, and have not drained yet.
+   */
   backlogBytes = 0;
-  /** When the write was made that has filled the transport's buffer. */
+  /** The time of the write that filled the transport's buffer. */
   blockedSince = 0;
-  /** The size of that write; 0 while there is room. */
+  /** The size of the write that filled the transport's buffer, or 0 if the buffer is not full. */
   #blockingBytes = 0;
   /**
-   * Writes that wait. If the transport got them, its buffer would never drain under steady load,
-   * and a peer that reads would look like one that does not.
+   * Writes that are held back until the transport's buffer has drained. If they were passed on at
+   * once, the buffer would never drain under steady load, and a peer that reads could not be told
+   * apart from one that has stopped reading.
    */
   readonly #backlog = new Queue<{ readonly frames: Buffer; readonly lender: MemoryLender | undefined }>();
-  /** The part of {@link backlogBytes} that the transport has got all the same. */
+  /** The part of {@link backlogBytes} that was passed to the transport despite its full buffer. */
   #writtenThroughBytes = 0;
-  /** What has left the backlog since streams and large messages last were let in. */
-  #passedBytes = 0;
-  /** Input that waits while the lane is paused. */
+  /** Bytes sent from the backlog since streams and large messages were last allowed to write. */
+  #backlogSentBytes = 0;
+  /** The size of the input that the decoder holds, for example while the lane is paused. */
   #inputBytes = 0;
   /**
-   * Waiting bytes above this leave before the tick ends. Doubles each time: a write costs the QUIC
-   * engine as much as copying 64 KiB.
+   * Output is flushed before the end of the tick once this many bytes are pending. The threshold
+   * doubles after each early flush in a tick, because one write costs the QUIC engine as much as
+   * copying 64 KiB.
    */
   #earlyFlushBytes = MIN_EARLY_FLUSH_BYTES;
-  /** The connection will end the tick of this lane. */
+  /**
+   * Whether the lane is registered with the connection, which calls `endTick` at its next flush.
+   */
   #isDirty = false;
   #isStopped = false;
   readonly #lane: Lane;
@@ -89,8 +108,8 @@ export class FrameLane implements LaneHandler {
   }
 
   /**
-   * Sends what was written to {@link out} when this tick ends, or now when it is much: the peer
-   * then works on it while the rest is written.
+   * Schedules the contents of {@link out} to be sent at the end of this tick. A large amount is
+   * sent at once, so that the peer can process it while more is being written.
    */
   flushSoon(): void {
     if (this.out.pendingBytes >= this.#earlyFlushBytes) {
@@ -107,8 +126,8 @@ export class FrameLane implements LaneHandler {
   }
 
   /**
-   * Leaves what was written to {@link out} for the connection's next flush, which the caller has to
-   * ask for.
+   * Like {@link flushSoon}, but does not schedule a flush for a small amount of output. The caller
+   * must request the connection's next flush itself.
    */
   keepForFlush(): void {
     if (this.out.pendingBytes >= this.#earlyFlushBytes) this.flushSoon();
@@ -122,8 +141,9 @@ export class FrameLane implements LaneHandler {
   }
 
   /**
-   * Removes the frame that was begun at `start`. Memory that {@link out} took for it serves further
-   * messages until this tick ends.
+   * Removes the unfinished frame that begins at offset `start` of {@link out}. If the buffer grew
+   * for that frame, further messages can reuse the memory until it is released at the end of the
+   * tick.
    */
   dropFrame(start: number): void {
     this.out.writer.position = start;
@@ -148,32 +168,38 @@ export class FrameLane implements LaneHandler {
     this.flushSoon();
   }
 
-  /** Sends PULL for the message of a call that has `index` others before it. */
-  sendPull(callId: number, index: number, bonusBytes: number): void {
+  /**
+   * Sends PULL, which asks for the call's message number `index` (counted from 0) although the
+   * connection has no credit. `extraCreditBytes` more may follow that message in the same way.
+   */
+  sendPull(callId: number, index: number, extraCreditBytes: number): void {
     if (this.#isStopped) return;
     const start = this.out.begin(FrameType.PULL, 0, callId);
     this.out.writer.writeVarint(index);
-    this.out.writer.writeVarint(bonusBytes);
+    this.out.writer.writeVarint(extraCreditBytes);
     this.out.finish(start);
     this.flushSoon();
   }
 
   /** Sends PING or PONG. */
-  sendPing(type: number, stamp: bigint): void {
+  sendPing(type: number, pingNumber: bigint): void {
     if (this.#isStopped) return;
     const start = this.out.begin(type, 0, 0);
-    this.out.writer.writeUint64(stamp);
+    this.out.writer.writeUint64(pingNumber);
     this.out.finish(start);
     this.flushSoon();
   }
 
-  /** Sends the next `length` bytes of a message's frames, a few through {@link out}. */
+  /**
+   * Sends the next `length` bytes of a message's frames. A small amount is copied into {@link out},
+   * and a larger amount is written to the transport separately.
+   */
   sendFragments(fragments: { write(target: Buffer, start: number, end: number): void }, length: number): void {
-    if (length >= DIRECT_BYTES) {
-      const spare = new LentSpare(length);
-      fragments.write(spare.bytes, 0, length);
+    if (length >= MIN_DIRECT_WRITE_BYTES) {
+      const pooled = new LentBuffer(length);
+      fragments.write(pooled.bytes, 0, length);
       this.#flush();
-      this.#write(spare.bytes, spare);
+      this.#write(pooled.bytes, pooled);
       return;
     }
     const { writer } = this.out;
@@ -184,12 +210,13 @@ export class FrameLane implements LaneHandler {
   }
 
   /**
-   * A client has begun a unary call. True when waiting frames were sent now.
+   * Records that the client has started a unary call. Returns true if this caused an early flush.
    *
-   * Requests of one tick are sent together, because a write costs as much as many requests, but in
-   * two parts once they are half of those in flight. Then the server works on one half while the
-   * client works on the other. If all were sent together, each side would wait for the other,
-   * however many calls there are. A half of fewer than `minHalf` calls waits for the rest.
+   * The requests of one tick are normally sent together, because one write costs as much as many
+   * requests. But if all calls in flight were sent together, client and server would take turns
+   * waiting for each other, however many calls there are. So the lane flushes early when the calls
+   * started in this tick reach half of those in flight. The server then works on one half while the
+   * client works on the other. There is no early flush if that half is fewer than `minHalf` calls.
    */
   unaryBegun(minHalf: number): boolean {
     this.#unaryInFlight++;
@@ -205,7 +232,7 @@ export class FrameLane implements LaneHandler {
     else this.load--;
   }
 
-  /** The tick is over: sends what waits. */
+  /** Flushes the pending output at the end of a tick, and resets the counters for the next tick. */
   endTick(): void {
     this.#isDirty = false;
     this.#unaryBegunInTick = 0;
@@ -215,28 +242,30 @@ export class FrameLane implements LaneHandler {
     if (this.out.isGrown && this.out.pendingBytes === 0) this.out.release();
   }
 
-  /** The connection has ended. */
+  /** Stops the lane and drops its buffers, because the connection has ended. */
   stop(): void {
     this.#isStopped = true;
     this.#decoder.stop();
     this.#backlog.clear();
-    // A handler that still runs keeps its connection in memory. Later, because a frame may be half
-    // written.
+    // Free the output buffer explicitly, because a handler that is still running keeps its
+    // connection in memory. This is deferred, because a frame may be half written at this moment.
     this.#owner.clock.afterInput(() => this.out.discard());
   }
 
-  /** Whether it says nothing because it is not read. */
+  /**
+   * Whether input on this lane is paused, in which case its silence says nothing about the peer.
+   */
   get isPaused(): boolean {
     return this.#decoder.isPaused;
   }
 
-  /** Handles no more input for now, and reads none if the transport can wait. */
+  /** Stops decoding input, and also stops reading if the transport supports pausing. */
   pause(): void {
     this.#decoder.pause();
     this.#lane.pause?.();
   }
 
-  /** Handles the input that waits, until it is paused again. */
+  /** Decodes the buffered input, until it is used up or the lane is paused again. */
   resume(): void {
     this.#endInput(this.#owner.scope.runInAsyncScope(this.#decoder.resume, this.#decoder));
     // The transport resumes only after the waiting input is handled, or input would pile up here.
@@ -259,15 +288,16 @@ export class FrameLane implements LaneHandler {
   }
 
   onDrain(): void {
-    // Bytes leave, so the peer takes them: it gets the whole time again.
+    // A drained buffer shows that the peer is reading, so an outstanding PING gets its full timeout
+    // again.
     if (this.missedChecks > 0) this.missedChecks = 1;
     this.#owner.memory.add(-this.#blockingBytes);
     this.#blockingBytes = 0;
     this.#countBacklog(-this.#writtenThroughBytes);
     this.#writtenThroughBytes = 0;
     this.#sendBacklog();
-    if (this.#blockingBytes > 0 && this.#passedBytes < BYTES_BETWEEN_STREAMS) return;
-    this.#passedBytes = 0;
+    if (this.#blockingBytes > 0 && this.#backlogSentBytes < BYTES_BETWEEN_STREAMS) return;
+    this.#backlogSentBytes = 0;
     this.isBlocked = false;
     this.#owner.onDrain(this);
   }
@@ -287,16 +317,18 @@ export class FrameLane implements LaneHandler {
   #flush(): void {
     if (this.out.pendingBytes === 0) return;
     const frames = this.out.take();
-    // A client decides how long they are kept, and a view would keep several times what is counted.
+    // A client that does not read decides how long these frames stay queued. So a server copies
+    // them, because a view would keep a buffer alive that is several times the size that is
+    // counted.
     this.#write(this.isBlocked && this.#owner.isServer ? unshared(frames) : frames);
   }
 
   #write(frames: Buffer, lender?: MemoryLender): void {
     this.#owner.traffic.sentBytes += frames.length;
-    this.unansweredBytes = 0;
+    this.receivedSinceWriteBytes = 0;
     if (this.#blockingBytes === 0) {
       this.isBlocked = !this.#lane.write(frames, lender);
-      if (this.isBlocked) this.#noteFull(frames.length);
+      if (this.isBlocked) this.#recordBufferFull(frames.length);
       return;
     }
     this.isBlocked = true;
@@ -309,19 +341,19 @@ export class FrameLane implements LaneHandler {
   }
 
   /**
-   * Until the transport's buffer is full again. That does not block the lane: streams may have been
-   * let in and not have sent yet.
+   * Passes queued writes to the transport until its buffer is full again. This does not set
+   * `isBlocked`, because streams may have been allowed to write and may not have done so yet.
    */
   #sendBacklog(): void {
     for (let next = this.#backlog.shift(); next; next = this.#backlog.shift()) {
       const { frames, lender } = next;
       this.#countBacklog(-frames.length);
-      this.#passedBytes += frames.length;
-      if (!this.#lane.write(frames, lender)) return this.#noteFull(frames.length);
+      this.#backlogSentBytes += frames.length;
+      if (!this.#lane.write(frames, lender)) return this.#recordBufferFull(frames.length);
     }
   }
 
-  #noteFull(bytes: number): void {
+  #recordBufferFull(bytes: number): void {
     this.blockedSince = this.#owner.clock.now();
     this.#blockingBytes = bytes;
     this.#owner.memory.add(bytes);
@@ -333,8 +365,8 @@ export class FrameLane implements LaneHandler {
   }
 }
 
-/** Memory for one write, which is reused afterwards. */
-class LentSpare implements MemoryLender {
+/** A pooled buffer that is lent to the transport for one write, and then returns to the pool. */
+class LentBuffer implements MemoryLender {
   readonly bytes: Buffer;
 
   constructor(length: number) {
@@ -346,7 +378,9 @@ class LentSpare implements MemoryLender {
   }
 }
 
-/** An async context, as `AsyncResource` has one. */
+/**
+ * An async context that can run a function. `AsyncResource` of Node.js implements this interface.
+ */
 export interface AsyncScope {
   runInAsyncScope<This, Args extends unknown[], Result>(
     task: (this: This, ...args: Args) => Result,
@@ -358,34 +392,36 @@ export interface AsyncScope {
 /** The connection that a lane belongs to. */
 export interface LaneOwner {
   readonly isServer: boolean;
-  /** Where messages of several frames go. Without one, they share the lane of their call. */
+  /** The lane for messages of several frames. If undefined, those use the lane of their call. */
   readonly bulkLane: FrameLane | undefined;
   readonly clock: Clock;
   /**
-   * Frames are handled in here. Without it, calls would inherit the context of whatever woke the
-   * lane, which may be another client's handler.
+   * The async context in which frames are handled. Without it, a call would inherit the context of
+   * the code that resumed the lane, which may be the handler of another client's call.
    */
   readonly scope: AsyncScope;
-  /** Counts what waits in the lanes. */
+  /** Counts the memory of the input and output that is buffered in the lanes. */
   readonly memory: MemoryAccount;
   readonly traffic: Traffic;
-  /** Bytes arrived. False when the connection is closed and they must be dropped. */
+  /**
+   * Called when bytes arrive. Returns false if the connection is closed and they must be dropped.
+   */
   beginInput(lane: FrameLane, bytes: number): boolean;
-  /** The frames that these bytes complete were handled, or wait because the lane is paused. */
+  /** Called after a chunk of input has been handled, or has been buffered by a paused lane. */
   endInput(): void;
   onFrame(lane: FrameLane, frame: Frame): void;
-  /** The lane has frames to send: end its tick at the next flush. */
+  /** Registers a lane that has frames to send, so that the next flush calls its `endTick`. */
   onDirty(lane: FrameLane): void;
-  /** Flushes when this tick ends. */
+  /** Schedules a flush of all lanes for the end of this tick. */
   flushSoon(): void;
   /** The lane is no longer blocked. */
   onDrain(lane: FrameLane): void;
-  /** More was written although the transport's buffer is full. */
+  /** Called when a lane has more output although the transport's buffer is full. */
   onBacklog(): void;
   violate(reason: string): void;
 }
 
-/** The lane with the least work, the first one of several, but never the bulk lane. */
+/** Returns the first of the lanes with the lowest load, ignoring the bulk lane. */
 export function leastLoaded(lanes: readonly FrameLane[], bulkLane: FrameLane | undefined): FrameLane {
   let best = lanes[0] as FrameLane;
   for (let i = 1; i < lanes.length && best.load > 0; i++) {
@@ -400,24 +436,29 @@ function toBuffer(bytes: Uint8Array): Buffer {
 }
 
 /**
- * Small calls can keep a backlog going for ever, so the others may add one write after this many
- * bytes. That write has about half as many at most.
+ * Small calls can keep the backlog from ever emptying, which would starve streams and large
+ * messages. So those may add one write each time this many bytes of backlog have been sent. Such a
+ * write is at most about half this size.
  */
 const BYTES_BETWEEN_STREAMS = 262_144;
 
 /**
- * A server's first writes to a full transport skip the backlog. Holding its credit back for one
- * drain makes 1 MB calls over QUIC 15 % slower.
+ * A server passes up to this many bytes to a transport whose buffer is full, instead of queueing
+ * them. These writes carry its CREDIT frames, and delaying those until the buffer has drained makes
+ * 1 MB calls over QUIC 15 % slower.
  */
 const WRITE_THROUGH_BYTES = 262_144;
 
-/** From here on a write of its own costs less than a copy. */
-const DIRECT_BYTES = 16_384;
+/** From this size on, a separate write to the transport is cheaper than a copy into `out`. */
+const MIN_DIRECT_WRITE_BYTES = 16_384;
 
-/** With 64 streams and with one, 6 and 24 KiB gave the same or less. */
+/**
+ * The initial threshold for an early flush. In benchmarks with 1 and with 64 streams, 6 KiB and 24
+ * KiB were no faster.
+ */
 const MIN_EARLY_FLUSH_BYTES = 12_288;
 /**
- * Less than a slab of the buffer, so that one which is written from its beginning need not grow
- * just before it is sent.
+ * The largest threshold for an early flush. It is below the size of one slab of the frame buffer,
+ * so that a slab that is filled from its start does not have to grow just before it is sent.
  */
 const MAX_EARLY_FLUSH_BYTES = 49_152;

@@ -16,30 +16,32 @@ export interface WatchedConnection {
 }
 
 /**
- * Finds out that the peer is gone, without taking a busy one for gone.
+ * Dead peer detection for one connection, designed not to mistake a busy peer for a dead one.
  *
- * Every lane is watched by itself. Input on it is a sign of life, and so is room in a buffer that
- * was full. A silent lane is asked with PING. If {@link CHECKS} checks in a row find no sign of
- * life after that, the connection is closed. A lane that is not read cannot answer, so it counts as
- * alive. Checks are counted and not time, because each one runs in its own iteration of the event
- * loop: when this process was blocked or suspended, that counts as one check at most.
+ * Each lane is watched separately. Any input on a lane is a sign of life, and so is the draining of
+ * a full send buffer. A silent lane gets a PING. If {@link CHECKS} consecutive checks after that
+ * find no sign of life, the connection is closed. A lane whose input is paused locally cannot show
+ * a response, so it counts as alive. The timeout counts checks rather than elapsed time, and each
+ * check runs in its own event-loop iteration. So a period in which the local process was blocked or
+ * suspended counts as one check at most.
  *
- * On a slow link, a PING can wait behind data for longer than that, unseen in the buffers of the
- * transport. So a side that keeps receiving on a lane, and has nothing to say there, sends PONG
- * unasked.
+ * On a slow link, a PING can be stuck behind data in the transport's buffers for longer than the
+ * timeout. To cover that case, a side that keeps receiving on a lane, and has nothing to send
+ * there, sends unsolicited PONG frames.
  *
- * An idle connection is asked by its client now and then, which also keeps transport and
- * middleboxes from dropping it.
+ * The client also pings an idle connection from time to time. This keep-alive prevents the
+ * transport and middleboxes from dropping the connection.
  *
- * States: opening (HELLO must come in time), open, stopped.
+ * States: opening (the peer's HELLO must arrive in time), open, stopped.
  */
 export class Liveness implements DeadlineEntry {
   deadlineAt: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
-  /** When bytes last came, on the monotonic clock. */
+  /** When bytes last arrived on any lane, on the monotonic clock. */
   lastInputAt: number;
   /**
-   * The shortest round trip so far, which flow control needs. Longer ones include time in queues.
+   * The shortest round-trip time measured so far, which flow control uses to size its windows. The
+   * minimum is kept because longer measurements include time spent in queues.
    */
   roundTripMs: number | undefined;
   readonly #connection: WatchedConnection;
@@ -47,14 +49,14 @@ export class Liveness implements DeadlineEntry {
   readonly #isServer: boolean;
   readonly #clock: Clock;
   #state: 'opening' | 'open' | 'stopped' = 'opening';
-  /** The last check found no calls in flight. */
+  /** Whether the last check found no calls in flight. */
   #isIdle = true;
-  #pings = 0n;
-  /** When the last PING was sent, or before that the HELLO of a client. */
+  #pingCount = 0n;
+  /** When the last PING was sent. Before the first PING, this is when a client sent its HELLO. */
   #pingedAt: number;
-  /** When a check last came far too late. */
-  #backAt = 0;
-  #onAnswer: (() => void) | undefined;
+  /** When a check last ran far too late, which shows that the local process had been blocked. */
+  #resumedAt = 0;
+  #onAlive: (() => void) | undefined;
   /**
    * The difference between wall clock and monotonic clock. It jumps when the machine was suspended,
    * because the monotonic clock of Linux stands still then.
@@ -71,12 +73,12 @@ export class Liveness implements DeadlineEntry {
     this.#wallOffset = this.#clock.wallNow() - this.lastInputAt;
   }
 
-  /** Waits for the peer's HELLO from now on. */
+  /** Starts the timeout for the peer's HELLO. */
   start(): void {
-    if (this.#state === 'opening') this.#checkAt(this.lastInputAt + this.#connection.settings.helloTimeoutMs);
+    if (this.#state === 'opening') this.#scheduleCheck(this.lastInputAt + this.#connection.settings.helloTimeoutMs);
   }
 
-  /** The peer's HELLO came. */
+  /** Starts the liveness checks, once the peer's HELLO has arrived. */
   opened(): void {
     this.#deadlines.remove(this);
     this.#state = 'open';
@@ -85,93 +87,102 @@ export class Liveness implements DeadlineEntry {
   }
 
   /**
-   * Sends a PING, and times its PONG. A server that takes uploads does so with its HELLO, because a
-   * later PONG may wait behind the very upload whose window depends on it. A client times the
-   * exchange of HELLOs.
+   * Sends a PING to measure the round-trip time. A server that accepts client streams does this
+   * together with its HELLO, because a later PONG could be queued behind the very upload whose
+   * window depends on the measurement. A client measures the exchange of HELLO frames instead.
    */
   measureRoundTrip(lane: FrameLane): void {
-    this.#pings += 1n;
+    this.#pingCount += 1n;
     this.#pingedAt = this.#clock.now();
-    lane.sendPing(FrameType.PING, this.#pings);
+    lane.sendPing(FrameType.PING, this.#pingCount);
   }
 
   get hasTimedPeer(): boolean {
-    return this.roundTripMs !== undefined || this.#pings > 0n;
+    return this.roundTripMs !== undefined || this.#pingCount > 0n;
   }
 
-  /** A PONG came with the number of its PING, or with 0 if it was sent unasked. */
+  /**
+   * Records a PONG. `ping` is the number of the PING that it responds to, or 0 if it is
+   * unsolicited.
+   */
   recordPong(ping: bigint): void {
-    if (ping > 0n && ping === this.#pings) this.#recordRoundTrip();
+    if (ping > 0n && ping === this.#pingCount) this.#recordRoundTrip();
   }
 
   #recordRoundTrip(): void {
     this.roundTripMs = Math.min(this.roundTripMs ?? Number.POSITIVE_INFINITY, this.#clock.now() - this.#pingedAt);
   }
 
-  /** Bytes came on this lane. */
-  noteInput(lane: FrameLane, bytes: number): void {
+  /** Records that bytes have arrived on a lane, which is a sign of life from the peer. */
+  recordInput(lane: FrameLane, bytes: number): void {
     this.lastInputAt = this.#clock.now();
     lane.heardAt = this.lastInputAt;
     lane.missedChecks = 0;
     lane.isPongLast = false;
-    if (lane.unansweredBytes === 0) lane.unansweredSince = this.lastInputAt;
-    lane.unansweredBytes += bytes;
-    if (lane.unansweredBytes >= UNASKED_AFTER_BYTES) this.#answerUnasked(lane);
-    if (this.#onAnswer !== undefined) this.#answered();
-  }
-
-  /** A call began: silence means something from now on. */
-  callStarted(): void {
-    if (!this.#isIdle || this.#state !== 'open') return;
-    this.#isIdle = false;
-    this.#checkAt(this.#clock.now() + this.#askAfterMs(this.#connection.lanes[0] as FrameLane));
+    if (lane.receivedSinceWriteBytes === 0) lane.firstInputSinceWriteAt = this.lastInputAt;
+    lane.receivedSinceWriteBytes += bytes;
+    if (lane.receivedSinceWriteBytes >= UNSOLICITED_PONG_BYTES) this.#sendUnsolicitedPong(lane);
+    if (this.#onAlive !== undefined) this.#notifyAlive();
   }
 
   /**
-   * Whether nothing came for so long that the peer may have been restarted, or this machine was
-   * asleep: worth a question before the next call.
+   * Switches from the idle schedule to the frequent checks that apply while calls are in flight.
+   */
+  callStarted(): void {
+    if (!this.#isIdle || this.#state !== 'open') return;
+    this.#isIdle = false;
+    this.#scheduleCheck(this.#clock.now() + this.#pingAfterMs(this.#connection.lanes[0] as FrameLane));
+  }
+
+  /**
+   * Whether nothing has arrived for so long that the peer should be pinged before the next call.
+   * The peer may have been restarted, or the local machine may have been asleep.
    */
   get isStale(): boolean {
-    // By the wall clock, which goes on during sleep. When it is set, that costs one question.
+    // This uses the wall clock, which keeps running while the machine sleeps. If the system time is
+    // changed, the only consequence is one unnecessary ping.
     return Math.abs(this.#clock.wallNow() - this.#wallOffset - this.lastInputAt) >= STALE_MS;
   }
 
   /**
-   * Whether this process was asleep, frozen or blocked since the last input, and so could not watch
-   * the peer.
+   * Whether the local process has been asleep, frozen or blocked since the last input, and so could
+   * not watch the peer.
    */
   get wasAway(): boolean {
     const now = this.#clock.now();
     const hasSlept = Math.abs(this.#clock.wallNow() - this.#wallOffset - now) >= STALE_MS;
-    return hasSlept || this.#backAt > this.lastInputAt || now - this.deadlineAt >= STALE_MS;
+    return hasSlept || this.#resumedAt > this.lastInputAt || now - this.deadlineAt >= STALE_MS;
   }
 
   /**
-   * Asks the peer now. `onAnswer` is called at its next sign of life, unless the connection ends
-   * first.
+   * Pings the peer now. `onAlive` is called at the peer's next sign of life, unless the connection
+   * ends first.
    */
-  ask(onAnswer?: () => void): void {
-    this.#onAnswer = onAnswer;
+  ask(onAlive?: () => void): void {
+    this.#onAlive = onAlive;
     const lane = this.#connection.lanes[0] as FrameLane;
     this.#ping(lane);
     this.#isIdle = false;
-    this.#checkAt(lane.checkAt);
+    this.#scheduleCheck(lane.checkAt);
   }
 
   stop(): void {
     this.#state = 'stopped';
-    this.#onAnswer = undefined;
+    this.#onAlive = undefined;
     this.#deadlines.remove(this);
   }
 
   onDeadline(now: number): void {
-    if (now - this.deadlineAt >= STALE_MS) this.#backAt = now;
+    if (now - this.deadlineAt >= STALE_MS) this.#resumedAt = now;
     if (this.#state === 'open') return this.#check(now);
     const { helloTimeoutMs } = this.#connection.settings;
     this.#connection.close(CloseCode.NO_HELLO, `no HELLO within ${Math.round(helloTimeoutMs)} ms`);
   }
 
-  /** Asks silent lanes, and counts the checks that lanes which were asked have missed. */
+  /**
+   * Pings the lanes that have been silent for too long, and counts a missed check for each lane
+   * whose PING is still outstanding.
+   */
   #check(now: number): void {
     const { lanes, isBusy } = this.#connection;
     this.#isIdle = !isBusy;
@@ -181,22 +192,26 @@ export class Liveness implements DeadlineEntry {
         lane.heardAt = now;
         lane.missedChecks = 0;
       }
-      const askAt = lane.heardAt + this.#askAfterMs(lane);
-      if (lane.missedChecks === 0 && askAt <= now) this.#ping(lane);
+      const pingAt = lane.heardAt + this.#pingAfterMs(lane);
+      if (lane.missedChecks === 0 && pingAt <= now) this.#ping(lane);
       else if (lane.missedChecks > 0 && lane.checkAt <= now) {
         lane.missedChecks++;
         lane.checkAt = now + this.#checkEveryMs;
-        // QUIC waits twice as long before each retransmission, but sends new data at once.
+        // Send another PING instead of relying on retransmission. QUIC doubles its delay before
+        // each retransmission, but sends new data at once.
         if (!lane.isBlocked) this.#ping(lane);
       }
-      if (lane.missedChecks > CHECKS) return this.#judge();
-      nextAt = Math.min(nextAt, lane.missedChecks > 0 ? lane.checkAt : askAt);
+      if (lane.missedChecks > CHECKS) return this.#closeIfStillSilent();
+      nextAt = Math.min(nextAt, lane.missedChecks > 0 ? lane.checkAt : pingAt);
     }
-    if (nextAt < Number.POSITIVE_INFINITY) this.#checkAt(nextAt);
+    if (nextAt < Number.POSITIVE_INFINITY) this.#scheduleCheck(nextAt);
   }
 
-  /** If this process was blocked, the answer may already wait in the socket: input goes first. */
-  #judge(): void {
+  /**
+   * Closes the connection if a lane is still silent after pending input has been handled. If the
+   * local process was blocked, the peer's response may already be waiting in the socket.
+   */
+  #closeIfStillSilent(): void {
     this.#clock.afterInput(() => {
       if (this.#state === 'stopped') return;
       if (this.#connection.lanes.every((lane) => lane.missedChecks <= CHECKS)) return this.#check(this.#clock.now());
@@ -209,28 +224,32 @@ export class Liveness implements DeadlineEntry {
   }
 
   /**
-   * How long a lane may be silent before it is asked. Clients ask early, because a process that was
-   * killed says so only when it is asked, and servers late, because clients ask.
+   * Returns how long a lane may be silent before it is pinged. A client pings early, because it
+   * learns that the server's process was killed only by sending something to it. A server pings
+   * late, because it normally receives the client's pings first.
    */
-  #askAfterMs(lane: FrameLane): number {
+  #pingAfterMs(lane: FrameLane): number {
     const { livenessTimeoutMs, keepAliveMs } = this.#connection.settings;
     if (this.#isServer) return this.#isIdle ? Number.POSITIVE_INFINITY : livenessTimeoutMs / 2;
     if (this.#isIdle) return lane.index === 0 ? keepAliveMs : Number.POSITIVE_INFINITY;
     return lane.isPongLast ? livenessTimeoutMs / 4 : livenessTimeoutMs / 20;
   }
 
-  /** The peer's `livenessTimeoutMs` is not known, so a longer one here must not delay this. */
-  #answerUnasked(lane: FrameLane): void {
-    if (this.lastInputAt - lane.unansweredSince < Math.min(UNASKED_AFTER_MS, this.#checkEveryMs)) return;
-    lane.unansweredBytes = 0;
+  /**
+   * Sends an unsolicited PONG on a lane that has only been receiving for a while. The peer's
+   * `livenessTimeoutMs` is unknown, so the delay is capped even if the local timeout is long.
+   */
+  #sendUnsolicitedPong(lane: FrameLane): void {
+    if (this.lastInputAt - lane.firstInputSinceWriteAt < Math.min(UNSOLICITED_PONG_MS, this.#checkEveryMs)) return;
+    lane.receivedSinceWriteBytes = 0;
     if (this.#state === 'open' && !lane.isBlocked) lane.sendPing(FrameType.PONG, 0n);
   }
 
-  #answered(): void {
-    const onAnswer = this.#onAnswer;
-    this.#onAnswer = undefined;
+  #notifyAlive(): void {
+    const onAlive = this.#onAlive;
+    this.#onAlive = undefined;
     this.#wallOffset = this.#clock.wallNow() - this.lastInputAt;
-    onAnswer?.();
+    onAlive?.();
   }
 
   #ping(lane: FrameLane): void {
@@ -245,23 +264,24 @@ export class Liveness implements DeadlineEntry {
     return this.#connection.settings.livenessTimeoutMs / CHECKS;
   }
 
-  #checkAt(at: number): void {
+  #scheduleCheck(at: number): void {
     this.deadlineAt = at;
     this.#deadlines.add(this);
   }
 }
 
 /**
- * A lane that was asked is given up after this many checks without a sign of life. It is asked
- * again at each.
+ * The connection is closed when a pinged lane shows no sign of life in this many checks. Each check
+ * sends another PING.
  */
 const CHECKS = 10;
 
 /**
- * Both must be reached, so that a stream with a small item now and then causes few further packets.
+ * An unsolicited PONG is sent only after both this many bytes and this much time, so that a stream
+ * with an occasional small item causes few extra packets.
  */
-const UNASKED_AFTER_BYTES = 4_096;
-const UNASKED_AFTER_MS = 1_000;
+const UNSOLICITED_PONG_BYTES = 4_096;
+const UNSOLICITED_PONG_MS = 1_000;
 
-/** Less than this between two calls is ordinary traffic. */
+/** A silence shorter than this is an ordinary pause between calls, and needs no ping. */
 const STALE_MS = 3_000;

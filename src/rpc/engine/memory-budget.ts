@@ -1,36 +1,41 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 
 /**
- * Bytes buffered for all clients of a server, limited by `maxBufferedBytes`. Above the limit
- * senders wait:
+ * Counts the bytes that a server buffers for all its clients, and applies backpressure when they
+ * exceed `maxBufferedBytes`. There are three levels:
  *
- * | state | when | then |
- * |---|---|---|
- * | full | the total is above the limit | no credit is given, except for the oldest unfinished message |
- * | busy | it is so even without the input that waits | the oldest message waits too, and no handler of a complete request starts |
- * | overdrawn | without responses, it is above twice the limit | calls that would add to it fail |
+ * - Full: the total is above the limit. Senders get no more credit, except for the oldest
+ *   unfinished message.
+ * - Busy: the total is above the limit even without the waiting input. The oldest message gets no
+ *   credit either, and no handler is started for a complete request.
+ * - Overdrawn: the total without the unsent output is above twice the limit. Calls that would need
+ *   more memory fail.
  *
- * Waiting input is counted apart, because only its progress frees it: it must not keep itself
- * waiting. For the same reason uploads that are under way go on before others begin.
+ * Waiting input is counted separately, because it is freed only by being completed and handled. If
+ * it counted towards "busy", it would block itself forever. For the same reason, uploads that are
+ * already in progress get credit before new ones.
  */
 export class MemoryBudget {
-  /** Everything that is counted. */
+  /** The total number of bytes that are counted against the limit. */
   bytes = 0;
-  /** The part of that which waits for more input or for its handler. */
+  /** The part of `bytes` that is input waiting for its remaining frames or for its handler. */
   inputBytes = 0;
   /**
-   * The part of the input that handlers of streams keep while they wait for more: their last
-   * messages.
+   * The part of `inputBytes` that is the most recent message of each client stream, which the
+   * handler is assumed to keep while it waits for the next one.
    */
   keptBytes = 0;
-  /** Responses and items that were not sent yet. */
+  /** The part of `bytes` that is responses and stream items waiting to be sent. */
   outputBytes = 0;
-  /** By how much the windows of streams have grown. Only data that fills them counts in `bytes`. */
+  /**
+   * The total by which the flow control windows of streams have grown. This is only a promise of
+   * memory: `bytes` counts the data once it arrives.
+   */
   lentBytes = 0;
   readonly limitBytes: number;
   /**
-   * The unfinished messages of all connections, oldest first: of streams that keep a large message
-   * already, and all others.
+   * The unfinished messages of all connections, oldest first. `continuing` holds the messages of
+   * streams that have already delivered a multi-frame message, and `beginning` holds all others.
    */
   readonly continuing: Set<object> = new Set();
   readonly beginning: Set<object> = new Set();
@@ -38,7 +43,7 @@ export class MemoryBudget {
   #waiting = new Set<MemoryAccount>();
   #isWakeDue = false;
 
-  /** Without a limit, no clock is needed. */
+  /** `clock` is needed only if there is a limit. */
   constructor(limitBytes: number = Number.POSITIVE_INFINITY, clock?: Pick<Clock, 'afterInput'>) {
     this.limitBytes = limitBytes;
     this.#clock = clock;
@@ -56,60 +61,70 @@ export class MemoryBudget {
     return this.bytes - this.outputBytes > 2 * this.limitBytes;
   }
 
-  /** Whether no further response may wait behind an unread one. */
+  /**
+   * Whether so much output is unsent that a new response must fail rather than queue behind other
+   * unread output of its connection.
+   */
   get isOutputFull(): boolean {
     return this.outputBytes > maxOutputBytes(this.limitBytes);
   }
 
   /**
-   * Whether connections get no credit. That would free nothing unless an unfinished message can
-   * complete meanwhile, or handlers end.
+   * Whether connections are denied credit because the budget is full. Credit is withheld only if
+   * waiting can free memory, that is, if handlers will end or an unfinished message can complete.
    */
   get withholdsCredit(): boolean {
-    return this.isFull && (this.isBusy || this.continuing.size > 0 || (this.beginning.size > 0 && this.#mayBegin));
+    return (
+      this.isFull && (this.isBusy || this.continuing.size > 0 || (this.beginning.size > 0 && this.#mayStartNewMessage))
+    );
   }
 
   /** Whether this unfinished message gets credit although the budget is full. */
   mayComplete(message: object): boolean {
     if (this.isBusy) return false;
-    return firstOf(this.continuing) === message || (firstOf(this.beginning) === message && this.#mayBegin);
+    return firstOf(this.continuing) === message || (firstOf(this.beginning) === message && this.#mayStartNewMessage);
   }
 
   /**
-   * A quarter, because the messages that have begun keep their memory while they wait, with the
-   * credit that they had.
+   * Whether the oldest message in `beginning` may complete while the budget is full. The threshold
+   * is only a quarter of the limit, because messages that have begun keep their memory while they
+   * wait, including whatever their initial credit allowed.
    */
-  get #mayBegin(): boolean {
+  get #mayStartNewMessage(): boolean {
     return this.keptBytes <= this.limitBytes / 4;
   }
 
-  /** Whether so little is used that memory may be promised before it is needed. */
-  get isRoomy(): boolean {
+  /**
+   * Whether less than a quarter of the budget is used, so that memory may be committed in advance.
+   */
+  get isMostlyFree(): boolean {
     return this.bytes < this.limitBytes / 4;
   }
 
   /**
-   * How much more the windows may grow, until `bytes` and `lentBytes` are a quarter of the limit.
+   * How many more bytes the windows of streams may grow by. Growth stops when `bytes` and
+   * `lentBytes` together reach a quarter of the limit.
    */
   get lendableBytes(): number {
     return Math.floor(this.limitBytes / 4) - this.bytes - this.lentBytes;
   }
 
-  /** Less than 0 when memory is given back. */
+  /** Counts `bytes` more of memory. Pass a negative number when memory is freed. */
   add(bytes: number): void {
     this.bytes += bytes;
     if (bytes < 0 && this.#waiting.size > 0) this.#wakeSoon();
   }
 
-  /** Like {@link add}, for input that waits. */
+  /** Like {@link add}, but also counts the bytes as waiting input. */
   addInput(bytes: number): void {
     this.inputBytes += bytes;
     this.add(bytes);
   }
 
   /**
-   * Calls `onRelief` of the account once: soon, or, when this is called from there, after memory
-   * was given back.
+   * Registers an account to be woken once, after the pending input of the event loop. If the
+   * account registers while it is being woken, it is not woken again until memory has been freed,
+   * which avoids a busy loop.
    */
   wait(account: MemoryAccount): void {
     if (this.#waiting.has(account)) return;
@@ -123,7 +138,10 @@ export class MemoryBudget {
     this.#clock?.afterInput(this.#wake);
   }
 
-  /** A different connection goes first each time. */
+  /**
+   * Wakes the waiting accounts. The order is rotated, so that a different connection goes first
+   * each time.
+   */
   readonly #wake = (): void => {
     const waiting = [...this.#waiting];
     this.#waiting = new Set();
@@ -133,8 +151,9 @@ export class MemoryBudget {
 }
 
 /**
- * How much finished work may wait to be read. Handlers that run cannot be held back, so this is far
- * above the limit, and only keeps a client that reads nothing from taking all memory.
+ * Returns how many bytes of responses may wait to be read. A handler that is already running cannot
+ * be kept from producing its response, so this is far above the memory limit. Its only purpose is
+ * to keep a client that reads nothing from using up all memory.
  */
 export function maxOutputBytes(limitBytes: number): number {
   return Math.max(2 * limitBytes, 2 ** 30);
@@ -150,26 +169,26 @@ export class MemoryAccount {
   /** See {@link MemoryBudget.lentBytes}. */
   lentBytes = 0;
   /**
-   * A new one without a limit once the connection has ended, when what is left of it counts no
-   * more.
+   * The budget that this account is charged to. When the connection ends, it is replaced by a new
+   * unlimited budget, so that later changes no longer affect the server's budget.
    */
   budget: MemoryBudget;
   /**
-   * Requests that needed credit wait for their handlers, so further ones had better wait at the
-   * client.
+   * Whether multi-frame requests of this connection are waiting for their handlers. Credit is
+   * withheld then, so that further large requests wait at the client.
    */
   hasLargePendingRequests = false;
   isWaking = false;
   #inputBytes = 0;
-  readonly #onRelief: () => void;
+  readonly #onMemoryAvailable: () => void;
 
-  /** `onRelief` continues what has waited for memory. */
-  constructor(budget: MemoryBudget, onRelief: () => void) {
+  /** `onMemoryAvailable` must resume the connection's work that was waiting for memory. */
+  constructor(budget: MemoryBudget, onMemoryAvailable: () => void) {
     this.budget = budget;
-    this.#onRelief = onRelief;
+    this.#onMemoryAvailable = onMemoryAvailable;
   }
 
-  /** Less than 0 when memory is given back. */
+  /** Counts `bytes` more of memory. Pass a negative number when memory is freed. */
   add(bytes: number): void {
     this.bytes += bytes;
     this.budget.add(bytes);
@@ -182,34 +201,42 @@ export class MemoryAccount {
     this.budget.addInput(bytes);
   }
 
-  /** Like {@link add}, for responses and items. */
+  /** Like {@link add}, but also counts the bytes as unsent output. */
   addOutput(bytes: number): void {
     this.budget.outputBytes += bytes;
     this.add(bytes);
   }
 
-  /** Less than 0 when a stream repays what it has borrowed. */
+  /**
+   * Records that a stream's window has grown by `bytes`, which is negative when it is given back.
+   */
   addLoan(bytes: number): void {
     this.lentBytes += bytes;
     this.budget.lentBytes += bytes;
   }
 
   /**
-   * Whether the connection gets no credit now. If so, `onRelief` follows when that may have
-   * changed.
+   * Returns whether the connection must not be granted credit now. If so, `onMemoryAvailable` is
+   * called when that may have changed.
    */
   withholdsCredit(): boolean {
     return this.isShort() && (this.hasLargePendingRequests || this.budget.withholdsCredit);
   }
 
-  /** The same for its unfinished messages, except one that {@link mayComplete}. */
+  /**
+   * Returns whether the connection's unfinished messages are denied credit, except those for which
+   * {@link mayComplete} is true. If so, `onMemoryAvailable` is called when that may have changed.
+   */
   isShort(): boolean {
     if (!this.budget.isFull) return this.hasLargePendingRequests;
     this.budget.wait(this);
     return true;
   }
 
-  /** Whether the budget is busy. If so, `onRelief` follows when that may have changed. */
+  /**
+   * Returns whether the budget is busy. If so, `onMemoryAvailable` is called when that may have
+   * changed.
+   */
   mustWait(): boolean {
     if (!this.budget.isBusy) return false;
     this.budget.wait(this);
@@ -220,14 +247,14 @@ export class MemoryAccount {
     return !this.hasLargePendingRequests && this.budget.mayComplete(message);
   }
 
-  /** Continues what has waited. */
+  /** Resumes the connection's work that was waiting for memory. */
   wake(): void {
     this.isWaking = true;
-    this.#onRelief();
+    this.#onMemoryAvailable();
     this.isWaking = false;
   }
 
-  /** The connection has ended. */
+  /** Returns all of the account's memory to the budget, because the connection has ended. */
   close(): void {
     this.addLoan(-this.lentBytes);
     this.budget.addInput(-this.#inputBytes);

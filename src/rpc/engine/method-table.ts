@@ -14,12 +14,12 @@ export interface MethodSlot extends Served {
 /** The methods of one server, by name. */
 export class MethodTable {
   readonly #slots = new Map<string, MethodSlot>();
-  /** Found by name, but not announced. */
+  /** The methods that can be called by name, but that HELLO does not announce. */
   readonly #hidden = new Map<string, MethodSlot>();
 
   /**
-   * Adds a method, or replaces its handler. It is served `always`, or up to the limit of its
-   * service.
+   * Adds a method, or replaces its handler. `upTo` is the concurrency limit of the method's
+   * service, or `'always'` for a method that is served even when the server is full.
    */
   set(method: AnyMethod, open: MethodSlot['open'], upTo?: CallLimit | 'always'): void {
     const slot: MethodSlot = {

@@ -14,16 +14,19 @@ import type { FrameLane } from './lane.ts';
 import type { Sender, SendScheduler, SendSlots } from './send-scheduler.ts';
 
 /**
- * The sending side of one call: messages that need credit, cut into fragments.
+ * The sending side of one call, with credit-based flow control and fragmentation. Credit is the
+ * number of bytes that the peer is prepared to receive, and is counted both per call and per
+ * connection.
  *
- * A message is encoded straight into the lane's buffer. If it fits a frame, has credit and nothing
- * waits before it, it leaves with this tick. Otherwise it waits here as fragments, and
- * {@link SendScheduler} serves the waiting calls round-robin.
+ * A message is encoded directly into the lane's buffer. It is sent at the end of the tick if it
+ * fits into one frame, has credit, and has no queued message ahead of it. Otherwise it is queued
+ * here and sent in fragments, and {@link SendScheduler} serves the calls with queued messages
+ * round-robin.
  */
 export class OutboundMessages implements Sender {
   /**
-   * Carries the messages and the end of this direction. Becomes the bulk lane at a stream's first
-   * large message.
+   * The lane that carries this call's outgoing messages and the frame that ends them. A stream
+   * switches to the bulk lane at its first large message.
    */
   lane: FrameLane;
   isScheduled = false;
@@ -40,23 +43,24 @@ export class OutboundMessages implements Sender {
   /** See {@link countUnreadCheck}. */
   #unreadChecks = 0;
   /**
-   * The last grant was empty: the peer's reader waits, but there is no memory for the message yet.
+   * Whether the last grant of credit was 0. That means that the peer's reader is waiting for the
+   * message, but the peer has no memory for it yet.
    */
-  #isAwaited = false;
-  /** How many messages have left. */
+  #isReaderWaiting = false;
+  /** How many messages have been sent completely. */
   #sentCount = 0;
   /**
-   * The peer's reader waits for the next message, which therefore needs no credit of the
-   * connection.
+   * Whether the peer has sent PULL for the next message, because its reader is waiting for it. That
+   * message then needs only the call's credit, and not the connection's.
    */
   #isPulled = false;
-  /** How much may follow that message without such credit. */
-  #bonusBytes = 0;
+  /** How many bytes may follow a pulled message without using the connection's credit. */
+  #extraCreditBytes = 0;
   #onDrained: (() => void) | undefined;
   #isStopped = false;
   /**
-   * MOVE was sent and not answered. Until then, frames on the bulk lane could overtake earlier
-   * ones.
+   * Whether MOVE has been sent and the peer's MOVED has not arrived yet. Nothing is sent meanwhile,
+   * because frames on the bulk lane could overtake earlier frames on the call's own lane.
    */
   #isMoving = false;
   /** The semaphore whose slot this sender holds. */
@@ -80,20 +84,21 @@ export class OutboundMessages implements Sender {
   }
 
   /**
-   * Returns how many of these checks in a row have found that a message of a stream waits because
-   * the peer's reader does not ask for it.
+   * Checks whether a stream item is stuck because the peer's application is not reading, and
+   * returns how many consecutive checks have found that. The stall timer calls this periodically.
    */
   countUnreadCheck(): number {
     const isOutOfCredit = this.#credit < FULL_FRAME_CHARGE || this.#scheduler.isExhausted;
     const isUnread =
-      this.hasWaiting && this.#onWritable !== undefined && isOutOfCredit && !this.#isAwaited && !this.#isPulled;
+      this.hasWaiting && this.#onWritable !== undefined && isOutOfCredit && !this.#isReaderWaiting && !this.#isPulled;
     this.#unreadChecks = isUnread || this.#isMoving ? this.#unreadChecks + 1 : 0;
     return this.#unreadChecks;
   }
 
   /**
-   * Sends a message of a stream. Returns false when it waits for credit or its lane: send the next
-   * one after `onWritable`. If `isBatched`, the caller asks for the flush.
+   * Sends a message of a stream. Returns false if the message was queued, for example for lack of
+   * credit. Wait for `onWritable` before sending the next message in that case. If `isBatched` is
+   * true, the caller must request the flush itself.
    * @throws RpcError when the value does not match its type (`INVALID_ARGUMENT`) or exceeds the
    * peer's limit (`RESOURCE_EXHAUSTED`). Nothing was sent then.
    */
@@ -123,11 +128,15 @@ export class OutboundMessages implements Sender {
     this.lane.sendEmpty(FrameType.MOVE, this.#callId);
   }
 
-  /** The peer has all that was sent on the call's lane. */
+  /**
+   * Handles MOVED, which confirms that the peer has received everything that was sent on the call's
+   * own lane. Sending continues on the bulk lane.
+   */
   onMoved(): void {
     if (!this.#isMoving) return;
     this.#isMoving = false;
-    // A sender that waited for its old lane to drain has to look again.
+    // If this sender was waiting for its old lane to drain, it must be scheduled again for the new
+    // lane.
     if (this.list === this.lane.awaitingDrain) {
       this.list.remove(this);
       this.isScheduled = false;
@@ -137,57 +146,60 @@ export class OutboundMessages implements Sender {
   }
 
   /**
-   * Ends a REQUEST or RESPONSE that does not fit one frame. It was begun at `start` in the buffer
-   * of `from`, and all of its message was written. The first 16 KiB leave in it, the rest as credit
-   * allows. Behind many others only its head leaves, or the receiver would have to keep the
-   * beginnings of them all.
+   * Sends a REQUEST or RESPONSE that does not fit into one frame. The frame begins at offset
+   * `start` in the buffer of `from`, and already contains the whole encoded message. The first 16
+   * KiB stay in that frame, and the rest is sent as credit allows. If many other messages are
+   * already queued, the first frame carries no message bytes, because the receiver would otherwise
+   * have to buffer the beginnings of all of them.
    */
   sendInParts(from: FrameLane, start: number): void {
     const { out } = from;
-    const isQueued = this.#scheduler.unaryQueuedCount >= MANY_QUEUED;
-    const cut = isQueued
+    const isQueued = this.#scheduler.unaryQueuedCount >= MAX_QUEUED_FIRST_FRAMES;
+    const splitAt = isQueued
       ? out.writer.position - this.#scheduler.encodedBytes
       : start + FRAME_HEADER_BYTES + MAX_FRAME_PAYLOAD_BYTES;
-    const rest = out.writer.buffer.subarray(cut, out.writer.position);
-    out.writer.position = cut;
+    const rest = out.writer.buffer.subarray(splitAt, out.writer.position);
+    out.writer.position = splitAt;
     out.addFlags(start, FrameFlag.MORE);
     out.finish(start);
     if (from !== this.lane) {
-      this.lane.out.writer.writeRaw(out.writer.buffer.subarray(start, cut));
+      this.lane.out.writer.writeRaw(out.writer.buffer.subarray(start, splitAt));
       from.dropFrame(start);
     }
-    if (rest.length > STEP_BYTES) this.#acquire(this.lane.largeSlots);
-    else if (isQueued) this.#acquire(this.lane.smallSlots);
+    if (rest.length > STEP_BYTES) this.#acquireSlot(this.lane.largeSlots);
+    else if (isQueued) this.#acquireSlot(this.lane.smallSlots);
     this.#sendLater(out.keep(rest));
     out.shrink();
     this.lane.flushSoon();
   }
 
-  /** Runs the task when nothing waits any more; at once when nothing does now. */
+  /** Runs `task` once all queued messages have been sent, or immediately if none are queued. */
   whenDrained(task: () => void): void {
     if (this.hasWaiting) this.#onDrained = task;
     else task();
   }
 
-  /** The peer granted credit for this call. False when it is more than can be counted. */
+  /**
+   * Adds credit that the peer has granted for this call. Returns false if the total would overflow.
+   */
   addCredit(bytes: number): boolean {
     if (bytes > Number.MAX_SAFE_INTEGER - this.#credit) return false;
     this.#credit += bytes;
-    this.#isAwaited = bytes === 0;
+    this.#isReaderWaiting = bytes === 0;
     this.#unreadChecks = 0;
     if (this.hasWaiting) this.#scheduler.add(this);
     return true;
   }
 
   /**
-   * The peer's reader waits for the message that has `index` others before it. If that has left,
-   * the reader will ask again.
+   * Handles PULL, by which the peer's reader asks for message number `index` (counted from 0). The
+   * PULL is ignored if that message has already been sent, because the reader will then ask again.
    */
-  onPull(index: number, bonusBytes: number): void {
+  onPull(index: number, extraCreditBytes: number): void {
     if (index !== this.#sentCount) return;
     this.#isPulled = true;
     this.#unreadChecks = 0;
-    this.#bonusBytes = bonusBytes;
+    this.#extraCreditBytes = extraCreditBytes;
     this.#scheduler.stopAwaitingCredit(this);
   }
 
@@ -207,32 +219,32 @@ export class OutboundMessages implements Sender {
     return 'done';
   }
 
-  /** The call is over: drops what waits. */
+  /** Drops the queued messages, because the call has ended. */
   stop(): void {
     this.#isStopped = true;
     this.#waiting.clear();
     this.#countWaiting(-this.#waitingBytes);
     this.#onDrained = undefined;
     this.list?.remove(this);
-    this.#release();
+    this.#releaseSlot();
   }
 
-  #acquire(slots: SendSlots): void {
+  #acquireSlot(slots: SendSlots): void {
     this.isScheduled = !slots.acquire(this);
     if (!this.isScheduled) this.#slots = slots;
   }
 
-  #release(): void {
+  #releaseSlot(): void {
     const slots = this.#slots;
     if (slots === undefined) return;
     this.#slots = undefined;
     const next = slots.release() as OutboundMessages | undefined;
     if (next === undefined) return;
-    next.#acquire(slots);
+    next.#acquireSlot(slots);
     this.#scheduler.add(next);
   }
 
-  /** Queues bytes, and takes over their memory. */
+  /** Queues an encoded message. The memory behind `bytes` belongs to the queue from now on. */
   #sendLater(bytes: Buffer): void {
     const fragments = new Fragments(bytes, this.#callId);
     this.#waiting.push(fragments);
@@ -244,14 +256,16 @@ export class OutboundMessages implements Sender {
     this.#waitingBytes += bytes;
     this.#scheduler.waitingBytes += bytes;
     this.#scheduler.memory.addOutput(bytes);
-    // A stream may pause for as long as its reader likes; a single message is not expected to.
+    // Only streams have `onWritable`. They are left out of the counters below, because a reader may
+    // pause a stream indefinitely, whereas a single request or response should be read promptly.
     if (this.#onWritable !== undefined) return;
     this.#scheduler.unaryQueuedBytes += bytes;
     this.#scheduler.unaryQueuedCount += Math.sign(bytes);
   }
 
   /**
-   * Sends a fragment that has its credit, and those after it that credit allows, up to a full step.
+   * Sends the next fragment of `head`, whose credit has already been taken, and as many further
+   * fragments as credit allows, up to about {@link STEP_BYTES}.
    */
   #sendFragments(head: Fragments, firstBytes: number): void {
     let length = FRAME_HEADER_BYTES + firstBytes;
@@ -270,7 +284,7 @@ export class OutboundMessages implements Sender {
   }
 
   #drained(): void {
-    this.#release();
+    this.#releaseSlot();
     const task = this.#onDrained;
     this.#onDrained = undefined;
     if (task) task();
@@ -282,25 +296,29 @@ export class OutboundMessages implements Sender {
     this.#isPulled = false;
   }
 
-  /** PULLED if the rest of a message needs no credit of the connection. */
+  /**
+   * Returns the PULLED flag if the rest of a message may be sent without the connection's credit,
+   * because the peer has pulled it or it fits into the extra credit. Otherwise returns 0.
+   */
   #flagsFor(restBytes: number): number {
     if (this.#isPulled) return FrameFlag.PULLED;
     const frames = Math.max(1, Math.ceil(restBytes / MAX_FRAME_PAYLOAD_BYTES));
-    return restBytes + frames * MESSAGE_CHARGE_BYTES <= this.#bonusBytes ? FrameFlag.PULLED : 0;
+    return restBytes + frames * MESSAGE_CHARGE_BYTES <= this.#extraCreditBytes ? FrameFlag.PULLED : 0;
   }
 
   #takeCredit(size: number, flags: number): boolean {
     const charge = size + MESSAGE_CHARGE_BYTES;
     if (this.#credit < charge || (flags === 0 && !this.#scheduler.takeCredit(charge))) return false;
-    if (flags !== 0 && !this.#isPulled) this.#bonusBytes -= charge;
+    if (flags !== 0 && !this.#isPulled) this.#extraCreditBytes -= charge;
     this.#credit -= charge;
     return true;
   }
 }
 
 /**
- * Encodes a message into the frame that was begun at `start`. Returns the size of its payload. On
- * failure the frame is dropped.
+ * Encodes a message into the frame that begins at offset `start` of the lane's buffer, and returns
+ * the size of the frame's payload. If encoding fails or the message is too large for the peer, the
+ * frame is dropped and the error is thrown.
  */
 export function encodeInto<T>(
   lane: FrameLane,
@@ -335,31 +353,35 @@ export function encodeInto<T>(
 }
 
 /**
- * How much a call may send in one step. With half of it, 1 MB messages on QUIC are 5 to 8 % slower;
- * twice as much gains nothing.
+ * How many bytes a call may send before the next call gets its turn. With half this value, 1 MB
+ * messages over QUIC are 5 to 8 % slower, and doubling it gains nothing.
  */
 const STEP_BYTES = 131_072;
 
-/** The first frames of so many requests or responses take 1 MiB. */
-const MANY_QUEUED = 64;
+/**
+ * Once this many large requests or responses are queued, further ones send no message bytes in
+ * their first frame. The first frames of this many messages add up to 1 MiB.
+ */
+const MAX_QUEUED_FIRST_FRAMES = 64;
 
 /**
- * A message, or the rest of one, that waits to be sent as MESSAGE frames. All frames but the last
- * are full. They are made just before they are sent, so that the transport finds them in the
- * processor's cache. When the last one was made, the memory is reused for the next message.
+ * A message, or the remainder of one, that is queued to be sent as MESSAGE frames. All frames
+ * except the last are full. Each frame is built just before it is sent, so that its bytes are still
+ * in the CPU cache when the transport reads them. After the last frame, the message's memory is
+ * reused for another message.
  */
 export class Fragments {
-  /** The memory of the message. All of it stays in use until the last fragment was made. */
+  /** The size of the message's buffer, all of which stays in use until the last frame is built. */
   readonly heldBytes: number;
-  /** Whether all fragments were made. */
+  /** Whether all of the message has been written out as frames. */
   isEmpty = false;
-  /** For the next frames, besides MORE. */
+  /** The flags for the next frames, in addition to MORE. */
   flags = 0;
   readonly #payload: Buffer;
   readonly #callId: number;
   #offset = 0;
 
-  /** Takes over all the memory behind `payload`. */
+  /** Takes ownership of the whole `ArrayBuffer` behind `payload`. */
   constructor(payload: Buffer, callId: number) {
     this.#payload = payload;
     this.#callId = callId;
@@ -370,14 +392,17 @@ export class Fragments {
     return this.#payload.length - this.#offset;
   }
 
-  /** The payload size of the fragment that has `index` others before it; 0 when there is none. */
+  /**
+   * Returns the payload size of the remaining fragment number `index`, where 0 is the next one.
+   * Returns 0 if there is no such fragment.
+   */
   payloadBytes(index = 0): number {
     return Math.max(0, Math.min(this.restBytes - index * MAX_FRAME_PAYLOAD_BYTES, MAX_FRAME_PAYLOAD_BYTES));
   }
 
   /**
-   * Writes the next frames to `target`, from `start` to `end`. That must be the size of whole
-   * frames.
+   * Writes the next frames into `target`, from `start` to `end`. The range must hold a whole number
+   * of frames exactly.
    */
   write(target: Buffer, start: number, end: number): void {
     const payload = this.#payload;

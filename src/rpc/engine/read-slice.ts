@@ -2,47 +2,48 @@ import { type Scheduler, type Task, TIME_SLICE_MS } from '../../base/util/schedu
 import type { FrameLane } from './lane.ts';
 
 /**
- * Decides when the input of a connection is handled. After {@link TIME_SLICE_MS} in one event-loop
- * iteration its lanes are paused until the scheduler resumes them, so that a peer which sends much
- * does not starve the others. They are also paused until the peer has drained our output.
+ * Cooperative time slicing for the input of one connection. Once the connection has handled input
+ * for {@link TIME_SLICE_MS} in one event-loop iteration, its lanes are paused until the scheduler
+ * resumes them. This keeps a peer that sends a lot from starving the other connections. The lanes
+ * can also be paused as backpressure, until the peer has read the output that is queued for it.
  */
 export class ReadSlice implements Task {
-  /** Whether it has yielded, and waits for the scheduler. */
+  /** Whether the connection has yielded, and is waiting for the scheduler to resume it. */
   isWaiting = false;
   /** When the clock was last read. */
   checkedAt = 0;
-  /** Backpressure: the peer has to read first. */
+  /** Whether input is paused until the peer has read the output that is queued for it. */
   #isHeld = false;
   readonly #scheduler: Scheduler;
   readonly #lanes: readonly FrameLane[];
   readonly #onCaughtUp: () => void;
-  /** Handled since the clock was last read. */
-  #bytes = 0;
+  /** How many bytes of input have been handled since the clock was last read. */
+  #bytesSinceCheck = 0;
   /** How many handlers have returned since this slice or input began. */
-  #handlers = 0;
-  /** When the slice began. */
-  #since: number | undefined;
-  /** No slice begins before this time. */
-  #watchAt = 0;
-  /** The lane that was resumed last. */
-  #next = 0;
+  #handlerCount = 0;
+  /** When the current time slice began, or undefined if no slice is being timed. */
+  #sliceStartedAt: number | undefined;
+  /** The earliest time at which another slice is timed. See {@link WATCH_EVERY_MS}. */
+  #nextTimedSliceAt = 0;
+  /** The index of the lane that was resumed last. Lanes are resumed round-robin. */
+  #laneIndex = 0;
   readonly #endSlice = (): void => {
-    this.#since = undefined;
+    this.#sliceStartedAt = undefined;
   };
 
-  /** `onCaughtUp` is called when all input was handled that had to wait. */
+  /** `onCaughtUp` is called when all input that was buffered during a pause has been handled. */
   constructor(scheduler: Scheduler, lanes: readonly FrameLane[], onCaughtUp: () => void) {
     this.#scheduler = scheduler;
     this.#lanes = lanes;
     this.#onCaughtUp = onCaughtUp;
   }
 
-  /** Whether no input is handled now. */
+  /** Whether the connection's input is paused, for either reason. */
   get isPaused(): boolean {
     return this.isWaiting || this.#isHeld;
   }
 
-  /** Handles no input until {@link release}. */
+  /** Pauses the connection's input until {@link release} is called. */
   hold(): void {
     if (this.#isHeld) return;
     this.#isHeld = true;
@@ -55,49 +56,53 @@ export class ReadSlice implements Task {
     this.#yield();
   }
 
-  /** A frame is being handled. */
+  /** Counts input that is being handled, and checks the elapsed time after every 1 KiB. */
   use(bytes: number): void {
-    this.#bytes += bytes;
-    if (this.#bytes >= BYTES_PER_CHECK) this.checkElapsed();
-  }
-
-  /** Yields if the slice is used up. Call it when a few bytes may set off much work. */
-  checkElapsed(): void {
-    this.#bytes = 0;
-    const { clock } = this.#scheduler;
-    const now = clock.now();
-    this.checkedAt = now;
-    if (this.#since === undefined) {
-      if (now < this.#watchAt) return;
-      this.#watchAt = now + WATCH_EVERY_MS;
-      this.#since = now;
-      clock.afterInput(this.#endSlice);
-    } else if (now - this.#since >= TIME_SLICE_MS) this.#yield();
+    this.#bytesSinceCheck += bytes;
+    if (this.#bytesSinceCheck >= BYTES_PER_CHECK) this.checkElapsed();
   }
 
   /**
-   * A handler has returned. A slow one ends the slice by itself: many in a row would keep pings
-   * unanswered until the peer gives up.
+   * Pauses the input if the time slice is used up. Call this directly when a few bytes of input may
+   * cause a lot of work.
    */
-  noteHandler(inputAt: number): void {
-    if (inputAt > this.checkedAt) this.#handlers = 0;
-    if (this.#handlers++ % HANDLERS_PER_CHECK !== 0) return;
+  checkElapsed(): void {
+    this.#bytesSinceCheck = 0;
+    const { clock } = this.#scheduler;
+    const now = clock.now();
+    this.checkedAt = now;
+    if (this.#sliceStartedAt === undefined) {
+      if (now < this.#nextTimedSliceAt) return;
+      this.#nextTimedSliceAt = now + WATCH_EVERY_MS;
+      this.#sliceStartedAt = now;
+      clock.afterInput(this.#endSlice);
+    } else if (now - this.#sliceStartedAt >= TIME_SLICE_MS) this.#yield();
+  }
+
+  /**
+   * Records that a handler has returned, and checks the time after every few handlers. If they took
+   * a whole slice, the input is paused even if no slice was being timed. A long run of slow
+   * handlers would otherwise delay the responses to pings until the peer closes the connection.
+   */
+  recordHandlerReturn(inputAt: number): void {
+    if (inputAt > this.checkedAt) this.#handlerCount = 0;
+    if (this.#handlerCount++ % HANDLERS_PER_CHECK !== 0) return;
     const startedAt = Math.max(this.checkedAt, inputAt);
     this.checkElapsed();
     if (this.checkedAt - startedAt >= TIME_SLICE_MS) this.#yield();
   }
 
-  /** Handles what waits, until the slice is used up again. */
+  /** Handles the buffered input, until it is finished or the new time slice is used up. */
   resume(): void {
     this.isWaiting = false;
     this.checkedAt = this.#scheduler.clock.now();
-    this.#handlers = 0;
-    this.#since = undefined;
-    // Once a slice was used up, every iteration is watched.
-    this.#watchAt = 0;
-    for (let left = this.#lanes.length; left > 0 && !this.isPaused; left--) {
-      this.#next = (this.#next + 1) % this.#lanes.length;
-      this.#lanes[this.#next]?.resume();
+    this.#handlerCount = 0;
+    this.#sliceStartedAt = undefined;
+    // This connection has just been paused, so time its next slice without the usual delay.
+    this.#nextTimedSliceAt = 0;
+    for (let lanesLeft = this.#lanes.length; lanesLeft > 0 && !this.isPaused; lanesLeft--) {
+      this.#laneIndex = (this.#laneIndex + 1) % this.#lanes.length;
+      this.#lanes[this.#laneIndex]?.resume();
     }
     if (!this.isPaused) this.#onCaughtUp();
   }
@@ -109,14 +114,18 @@ export class ReadSlice implements Task {
   }
 }
 
-/** About 20 small frames. */
+/** The clock is read after this many bytes of input, which is about 20 small frames. */
 const BYTES_PER_CHECK = 1_024;
 
-/** Reading the clock takes a tenth as long as a whole call. */
+/**
+ * The clock is read only once for this many handlers, because a reading costs a tenth as much as a
+ * whole call.
+ */
 const HANDLERS_PER_CHECK = 4;
 
 /**
- * Learning when an iteration ends costs as much as several calls, and most are much shorter than
- * this.
+ * A slice is normally timed at most once in this interval. Timing needs a callback at the end of
+ * the event-loop iteration, which costs as much as several calls, and most iterations are much
+ * shorter than this interval.
  */
 const WATCH_EVERY_MS = 10;

@@ -4,25 +4,28 @@ import type { CallSettings } from './call-settings.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
- * What the calls of a connection share to receive messages: this side's limits, and the credit of
- * the peer for all calls together. Bytes that were consumed or dropped are granted again in batches
- * of a quarter, so that a small message does not cost a CREDIT frame.
+ * Connection-level flow control on the receiving side. Credit is the number of bytes that the peer
+ * may still send for all calls of the connection together. Bytes that were consumed or dropped are
+ * granted again in batches of a quarter of the window, so that a small message does not cost a
+ * CREDIT frame.
  *
- * Unread messages can hold all of the credit. Then readers that wait pull their messages one by
- * one, so that a stalled stream holds up no other call.
+ * The unread messages of stalled streams can use up all of this credit. Readers that are waiting
+ * then "pull" their messages one at a time: a PULL frame lets the sender send one message without
+ * the connection's credit. A stalled stream therefore never blocks another call.
  */
 export class ReceiveCredit {
   readonly settings: CallSettings;
-  /** Counts what is unread. */
+  /** The connection's memory account, in which unread messages are counted. */
   readonly memory: MemoryAccount;
   readonly #clock: Clock;
   readonly #owner: CreditOwner;
   #windowBytes: number;
   /**
-   * Consumed and not granted again yet. It can be below 0, because pulled messages borrow from it
-   * until they are consumed, and because the window shrinks when a stream repays its loan.
+   * Credit that has been consumed, and not yet granted to the peer again. This can be negative:
+   * pulled messages are subtracted until they are consumed, and so is the window growth that an
+   * ended stream gives back.
    */
-  #owedBytes = 0;
+  #ungrantedBytes = 0;
   #isPullDue = false;
   #unread: Compactable[] = [];
   readonly #compact = (): void => {
@@ -40,48 +43,51 @@ export class ReceiveCredit {
   }
 
   /**
-   * What the peer may send once it knows of everything that was consumed: the whole window when
-   * nothing is unread, and below 0 when pulled messages exceed it. What streams have borrowed is
-   * left out, because they repay it.
+   * How many bytes the peer could send if all consumed credit were granted now. This is the whole
+   * window when nothing is unread, and negative when unread pulled messages exceed the window. The
+   * growth of stream windows is left out, because it is only temporary.
    */
   get availableBytes(): number {
-    return this.#windowBytes + this.#owedBytes - this.memory.lentBytes;
+    return this.#windowBytes + this.#ungrantedBytes - this.memory.lentBytes;
   }
 
-  /** Whether the peer cannot send a full frame unless it is pulled. */
+  /** Whether the peer has too little credit for a full frame, unless that frame is pulled. */
   get isUsedUp(): boolean {
     return this.#windowBytes < FULL_FRAME_CHARGE;
   }
 
-  /** Grants what was withheld, if memory allows it now. */
+  /** Grants the credit that was withheld for lack of memory, if there is enough memory now. */
   resume(): void {
     this.giveBack(0);
     this.#pullLater();
   }
 
   /**
-   * Whether messages have to be pulled, because what is unread leaves too little credit for a
-   * frame.
+   * Whether readers must pull their messages, because unread messages leave too little credit for a
+   * frame. False if the credit is being withheld on purpose, for lack of memory.
    */
   get isExhausted(): boolean {
     return this.isUsedUp && !this.memory.withholdsCredit();
   }
 
   /**
-   * What may follow a pulled message, so that small ones do not take a round trip each. It may stay
-   * unread, so it shrinks with the number of calls and with what is borrowed.
+   * How many bytes the sender may send after a pulled message, also without the connection's
+   * credit, so that small messages do not need a round trip each. These bytes may stay unread, so
+   * the amount shrinks as the number of calls and the unread pulled data grow.
    */
-  get bonusBytes(): number {
+  get extraCreditBytes(): number {
     const { connectionCreditBytes } = this.settings;
-    const leftBytes = Math.max(0, MAX_BORROWED * connectionCreditBytes + Math.min(0, this.#owedBytes));
-    return Math.floor(leftBytes / 4 / Math.max(FEW_CALLS, this.#owner.countCalls()));
+    const leftBytes = Math.max(0, MAX_PULLED_WINDOWS * connectionCreditBytes + Math.min(0, this.#ungrantedBytes));
+    return Math.floor(leftBytes / 4 / Math.max(MIN_SHARING_CALLS, this.#owner.countCalls()));
   }
 
-  /** The peer sent a MESSAGE. False when it had not enough credit. */
+  /**
+   * Deducts the credit for a received MESSAGE frame. Returns false if the peer exceeded its credit.
+   */
   take({ charge, flags }: Frame): boolean {
     this.memory.addInput(charge);
     if ((flags & FrameFlag.PULLED) !== 0) {
-      this.#owedBytes -= charge;
+      this.#ungrantedBytes -= charge;
       return true;
     }
     const wasExhausted = this.isExhausted;
@@ -90,7 +96,10 @@ export class ReceiveCredit {
     return this.#windowBytes >= 0;
   }
 
-  /** By the end of this event-loop iteration, fast readers have freed their credit again. */
+  /**
+   * Makes waiting readers pull their messages if the credit is still exhausted at the end of this
+   * event-loop iteration. By then, fast readers have freed their credit again.
+   */
   #pullLater(): void {
     if (!this.isExhausted || this.#isPullDue) return;
     this.#isPullDue = true;
@@ -109,10 +118,10 @@ export class ReceiveCredit {
   }
 
   /**
-   * Lends a stream up to `bytes` for a larger window, and returns how much. All streams together
-   * can borrow `connectionCreditBytes`. The connection's window grows by the same amount, so a
-   * stream that grows and then stalls takes no more credit from other calls than one that has not
-   * grown.
+   * Lends a stream up to `bytes` to enlarge its window, and returns the amount lent. All streams
+   * together can borrow at most `connectionCreditBytes`. The connection's window grows by the same
+   * amount, so a stream that grows and then stalls takes no more credit from other calls than a
+   * stream that has not grown.
    */
   lend(bytes: number): number {
     const leftBytes = Math.min(
@@ -124,42 +133,54 @@ export class ReceiveCredit {
     return lentBytes;
   }
 
-  /** Shrinks the connection's window again, by granting that much less in the future. */
+  /**
+   * Takes back bytes that {@link lend} gave to a stream. The connection's window shrinks again,
+   * because future grants are smaller by that amount.
+   */
   repay(bytes: number): void {
     this.#addLoan(-bytes);
   }
 
   #addLoan(bytes: number): void {
     this.memory.addLoan(bytes);
-    this.#owedBytes += bytes;
+    this.#ungrantedBytes += bytes;
     this.giveBack(0);
   }
 
-  /** Received bytes were consumed or dropped. */
+  /**
+   * Returns the credit of received bytes that were consumed or dropped. The credit is granted to
+   * the peer once a quarter of the window has accumulated, unless memory is short.
+   */
   giveBack(charge: number): void {
-    this.#owedBytes += charge;
+    this.#ungrantedBytes += charge;
     this.memory.addInput(-charge);
-    if (this.#owedBytes * 4 < this.settings.connectionCreditBytes || this.memory.withholdsCredit()) return;
-    const bytes = this.#owedBytes;
+    if (this.#ungrantedBytes * 4 < this.settings.connectionCreditBytes || this.memory.withholdsCredit()) return;
+    const bytes = this.#ungrantedBytes;
     this.#windowBytes += bytes;
-    this.#owedBytes = 0;
+    this.#ungrantedBytes = 0;
     this.#owner.grant(bytes);
   }
 
   /**
-   * Compacts unread messages when this event-loop iteration ends. Call it once an iteration for
-   * each stream.
+   * Schedules the compaction of a stream's unread messages for the end of this event-loop
+   * iteration. Call this at most once per iteration for each stream.
    */
   compactLater(messages: Compactable): void {
     if (this.#unread.push(messages) === 1) this.#clock.afterInput(this.#compact);
   }
 }
 
-/** How much pulled messages may borrow, as a multiple of the connection's credit. */
-const MAX_BORROWED = 4;
+/**
+ * Extra credit falls to 0 when unread pulled messages reach this multiple of the connection's
+ * window.
+ */
+const MAX_PULLED_WINDOWS = 4;
 
-/** Fewer calls get no larger bonus: 64 KiB with the defaults. */
-const FEW_CALLS = 64;
+/**
+ * Extra credit is divided among at least this many calls, which caps it at 64 KiB with the default
+ * settings.
+ */
+const MIN_SHARING_CALLS = 64;
 
 export interface ReceiveCreditOptions {
   readonly settings: CallSettings;
@@ -172,14 +193,16 @@ export interface ReceiveCreditOptions {
 export interface CreditOwner {
   /** The shortest round trip that was measured, if any. */
   readonly roundTripMs: number | undefined;
-  /** Tells the peer that it may send so many more bytes. */
+  /** Sends CREDIT, which allows the peer to send `bytes` more on the connection. */
   grant(bytes: number): void;
   countCalls(): number;
-  /** Calls that wait for a message have to pull it. */
+  /** Called when the credit is exhausted, so that the calls that wait for a message pull it. */
   onExhausted(): void;
 }
 
-/** Unread messages that can be copied out of the input they came in. */
+/**
+ * Unread messages that can be copied out of their input chunks, so that the chunks can be freed.
+ */
 export interface Compactable {
   compact(): void;
 }

@@ -3,38 +3,40 @@ import type { Hello } from '../wire/hello.ts';
 import type { MemoryAccount } from './memory-budget.ts';
 
 /**
- * What the calls of a connection share to send messages: the credit for all of them together, the
- * peer's limits, and a round-robin queue.
+ * Connection-level flow control and round-robin scheduling on the sending side. The calls of a
+ * connection share this object, which holds the connection's credit (how many bytes the peer is
+ * prepared to receive), the peer's limits, and the queue of senders that are ready.
  *
- * A sender with waiting messages is in exactly one place: in that queue, in the list that waits for
- * connection credit, in one of its lane, or nowhere, until its own call gets credit or a new
- * message, or has moved to the bulk lane.
+ * A sender with queued messages is in at most one list: the ready queue, the list that waits for
+ * the connection's credit, or a list of its lane. A sender that is in no list is scheduled again
+ * when its call gets credit or a new message, or has moved to the bulk lane.
  */
 export class SendScheduler {
   /** How much may still be sent on the connection. */
   creditBytes = 0;
-  /** The peer's limits, known when it is {@link open}. */
+  /** The peer's limits. They are known once {@link open} has been called. */
   callCreditBytes = 0;
   maxMessageBytes: number = Number.POSITIVE_INFINITY;
-  /** The memory of all messages that wait, or of which a part does. */
+  /** The memory held by all messages that are queued or only partly sent. */
   waitingBytes = 0;
   /** The queued bytes of single requests and responses, without stream items. */
   unaryQueuedBytes = 0;
   unaryQueuedCount = 0;
-  /** All that has left through the queue. */
+  /** The total number of bytes that queued senders have sent. */
   sentBytes = 0;
   /** The size of the message that was encoded last. */
   encodedBytes = 0;
   /**
-   * The last grant was empty: unread messages hold all credit. Otherwise a lack of it means a slow
-   * network.
+   * Whether the peer's last grant was 0, which reports that unread messages hold all of the credit.
+   * If this is false, a lack of credit only means that the network is slow.
    */
   isExhausted = false;
   /**
-   * A frame is open, and getters of the application may run. Another frame would end up inside it.
+   * Whether a message is being encoded into an unfinished frame. Encoding can run the application's
+   * getters, and any frame that they caused to be written would end up inside the unfinished one.
    */
   isEncoding = false;
-  /** Counts all that waits. */
+  /** The connection's memory account, in which queued messages are counted. */
   readonly memory: MemoryAccount;
   readonly #onReady: () => void;
   readonly #burstBytes: number;
@@ -42,8 +44,8 @@ export class SendScheduler {
   readonly #awaitingCredit = new LinkedList<Sender>();
 
   /**
-   * `onReady` asks for a flush. `burstBytes` is how much the waiting senders may add to one flush,
-   * so that input is handled in between.
+   * `onReady` must schedule a flush. `burstBytes` limits how much the queued senders add to one
+   * flush, so that input can be handled between flushes.
    */
   constructor(memory: MemoryAccount, onReady: () => void, burstBytes: number = DEFAULT_BURST_BYTES) {
     this.memory = memory;
@@ -51,14 +53,14 @@ export class SendScheduler {
     this.#burstBytes = burstBytes;
   }
 
-  /** The peer's HELLO came. */
+  /** Takes over the limits and the initial credit from the peer's HELLO. */
   open(hello: Hello): void {
     this.creditBytes = hello.connectionCreditBytes;
     this.callCreditBytes = hello.callCreditBytes;
     this.maxMessageBytes = hello.maxMessageBytes;
   }
 
-  /** The peer granted credit for the connection. False when it is more than can be counted. */
+  /** Adds credit that the peer has granted for the connection. Returns false on overflow. */
   addCredit(bytes: number): boolean {
     if (bytes > Number.MAX_SAFE_INTEGER - this.creditBytes) return false;
     this.creditBytes += bytes;
@@ -67,7 +69,9 @@ export class SendScheduler {
     return true;
   }
 
-  /** Takes credit for a message. False when there is not enough. */
+  /**
+   * Deducts the credit for one frame. Returns false, and deducts nothing, if there is not enough.
+   */
   takeCredit(charge: number): boolean {
     if (this.creditBytes < charge) return false;
     this.creditBytes -= charge;
@@ -86,7 +90,7 @@ export class SendScheduler {
     this.#onReady();
   }
 
-  /** Sends fragments until no sender can continue or this flush has sent its share. */
+  /** Lets the ready senders take turns, until none can continue or the burst limit is reached. */
   run(): void {
     for (let budget = this.#burstBytes; budget > 0; ) {
       const sender = this.#nextReady();
@@ -98,18 +102,18 @@ export class SendScheduler {
       else if (outcome === 'connectionCredit') this.#awaitingCredit.push(sender);
       else if (outcome === 'lane') sender.lane.awaitingDrain.push(sender);
       else sender.isScheduled = false;
-      // What a drained sender wrote in reply may have queued it again.
+      // When a sender's queue empties, its `onWritable` callback may queue another message at once.
       if (outcome === 'done' && sender.hasWaiting) this.add(sender);
     }
   }
 
-  /** Lets senders continue that waited for credit or for their lane. */
+  /** Moves all senders from a list that waited for credit or for a lane to the ready queue. */
   wake(parked: LinkedList<Sender>): void {
     for (let sender = parked.shift(); sender; sender = parked.shift()) this.#ready.push(sender);
     if (this.hasReady) this.#onReady();
   }
 
-  /** Lets a sender continue if it waits for credit of the connection. */
+  /** Moves a sender to the ready queue if it is waiting for the connection's credit. */
   stopAwaitingCredit(sender: Sender): void {
     if (sender.list !== this.#awaitingCredit) return;
     this.#awaitingCredit.remove(sender);
@@ -117,14 +121,15 @@ export class SendScheduler {
     this.#onReady();
   }
 
-  /** The connection ended. */
+  /** Empties the ready queue, because the connection has ended. */
   clear(): void {
     this.#ready.clear();
   }
 
   /**
-   * Senders whose calls are over cost no budget: otherwise a peer that cancels as fast as it calls
-   * could fill this queue without end.
+   * Returns the next ready sender. Senders whose calls have ended are skipped without counting
+   * against the burst limit. Otherwise a peer that cancels calls as fast as it makes them could
+   * grow the queue without bound.
    */
   #nextReady(): Sender | undefined {
     let sender = this.#ready.shift();
@@ -137,50 +142,59 @@ export class SendScheduler {
 }
 
 const DEFAULT_BURST_BYTES = 262_144;
-/** The least that a step counts for. */
+/**
+ * Each step counts as at least this many bytes against the burst limit, even if it sent nothing.
+ */
 const MIN_STEP_BYTES = 1_024;
 
-/** The sending side of a call, as it is scheduled. */
+/** The sending side of a call, as the scheduler sees it. */
 export interface Sender extends Linked<Sender> {
   readonly lane: { readonly awaitingDrain: LinkedList<Sender> };
-  /** Set while it waits in the queue, for credit of the connection, for its lane or for a slot. */
+  /**
+   * Whether the sender is in the ready queue, or is waiting for the connection's credit, for its
+   * lane or for a send slot.
+   */
   isScheduled: boolean;
   readonly isStopped: boolean;
   readonly hasWaiting: boolean;
   /** How much the last {@link step} sent. */
   readonly stepBytes: number;
   /**
-   * Sends some fragments. Returns what to do next: queue it again, or wait for credit of the call,
-   * credit of the connection, or the lane.
+   * Sends some fragments. Returns `again` if the sender can continue, `done` if it has nothing left
+   * to send, and otherwise what it has to wait for.
    */
   step(): 'again' | 'callCredit' | 'connectionCredit' | 'lane' | 'done';
 }
 
 /**
- * A semaphore for requests and responses of several frames. A receiver keeps all that has come of a
- * message until it is complete, so only a few are under way at a time. They go in the order of
- * their lane, because the receiver may give credit only to the oldest.
+ * A semaphore that limits how many multi-frame requests or responses are being sent at a time,
+ * because the receiver must buffer each message until it is complete. Slots are given out in the
+ * order in which the messages began on their lane, because a receiver that is short of memory
+ * grants credit only to the oldest message.
  */
 export class SendSlots {
-  #taken = 0;
+  #slotsInUse = 0;
   readonly #waiting = new LinkedList<Sender>();
 
-  /** False when the sender has to wait until {@link release} returns it. */
+  /**
+   * Takes a slot, or queues the sender and returns false. A later {@link release} returns the
+   * queued sender, which must then try again.
+   */
   acquire(sender: Sender): boolean {
-    if (this.#taken >= MAX_SLOTS) {
+    if (this.#slotsInUse >= MAX_SLOTS) {
       this.#waiting.push(sender);
       return false;
     }
-    this.#taken++;
+    this.#slotsInUse++;
     return true;
   }
 
-  /** Returns the sender that may acquire the slot next. */
+  /** Frees a slot, and returns the waiting sender that may acquire it next, if there is one. */
   release(): Sender | undefined {
-    this.#taken--;
+    this.#slotsInUse--;
     return this.#waiting.shift();
   }
 }
 
-/** With the default credits, so many use all that a connection may have under way. */
+/** With the default windows, this many messages use all of a connection's credit. */
 const MAX_SLOTS = 16;

@@ -8,64 +8,67 @@ import { compareLayouts, type LayoutDifference, verdictOf } from '../wire/type-l
 import { LayoutSyntaxError, type LayoutType, type MethodSchema, readLayoutType } from '../wire/type-layout/layout.ts';
 
 /**
- * The methods that the server's HELLO announced.
+ * The client's record of the methods that the server announced in its HELLO.
  *
- * A method whose fingerprint differs from the client's, or that was registered after HELLO, must be
- * compared before it is called: the client asks the server for its layout and passes that to
- * {@link learnLayout}. With equal fingerprints none of this is needed.
+ * A method's layout is the schema of its messages on the wire, and its fingerprint is a hash of
+ * that layout. If the server's fingerprint differs from the client's, or the server registered the
+ * method after its HELLO, the layouts must be compared before the method is called. The client then
+ * asks the server for its layout and passes the result to {@link learnLayout}. No comparison is
+ * needed if the fingerprints are equal.
  */
 export class ServedMethods {
   readonly #byName = new Map<string, { readonly index: number; readonly method: HelloMethod }>();
   /** How a REQUEST identifies each method that was compared, or why it cannot be called. */
-  readonly #places = new WeakMap<AnyMethod, number | HelloMethod | RpcError>();
-  /** The server's layouts of the compared methods that have another fingerprint there. */
+  readonly #references = new WeakMap<AnyMethod, number | HelloMethod | RpcError>();
+  /** The server's layouts of the compared methods whose fingerprints differ from the client's. */
   readonly otherLayouts: WeakMap<AnyMethod, MethodLayout> = new WeakMap();
-  /** The method of the last call: most calls use the same one again. */
+  /** A cache for the method of the previous call, because most calls use the same method again. */
   #lastMethod: AnyMethod | undefined;
-  #lastPlace: number | HelloMethod = 0;
+  #lastReference: number | HelloMethod = 0;
 
   learn(methods: readonly HelloMethod[]): void {
     for (const [index, method] of methods.entries()) this.#byName.set(method.name, { index, method });
   }
 
   /**
-   * Returns the method's index on the server, or its description when the server did not announce
-   * it.
-   * @throws RpcError `UNIMPLEMENTED` when its kind differs, `FAILED_PRECONDITION` when its
-   * definition does, `UNAVAILABLE` (`notTaken`) when they must be compared first.
+   * Returns how a REQUEST identifies the method: by its index on the server, or by its description
+   * if the server did not announce it.
+   * @throws RpcError `UNIMPLEMENTED` if the method's kind differs on the server,
+   * `FAILED_PRECONDITION` if its definition is incompatible, `UNAVAILABLE` (`notTaken`) if the
+   * layouts must be compared first.
    */
-  place(method: AnyMethod, address: string): number | HelloMethod {
+  referenceTo(method: AnyMethod, address: string): number | HelloMethod {
     if (method !== this.#lastMethod) {
-      this.#lastPlace = this.#placeOf(method, address);
+      this.#lastReference = this.#findReference(method, address);
       this.#lastMethod = method;
     }
-    return this.#lastPlace;
+    return this.#lastReference;
   }
 
   has(name: string): boolean {
     return this.#byName.has(name);
   }
 
-  /** Whether {@link place} needs the server's layout of the method first. */
+  /** Returns whether {@link referenceTo} needs the server's layout of the method first. */
   mustCompare(method: AnyMethod): boolean {
-    if (method.fingerprint === '' || this.#places.has(method)) return false;
+    if (method.fingerprint === '' || this.#references.has(method)) return false;
     const served = this.#byName.get(method.name)?.method;
-    const isUnsure = served === undefined || (served.kind === method.kind && isOther(served, method));
-    // Looked at last: for services without generated code it is made then.
-    return isUnsure && method.schema !== undefined;
+    const mayDiffer = served === undefined || (served.kind === method.kind && fingerprintsDiffer(served, method));
+    // Read `schema` last, because a service without generated code computes it on first access.
+    return mayDiffer && method.schema !== undefined;
   }
 
   /**
-   * Takes the server's layout of the method; undefined when it has no such method, or has no layout
-   * of it.
+   * Compares the method with the server's layout of it, and stores the result. `served` is
+   * undefined if the server does not have the method, or has no layout for it.
    */
   learnLayout(method: AnyMethod, served: ServedLayout | undefined, address: string): void {
     const announced = this.#byName.get(method.name);
     this.#lastMethod = undefined;
     if (served === undefined) {
-      // A method that HELLO did not announce is called by name: the server may have it by then, or
-      // refuses the call.
-      this.#places.set(
+      // A method that HELLO did not announce is called by name. The server may have registered it
+      // by the time the call arrives, and otherwise refuses the call.
+      this.#references.set(
         method,
         announced === undefined
           ? method
@@ -73,22 +76,25 @@ export class ServedMethods {
       );
       return;
     }
-    const isComparable = served.method.kind === method.kind && isOther(served.method, method);
-    const error = isComparable ? judgeLayouts(method, served, address) : methodMismatch(method, served.method, address);
+    const isComparable = served.method.kind === method.kind && fingerprintsDiffer(served.method, method);
+    const error = isComparable
+      ? checkCompatibility(method, served, address)
+      : methodMismatch(method, served.method, address);
     if (isComparable && served.layout !== undefined) this.otherLayouts.set(method, served.layout);
-    // A server that did not announce the method compares fingerprints itself, so it gets its own.
-    this.#places.set(
+    // For a method that is called by name, the server compares the fingerprints itself. The request
+    // therefore carries the server's own fingerprint, so that a compatible method is accepted.
+    this.#references.set(
       method,
       error ?? announced?.index ?? { name: method.name, kind: method.kind, fingerprint: served.method.fingerprint },
     );
   }
 
-  #placeOf(method: AnyMethod, address: string): number | HelloMethod {
-    const place = this.#places.get(method);
-    if (typeof place === 'number') return place;
-    if (place === undefined) return this.#compare(method, address);
-    if (place instanceof RpcError) throw place;
-    return place;
+  #findReference(method: AnyMethod, address: string): number | HelloMethod {
+    const reference = this.#references.get(method);
+    if (typeof reference === 'number') return reference;
+    if (reference === undefined) return this.#compare(method, address);
+    if (reference instanceof RpcError) throw reference;
+    return reference;
   }
 
   #compare(method: AnyMethod, address: string): number | HelloMethod {
@@ -105,7 +111,7 @@ export class ServedMethods {
     if (served) {
       const error = methodMismatch(method, served.method, address);
       if (error) throw error;
-      this.#places.set(method, served.index);
+      this.#references.set(method, served.index);
       return served.index;
     }
     if (Buffer.byteLength(method.name) > MAX_METHOD_NAME_BYTES)
@@ -114,13 +120,16 @@ export class ServedMethods {
   }
 }
 
-/** Why a client's method does not match the one that `where` serves; undefined when it does. */
+/**
+ * Returns an error if a client's method differs in kind or fingerprint from the server's method.
+ * `where` names the server in the error message.
+ */
 export function methodMismatch(called: HelloMethod, served: HelloMethod, where: string): RpcError | undefined {
   if (called.kind !== served.kind) {
     const message = `${served.name} is ${served.kind} at ${where}, but was called as ${called.kind}`;
     return peerError('UNIMPLEMENTED', message, { notTaken: true });
   }
-  if (!isOther(called, served)) return undefined;
+  if (!fingerprintsDiffer(called, served)) return undefined;
   return definitionsDiffer(
     served.name,
     where,
@@ -137,26 +146,26 @@ export function unknownMethod(method: number | HelloMethod): RpcError {
   return peerError('UNIMPLEMENTED', message, { notTaken: true });
 }
 
-function isOther(one: HelloMethod, other: HelloMethod): boolean {
+function fingerprintsDiffer(one: HelloMethod, other: HelloMethod): boolean {
   return one.fingerprint !== '' && other.fingerprint !== '' && one.fingerprint !== other.fingerprint;
 }
 
 /**
- * Compares a method with the server's layout of it. Returns the error that names what differs;
- * undefined when calls are possible.
+ * Compares a method with the server's layout of it. Returns an error that describes the first
+ * breaking difference, or undefined if the two are compatible.
  */
-function judgeLayouts(called: AnyMethod, served: ServedLayout, where: string): RpcError | undefined {
+function checkCompatibility(called: AnyMethod, served: ServedLayout, where: string): RpcError | undefined {
   if (called.schema === undefined || served.layout === undefined)
     return definitionsDiffer(called.name, where, NOTHING_TO_COMPARE);
-  let theirs: MethodSchema;
+  let serverSchema: MethodSchema;
   try {
-    theirs = toSchema(served.method.kind, served.layout);
+    serverSchema = toSchema(served.method.kind, served.layout);
   } catch (error) {
     if (error instanceof LayoutSyntaxError)
       return definitionsDiffer(called.name, where, `its layout is unreadable: ${error.message}`);
     throw error;
   }
-  const differences = compareLayouts(toSchema(called.kind, called.schema), theirs);
+  const differences = compareLayouts(toSchema(called.kind, called.schema), serverSchema);
   const [first, ...others] = differences.filter((difference) => verdictOf(difference) === 'breaking');
   if (first === undefined) return undefined;
   const more =

@@ -26,32 +26,35 @@ export interface IncomingCall {
 export interface CallOwner {
   readonly connection: CallConnection;
   readonly admission: Admission;
-  /** Counts the items that its handlers send. */
+  /** Counts the stream items that the connection's handlers send, so that they yield regularly. */
   readonly items: YieldCounter;
   /** Aborts when the connection accepts no new calls. */
   readonly closing: AbortSignal;
-  /** Interceptors pass the call on to its handler. */
+  /** Gives a call its slot when the interceptors pass it on to its handler, or fails the call. */
   admit(call: ServerCall): void;
-  /** The call has ended. */
+  /** Removes a call that has ended from the connection. */
   forget(call: ServerCall): void;
-  /** A handler has outlived its call, or with -1 has ended too. */
+  /**
+   * Called with 1 when a call ends while its handler is running, and with -1 when that handler
+   * ends.
+   */
   countAbandoned(change: 1 | -1): void;
-  /** Something waits for the client to read it, or to give credit for it. */
+  /** Called when output is waiting for the client to read it, or to grant credit for it. */
   onBacklog(): void;
 }
 
-/** A call as its server sees it. `rpc/` extends it with what runs the handler. */
+/** The server's side of a call. A subclass in `rpc/server` adds the code that runs the handler. */
 export abstract class ServerCall extends Call {
   readonly method: AnyMethod;
   readonly metadata: Metadata;
   readonly owner: CallOwner;
   /** Whether the call is served however busy the server is. */
   isAlwaysTaken = false;
-  /** Whether the call adds to the load of the server. */
+  /** Whether the call has been given a slot, and so counts towards the server's load. */
   isCounted = false;
   /** What the client's metadata takes in memory. */
   metadataBytes = 0;
-  /** What the request takes in memory, or the last message of the client's stream. */
+  /** How much memory the request occupies, or the most recent message of the client's stream. */
   messageBytes = 0;
   /** Whether the call's handler, or an interceptor, has begun. */
   isStarted = false;
@@ -63,17 +66,21 @@ export abstract class ServerCall extends Call {
   #keptBytes = 0;
   /** The limit of the call's service, if the service has one. */
   limit: CallLimit | undefined = undefined;
-  /** Counts the items that it sends, once an operator watches. */
+  /** Counts the stream items that the call sends. Set only while an operator is watching. */
   itemMeter: ServiceMeter | undefined = undefined;
-  /** When its handler began, if a limit may need to know. */
+  /**
+   * When the call got its slot. Recorded only if a concurrency limit may need the call's duration.
+   */
   startedAt = 0;
-  /** False until interceptors have passed it on to its handler. */
+  /**
+   * Whether the call goes to its handler. False while interceptors have yet to pass the call on.
+   */
   isHandled = true;
   /** Metadata that the handler has set and that was not sent yet. */
   responseMetadata: Metadata | undefined = undefined;
   /**
-   * The call was cancelled, or ended by an interceptor, while its handler ran: it counts against
-   * `maxCalls` until {@link handlerEnded}.
+   * Whether the call was cancelled, or ended by an interceptor, while its handler was running. Such
+   * a call counts against `maxCalls` until {@link handlerEnded}.
    */
   #isAbandoned = false;
   #keepsServerSlot = false;
@@ -90,40 +97,42 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * The complete request of a unary or server-streaming call: run the handler. The bytes stay
-   * valid.
+   * Runs the handler with the complete request of a unary or server-streaming call. The bytes stay
+   * valid after this method returns.
    */
   abstract onRequest(bytes: Buffer, start: number, end: number): void;
-  /** A call with a client's stream began: run the handler. */
+  /** Runs the handler of a call in which the client sends a stream. */
   abstract onStarted(): void;
   /**
-   * The caller gave up, the deadline passed, or the connection ended: stop the handler. Nothing can
-   * be sent any more.
+   * Stops the handler, because the caller cancelled, the deadline passed, or the connection ended.
+   * Nothing more can be sent for the call.
    */
   abstract onCancelled(error: RpcError): void;
-  /** The handler's result cannot be sent: fail the call with an error that can. */
+  /** Called when the handler's result could not be encoded or sent. Must fail the call instead. */
   abstract onUnsendable(thrown: unknown): void;
-  /** Whether the handler runs. */
+  /** Whether the handler is running. */
   get isRunning(): boolean {
     return false;
   }
 
-  /** The call has ended in any way, with a result or an error: nothing more can be sent. */
+  /** Called when the call has ended, with a result or an error. Nothing more can be sent for it. */
   onFinished(_error: RpcError | undefined): void {}
 
-  /** The call has ended with an error of the server's own: stop what its handler has begun. */
+  /**
+   * Called after {@link fail} has sent its error, to stop any work that the handler has started.
+   */
   onFailed(): void {}
 
   /**
-   * Lets a cluster client send more than the first item of its stream. From then on, it cannot take
-   * the call to another worker.
+   * Sends CONFIRM, which tells a cluster client that the call was accepted. The client then sends
+   * the items of its stream beyond the first, and can no longer move the call to another worker.
    */
   confirm(): void {
     if (this.inbound && !this.isEnded && this.owner.connection.confirmsStreams)
       this.lane?.sendEmpty(FrameType.CONFIRM, this.id);
   }
 
-  /** Ends a unary or client-streaming call with its result. Dropped when the call has ended. */
+  /** Ends a unary or client-streaming call with its result. Does nothing if the call has ended. */
   respond(value: unknown): void {
     if (this.isEnded) return;
     const { sending } = this.owner.connection;
@@ -136,9 +145,10 @@ export abstract class ServerCall extends Call {
       const size = encodeInto(lane, start, this.method.response, value, sending);
       if (size > MAX_FRAME_PAYLOAD_BYTES) {
         this.sendInParts(this.owner.connection, start);
-        this.#awaitReading(hasUnread);
-        // The service has done its work, and the client decides how long the rest takes.
-        this.#leaveLimit();
+        this.#onOutputQueued(hasUnread);
+        // Free the service's slot now. The handler has finished, and the time that the rest of the
+        // response takes depends only on how fast the client reads.
+        this.#releaseServiceSlot();
         return this.outbound?.whenDrained(() => this.#finish());
       }
       out.finish(start);
@@ -150,9 +160,9 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * Sends a message of the server's stream, after metadata that was set. Returns false when the
-   * next one must wait for {@link onWritable}. If `isBatched`, the caller asks the connection for
-   * the flush.
+   * Sends a message on the server's stream, preceded by any metadata that the handler has set.
+   * Returns false if the next message must wait for {@link onWritable}. If `isBatched` is true, the
+   * caller must request the flush from the connection.
    * @throws RpcError when the message does not match its type or exceeds the limit.
    */
   sendMessage(value: unknown, isBatched = false): boolean {
@@ -165,21 +175,25 @@ export abstract class ServerCall extends Call {
     try {
       const hasUnread = this.owner.connection.sending.waitingBytes > 0;
       if (this.outbound.send(this.method.response, value, isBatched)) return true;
-      this.#awaitReading(hasUnread);
+      this.#onOutputQueued(hasUnread);
       return this.isEnded;
     } catch (error) {
       throw responseError(this.method, error);
     }
   }
 
-  /** A response or item waits for the client, perhaps behind others of its connection. */
-  #awaitReading(hasUnread: boolean): void {
+  /**
+   * Handles a response or item that had to be queued. The call fails if the server holds too much
+   * unsent output and `hasUnread` says that this connection already had some. Otherwise the stall
+   * timer starts watching the client.
+   */
+  #onOutputQueued(hasUnread: boolean): void {
     const { admission } = this.owner;
     if (hasUnread && admission.memory.isOutputFull) this.failNow(admission.outputFull(this.method.name));
     else this.owner.onBacklog();
   }
 
-  /** Ends a stream without an error, after the messages that wait. */
+  /** Ends the server's stream normally, once all queued messages have been sent. */
   end(): void {
     this.outbound?.whenDrained(() => {
       if (this.isEnded) return;
@@ -190,8 +204,9 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * Ends the call with an error, after the messages that wait. A handler's `notTaken` may be about
-   * another call, so only `isRefusal` counts.
+   * Ends the call with an error, once all queued messages have been sent. The client is told that
+   * the call was not accepted only if `isRefusal` is true. The error's own `notTaken` is not
+   * enough, because a handler may be rethrowing the error of another call that it made.
    */
   fail(error: RpcError, isRefusal: boolean = isRelayRefusal(error)): void {
     if (this.isEnded) return;
@@ -224,11 +239,11 @@ export abstract class ServerCall extends Call {
     this.cancel(error);
   }
 
-  /** Ends the call without a word to the caller, and stops the handler. */
+  /** Ends the call without sending anything to the client, and stops the handler. */
   cancel(error: RpcError): void {
     if (this.isEnded) return;
-    // Before the queue is dropped: a handler that waits for the next message must learn why none
-    // will come.
+    // Set the error before `#finish` drops the queued messages, so that a handler that is waiting
+    // for the next message gets the real reason.
     this.inbound?.cutOff(error);
     if (this.isRunning) this.abandon();
     this.#finish(error);
@@ -236,8 +251,8 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * The handler outlives its call, and keeps its slot at the server, at the connection and in its
-   * service until it ends.
+   * Records that the handler is still running although its call is ending. The handler keeps its
+   * slots at the server, on the connection and in its service until it ends.
    */
   protected abandon(): void {
     if (this.#isAbandoned) return;
@@ -245,8 +260,11 @@ export abstract class ServerCall extends Call {
     this.owner.countAbandoned(1);
   }
 
-  /** Frees the call's slot of `maxServerCalls`, or leaves that to {@link handlerEnded}. */
-  #leaveServer(): void {
+  /**
+   * Frees the call's `maxServerCalls` slot. If the handler is still running, {@link handlerEnded}
+   * frees the slot later.
+   */
+  #releaseServerSlot(): void {
     const { admission, connection } = this.owner;
     this.#keepsServerSlot = this.#isAbandoned;
     if (this.#keepsServerSlot) return void admission.slotsOfAbandoned++;
@@ -254,28 +272,29 @@ export abstract class ServerCall extends Call {
     admission.release(this);
   }
 
-  #leaveLimit(hasFailed = false): void {
+  #releaseServiceSlot(hasFailed = false): void {
     if (!this.limit) return;
     const now = this.owner.connection.clock.now();
-    // A client can choose how long a refused, failed or cancelled call takes. But if callers give
-    // up after a long time, the service may be overloaded.
+    // An adaptive limit does not learn from refused, failed or cancelled calls, because a client
+    // can choose how long those take. The exception is a call that its caller abandoned after a
+    // long time, which may indicate that the service is overloaded.
     const isTimed = this.isHandled && !hasFailed && (!this.#isAbandoned || now - this.startedAt >= LONG_CALL_MS);
     const isStream = this.method.kind !== 'unary';
     if (this.isCounted && isStream) this.limit.streams--;
-    // Leaving a stream is the usual way to end it.
+    // Cancelling is the usual way to end a stream, so a stream is never reported as abandoned.
     if (this.isCounted && !this.#isAbandoned) this.limit.keepIfUrgent(this, now - this.startedAt);
     if (this.isCounted) this.limit.callEnded(this.startedAt, isTimed ? now : undefined, this.#isAbandoned && !isStream);
     this.limit = undefined;
   }
 
   /**
-   * A message of the client was decoded. It counts as memory until the next one, or until the
-   * handler has ended.
-   * @throws RpcError with which the call ended, if a stream grows while the server's memory is
-   * overdrawn
+   * Records the decoded size of a message from the client. The message counts against the memory
+   * budget until the next one is decoded, or until the handler ends.
+   * @throws RpcError if a stream's message is larger than the previous one while the server's
+   * memory is overdrawn. The call has then already failed with that error.
    */
   messageDecoded(bytes: number): void {
-    const hasGrown = bytes > this.messageBytes + CALL_BYTES;
+    const hasGrown = bytes > this.messageBytes + CALL_OVERHEAD_BYTES;
     this.messageBytes = bytes;
     if (!this.isRunning) return;
     this.recount();
@@ -287,16 +306,16 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * Updates what the call counts of the server's memory. That outlasts the connection if the
-   * handler does. A call that `maxServerCalls` does not limit counts itself too. The handler of a
-   * stream keeps its last message while it waits for the next, so that is input, like a request
-   * that waits.
+   * Updates how much of the server's memory budget this call uses. The call stays counted as long
+   * as its handler runs, even after the connection has ended. A call that `maxServerCalls` does not
+   * limit also counts its own overhead. The handler of a client stream keeps its last message while
+   * it waits for the next one, so that message counts as waiting input, like a queued request.
    */
   recount(): void {
     const { memory } = this.owner.admission;
-    const ownBytes = this.isCounted && !this.isEnded ? 0 : CALL_BYTES;
+    const overheadBytes = this.isCounted && !this.isEnded ? 0 : CALL_OVERHEAD_BYTES;
     const messageBytes = this.isRunning || !this.isStarted ? this.messageBytes : 0;
-    const bytes = this.isEnded && !this.isRunning ? 0 : ownBytes + this.metadataBytes + messageBytes;
+    const bytes = this.isEnded && !this.isRunning ? 0 : overheadBytes + this.metadataBytes + messageBytes;
     const keptBytes = this.inbound !== undefined && !this.isEnded ? messageBytes : 0;
     memory.keptBytes += keptBytes - this.#keptBytes;
     this.#keptBytes = keptBytes;
@@ -307,7 +326,10 @@ export abstract class ServerCall extends Call {
     this.#heldBytes = bytes;
   }
 
-  /** The handler has ended, perhaps after its call. */
+  /**
+   * Releases what the handler still held. Call this when the handler ends, even if the call ended
+   * earlier.
+   */
   handlerEnded(): void {
     if (this.#heldBytes > 0) this.recount();
     if (!this.#isAbandoned) return;
@@ -316,7 +338,7 @@ export abstract class ServerCall extends Call {
       this.owner.admission.slotsOfAbandoned--;
       this.owner.admission.release(this);
     }
-    this.#leaveLimit();
+    this.#releaseServiceSlot();
     this.#isAbandoned = false;
     this.owner.countAbandoned(-1);
   }
@@ -329,8 +351,8 @@ export abstract class ServerCall extends Call {
     if (this.isEnded) return;
     this.isEnded = true;
     this.owner.forget(this);
-    if (this.isCounted) this.#leaveServer();
-    if (!this.#isAbandoned) this.#leaveLimit(error !== undefined);
+    if (this.isCounted) this.#releaseServerSlot();
+    if (!this.#isAbandoned) this.#releaseServiceSlot(error !== undefined);
     if (this.method.kind !== 'unary' && this.lane) this.lane.load--;
     this.outbound?.stop();
     if (this.inbound && (!this.inbound.isFinished || this.inbound.queue.length > 0))
@@ -351,8 +373,8 @@ export abstract class ServerCall extends Call {
   }
 
   /**
-   * Appends the metadata to the frame that was begun at `start`. It was checked when the handler
-   * set it.
+   * Appends the response metadata to the frame that begins at offset `start`. The metadata was
+   * already validated when the handler set it.
    */
   #appendMetadata(start: number): void {
     const { out } = this.sendLane;
@@ -361,7 +383,9 @@ export abstract class ServerCall extends Call {
   }
 }
 
-/** Sends ERROR, and whether the call reached its handler. */
+/**
+ * Sends an ERROR frame, flagged `NOT_TAKEN` if the error says that no handler received the call.
+ */
 export function refuse(lane: FrameLane, callId: number, error: RpcError): void {
   sendError(lane, callId, { error, flags: error.notTaken ? FrameFlag.NOT_TAKEN : 0 });
 }
@@ -386,8 +410,9 @@ function withMetadata(error: RpcError, metadata: Metadata): RpcError {
 }
 
 /**
- * A response that does not match its type is the handler's mistake, not the caller's. The text may
- * quote the value, so it is only logged.
+ * Turns an encoding error for a response into an `INTERNAL` error, because a response that does not
+ * match its type is the handler's mistake and not the caller's. The message may quote the value, so
+ * it is only logged and not sent to the caller.
  */
 export function responseError(method: AnyMethod, error: unknown): unknown {
   if (!(error instanceof RpcError)) return error;
@@ -402,8 +427,8 @@ export function responseError(method: AnyMethod, error: unknown): unknown {
 }
 
 /**
- * Encodes details of the service's own error type, or raw bytes. Other details are not sent. A
- * promise never rejects.
+ * Encodes an error's details with the service's error type, or passes raw bytes through if there is
+ * no such type. Returns undefined for any other details. A returned promise never rejects.
  */
 function encodeDetails(
   codec: Codec<unknown> | undefined,
@@ -426,9 +451,11 @@ function encodeDetails(
   }
 }
 
+/** An abandoned call is a sign of overload only if it ran for at least this long. */
 const LONG_CALL_MS = 1_000;
 
 /**
- * What a call takes with its signal and a simple handler that listens to it (3.7 KB on Node 20).
+ * The estimated memory of one call, including its abort signal and a simple handler that listens to
+ * the signal (measured as 3.7 KB on Node 20).
  */
-const CALL_BYTES = 4_096;
+const CALL_OVERHEAD_BYTES = 4_096;

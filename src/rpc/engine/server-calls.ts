@@ -20,11 +20,11 @@ import { type CallOwner, refuse, type ServerCall } from './server-call.ts';
 import { type StallingCalls, StallTimer } from './stall-timer.ts';
 
 /**
- * The server's calls on one connection: accepts or refuses them, finds their handlers, and hands
- * each frame to the call it belongs to.
+ * The server's side of one connection: accepts or refuses calls, finds their handlers, and
+ * dispatches each incoming frame to its call.
  *
- * A call is in the table from its REQUEST until its RESPONSE, END or ERROR was written, its
- * cancellation, its deadline or the end of the connection.
+ * A call stays in the table from its REQUEST until its RESPONSE, END or ERROR has been written, it
+ * is cancelled, its deadline passes, or the connection ends.
  */
 export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   readonly connection: CallConnection;
@@ -32,28 +32,28 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   readonly #backpressure: Backpressure;
   readonly items: YieldCounter;
   /**
-   * Whether the client has called a method of the application, as opposed to the library's own,
-   * which are `isAlwaysTaken`.
+   * Whether the client has called any of the application's methods. The library's built-in methods,
+   * which have `isAlwaysTaken`, do not count.
    */
   hasServed = false;
   /**
-   * Whether the connection carries the membership's calls or an outside caller's view. No call of
-   * the application comes over those.
+   * Whether the connection carries the calls of the membership protocol, or the cluster view for a
+   * caller that is not a member. Such connections never carry the application's calls.
    */
   isNodeLink = false;
-  /** Handlers that still run although their calls have ended. */
+  /** How many handlers of this connection are still running although their calls have ended. */
   abandoned = 0;
   readonly #events: ServerConnectionEvents;
   readonly #table: MethodTable;
   /**
-   * The methods as this connection's HELLO announced them. A slot also finds a handler that was
-   * registered again since then.
+   * The methods in the order in which this connection's HELLO announced them. The entries are
+   * updated in place, so they also lead to a handler that was replaced after the HELLO.
    */
   #announced: readonly MethodSlot[] = [];
   readonly #calls: CallTable<ServerCall>;
   readonly #deadlines: CallDeadlines;
   readonly #stallTimer: StallTimer;
-  #lastTaken = 0;
+  #lastAcceptedId = 0;
   #isDraining = false;
   /**
    * Whether the client is a `ClusterClient`, which counts slots itself and can go to another
@@ -91,7 +91,10 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     return this.admission.clusterName;
   }
 
-  /** Read once, when HELLO is written. */
+  /**
+   * The methods to announce. The connection reads this when it writes its HELLO, and the result
+   * fixes the index of each method.
+   */
   get methods(): readonly HelloMethod[] {
     this.#announced = this.#table.slots();
     return this.#announced.map(({ method }) => ({
@@ -102,9 +105,9 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Accepts no new calls: the client can safely send those after the last accepted one elsewhere.
-   * It closes the connection when the rest is done. A connection that is not open yet is closed at
-   * once.
+   * Starts a graceful shutdown by sending GOAWAY with the id of the last accepted call. The client
+   * can safely send any later calls to another server, and closes the connection when the accepted
+   * calls have ended. A connection that is not open yet is closed at once.
    */
   drain(reason: string): void {
     const lane = this.connection.lanes[0];
@@ -113,7 +116,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     this.#isDraining = true;
     this.#closing?.abort(closingError());
     const start = lane.out.begin(FrameType.GOAWAY, 0, 0);
-    lane.out.writer.writeUint32(this.#lastTaken);
+    lane.out.writer.writeUint32(this.#lastAcceptedId);
     lane.out.writer.writeString(reason);
     lane.out.finish(start);
     lane.flushSoon();
@@ -195,7 +198,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   #onRequest(lane: FrameLane, frame: Frame): void {
     const { callId } = frame;
     if (callId === 0 || this.#calls.has(callId)) return this.connection.violate(`call ${callId} was begun twice`);
-    const isNew = callId > this.#lastTaken;
+    const isNew = callId > this.#lastAcceptedId;
     // GOAWAY has told the client that this call is not accepted.
     if (this.#isDraining && isNew) return;
     const reader = this.connection.reader.reset(frame.bytes, frame.start, frame.end);
@@ -205,14 +208,14 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     } catch (error) {
       // Metadata above the limit fails only this call; the connection stays open.
       if (!(error instanceof RpcError)) throw error;
-      this.admission.noteRefusal('metadata');
+      this.admission.recordRefusal('metadata');
       return refuse(lane, callId, error);
     }
     const dataStart = reader.position;
-    if (isNew) this.#lastTaken = callId;
+    if (isNew) this.#lastAcceptedId = callId;
     const slot = typeof head.method === 'number' ? this.#announced[head.method] : this.#table.find(head.method.name);
     if (slot === undefined) {
-      this.admission.noteRefusal('unknownMethod');
+      this.admission.recordRefusal('unknownMethod');
       return refuse(lane, callId, unknownMethod(head.method));
     }
     const refusal = this.#refusalOf(slot, head, frame.flags);
@@ -235,8 +238,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Counts a handler that outlives its call, or its end. Such a handler keeps a closed connection
-   * in memory, which is counted too.
+   * Counts a handler that outlives its call (1), or the end of such a handler (-1). These handlers
+   * keep a closed connection in memory, so that connection is charged to the memory budget too.
    */
   countAbandoned(change: 1 | -1): void {
     const before = Math.sign(this.abandoned);
@@ -256,16 +259,16 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     return this.connection.settings.maxCalls - (this.#calls.size - this.#backpressure.pendingRequests) - this.abandoned;
   }
 
-  /** Why a call is not served; undefined when it is. */
+  /** Returns the error with which a new call must be refused, or undefined if it is accepted. */
   #refusalOf(slot: MethodSlot, head: RequestHead, flags: number): RpcError | undefined {
     const mismatch = mismatchOf(slot, head, flags);
     if (mismatch) {
-      this.admission.noteRefusal('otherDefinition');
+      this.admission.recordRefusal('otherDefinition');
       return mismatch;
     }
-    const unready =
+    const healthRefusal =
       this.#isClusterClient || this.admission.isInSetup ? this.admission.refusalOfHealth(slot) : undefined;
-    if (unready) return unready;
+    if (healthRefusal) return healthRefusal;
     const { settings, transport } = this.connection;
     const calls = this.#calls.size + (this.#isClusterClient || slot.isAlwaysTaken ? this.abandoned : 0);
     return calls >= settings.maxCalls
@@ -283,18 +286,20 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     }
     if (kind !== 'unary')
       call.openStreams(this.connection, { out: kind !== 'clientStreaming', in: kind !== 'serverStreaming' });
-    // A handler may read its stream much later, and the server cannot take credit back.
+    // A handler may read its stream much later, and granted credit cannot be taken back. So grant
+    // credit for an incomplete message only while the handler is waiting for it.
     call.inbound?.relay();
     this.connection.liveness.callStarted();
   }
 
   /**
-   * The call counts at once, or other clients would get its slot while a large request arrives.
-   * Slots are reserved only for nodes and verified outside callers.
+   * Gives a call the slot that was reserved for its client. The call is counted at once, because
+   * another client could otherwise take the slot while a large request is still arriving. This is
+   * safe, because slots are reserved only for cluster nodes and verified outside callers.
    */
   #takeReservedSlot(call: ServerCall): void {
     if (call.isAlwaysTaken) return;
-    this.#count(call);
+    this.#takeSlot(call);
     this.#endReservations(call);
   }
 
@@ -309,22 +314,23 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
       (frame.flags & FrameFlag.MORE) === 0 && frame.end - dataStart <= this.connection.settings.maxMessageBytes;
     if (isWhole || call.inbound) return this.#serve(call, frame.bytes, dataStart, frame.end);
     const outcome = call.receiveFirst(this.connection, frame, dataStart);
-    if (outcome === 'tooLarge') call.failNow(this.#tooLarge(call));
-    else this.#onKept(call);
+    if (outcome === 'tooLarge') call.failNow(this.#tooLargeError(call));
+    else this.#onInputHeld(call);
   }
 
   /**
-   * Runs the handler, now or when backpressure allows it. A stream of requests waits only for a
-   * slot: credit holds its messages back.
+   * Runs the handler now, or queues the request until backpressure allows it. A call with a client
+   * stream waits only for a slot and not for memory, because flow control already limits its
+   * messages.
    */
   #serve(call: ServerCall, bytes: Buffer, start: number, end: number): void {
     const hasSlot = this.abandoned === 0 || this.#freeSlots >= 0;
     if (call.isAlwaysTaken || (hasSlot && (call.inbound || this.#backpressure.hasCapacity())))
       this.#run(call, bytes, start, end);
-    else this.#hold(call, unshared(bytes.subarray(start, end)));
+    else this.#queueRequest(call, unshared(bytes.subarray(start, end)));
   }
 
-  #hold(call: ServerCall, request: Buffer): void {
+  #queueRequest(call: ServerCall, request: Buffer): void {
     const start = (): void => {
       try {
         if (this.#mayStart(call)) this.#run(call, request, 0, request.length);
@@ -346,7 +352,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     return hasPending;
   }
 
-  /** False if the call has waited and is refused now. */
+  /** Checks a call again after it has waited. Returns false if it has ended or is refused now. */
   #mayStart(call: ServerCall): boolean {
     const refusal = this.admission.refusalAtStart(call);
     if (refusal) call.failNow(refusal);
@@ -354,42 +360,44 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Runs the handler: the request is complete, or the client's stream began. Only now does the call
-   * count as load, or clients could fill the server with requests that never end.
+   * Runs the handler, once the request is complete or the client's stream has begun. The call takes
+   * its slot only at this point, because clients could otherwise fill the server with requests that
+   * they never finish.
    */
   #run(call: ServerCall, bytes: Buffer, start: number, end: number): void {
-    // The timer of a busy process may fire after its input was handled. Reading the clock is
-    // expensive, so only near deadlines are checked.
+    // The deadline may have passed although its timer has not fired yet, because a busy process can
+    // handle input first. Reading the clock is expensive, so only near deadlines are checked.
     const { clock, readSlice, liveness } = this.connection;
     const isNear = call.deadlineAt - Math.max(readSlice.checkedAt, liveness.lastInputAt) < NEAR_MS;
     if (isNear && call.deadlineAt <= clock.now()) {
-      this.admission.noteRefusal('late');
+      this.admission.recordRefusal('late');
       return call.onDeadline();
     }
-    if (!call.isAlwaysTaken && (call.isHandled || this.#isClusterClient)) this.#count(call);
+    if (!call.isAlwaysTaken && (call.isHandled || this.#isClusterClient)) this.#takeSlot(call);
     call.isStarted = true;
-    // An upload is confirmed once its parameters have been read.
+    // An upload is not confirmed here, but later, once its parameters have been read.
     if (call.inbound && !call.method.upload && (call.isCounted || call.isAlwaysTaken)) call.confirm();
     if (call.inbound) call.onStarted();
     else call.onRequest(bytes, start, end);
-    readSlice.noteHandler(liveness.lastInputAt);
+    readSlice.recordHandlerReturn(liveness.lastInputAt);
     if (call.isRunning || !call.isEnded) call.recount();
   }
 
   /**
-   * Gives a call its slot once the interceptors have let it through, or fails it if none is free.
-   * If calls took slots earlier, callers could fill a service while their tokens are checked.
+   * Gives a call its slot once the interceptors have let it through, or fails the call if no slot
+   * is free. If calls took their slots earlier, unauthenticated callers could fill a service while
+   * their tokens are being checked.
    */
   admit(call: ServerCall): void {
     if (call.isCounted || call.isAlwaysTaken || call.isEnded) return;
     const refusal = this.admission.refusalOfSlot(call);
     if (refusal) return call.failNow(refusal);
-    this.#count(call);
+    this.#takeSlot(call);
     call.recount();
     if (!call.method.upload) call.confirm();
   }
 
-  #count(call: ServerCall): void {
+  #takeSlot(call: ServerCall): void {
     if (call.limit || call.metadata !== NO_METADATA || this.admission.hasWaiting)
       call.startedAt = this.connection.clock.now();
     this.admission.count(call);
@@ -400,7 +408,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
    * message, or a pulled message that is unread. Fails the call if memory is overdrawn, and
    * otherwise watches it for a stall.
    */
-  #onKept(call: ServerCall): void {
+  #onInputHeld(call: ServerCall): void {
     if (this.admission.memory.isOverdrawn) call.failNow(this.admission.memoryFull(!call.isStarted));
     else this.#stallTimer.begin();
   }
@@ -424,8 +432,8 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
   }
 
   /**
-   * Fails the stalled calls. Also closes the connection if only requests that wait for their
-   * handlers are left on it.
+   * Fails the stalled calls. Also closes the connection if its only remaining calls are queued
+   * requests whose handlers have not started.
    */
   #failStalled(callIds: readonly number[], describe: (method: string, ms: number) => string): void {
     const stalled = callIds.flatMap((callId) => this.#calls.get(callId) ?? []);
@@ -443,11 +451,11 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     if (!call) return receiving.giveBack(frame.charge);
     const outcome = call.receive(frame);
     if (outcome === 'overdrawn') return this.connection.violate(`more bytes than ${call.method.name} has credit for`);
-    if (outcome === 'tooLarge') return call.failNow(this.#tooLarge(call));
+    if (outcome === 'tooLarge') return call.failNow(this.#tooLargeError(call));
     if (outcome === 'unexpected')
       return this.connection.violate(`MESSAGE for ${call.method.name}, whose request was complete`);
     if (outcome === 'partial' || ((frame.flags & FrameFlag.PULLED) !== 0 && call.inbound?.queue.length))
-      return this.#onKept(call);
+      return this.#onInputHeld(call);
     if (outcome !== 'complete' || !call.whole) return;
     const { bytes, start, end } = call.whole.message;
     call.whole = undefined;
@@ -461,38 +469,40 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     inbound?.finish(undefined);
   }
 
-  #tooLarge(call: ServerCall): RpcError {
+  #tooLargeError(call: ServerCall): RpcError {
     const { maxMessageBytes } = this.connection.settings;
     const message = `A message to ${call.method.name} has more than ${maxMessageBytes} bytes, the server's maxMessageBytes`;
     return peerError('RESOURCE_EXHAUSTED', message, { retryable: false });
   }
 }
 
-/** Why a call does not match the method of this server; undefined when it does. */
+/** Returns an error if a request does not match the server's method in kind or fingerprint. */
 function mismatchOf({ method }: MethodSlot, head: RequestHead, flags: number): RpcError | undefined {
   const { kind, name } = method;
-  const sendsOne = kind === 'unary' || kind === 'serverStreaming';
+  const hasSingleRequest = kind === 'unary' || kind === 'serverStreaming';
   const mismatch = typeof head.method === 'number' ? undefined : methodMismatch(head.method, method, 'this server');
-  if (mismatch !== undefined || sendsOne === ((flags & FrameFlag.DATA) !== 0)) return mismatch;
+  if (mismatch !== undefined || hasSingleRequest === ((flags & FrameFlag.DATA) !== 0)) return mismatch;
   return peerError('UNIMPLEMENTED', `${name} is ${kind} on this server, but was called as another kind`, {
     notTaken: true,
   });
 }
 
 /**
- * What a handler throws when it ends because of `closing`: its caller goes on at another server.
+ * Returns the reason with which the `closing` signal aborts. If a handler throws this error, its
+ * caller continues on another server.
  */
 export function closingError(): RpcError {
   return new RpcError('UNAVAILABLE', 'The server is closing');
 }
 
+/** A deadline closer than this is checked against the clock before the handler starts. */
 const NEAR_MS = 10_000;
 
-/** What happens to a server's connection. */
+/** The events that a server's connection reports to its owner. */
 export interface ServerConnectionEvents {
-  /** The client's HELLO came. */
+  /** Called when the client's HELLO has arrived. */
   onOpen(): void;
-  /** Requests wait because of this limit. Called about every ten seconds. */
+  /** Called about every ten seconds while requests are waiting because of the named limit. */
   onHeldUp?(limit: 'maxBufferedBytes' | 'maxCalls'): void;
   onClosed(error: RpcError, info: CloseInfo): void;
 }
@@ -506,5 +516,7 @@ export interface ServerCallsOptions {
   readonly scope?: AsyncScope;
 }
 
-/** What a closed connection takes while one of its handlers runs (measured on Node 20). */
+/**
+ * The memory that a closed connection occupies while a handler still runs (measured on Node 20).
+ */
 const CLOSED_CONNECTION_BYTES = 32_768;

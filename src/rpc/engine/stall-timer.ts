@@ -3,9 +3,10 @@ import type { Call } from './call.ts';
 import type { CallConnection } from './connection.ts';
 
 /**
- * Finds the calls whose client has not continued its request, or read its response, for
- * {@link timeoutMs}. A stream may stay unread for longer, unless the server needs its memory. The
- * timer runs only while the client owes something.
+ * Protects a server from slow clients. It finds the calls whose client has not continued its
+ * request, or not read its response, for {@link timeoutMs}. A stream may stay unread for longer,
+ * unless the server needs the memory. The timer runs only while a request is incomplete or queued,
+ * or output is waiting to be sent.
  */
 export class StallTimer implements DeadlineEntry {
   deadlineAt: number = Number.POSITIVE_INFINITY;
@@ -13,8 +14,11 @@ export class StallTimer implements DeadlineEntry {
   readonly #connection: CallConnection;
   readonly #deadlines: DeadlineTimer;
   readonly #calls: StallingCalls;
-  /** How much of large responses had left when that last grew, and how many checks ago that was. */
-  #seenBytes = 0;
+  /**
+   * The scheduler's `sentBytes` at the previous check, and the number of consecutive checks in
+   * which it has not grown although responses were queued.
+   */
+  #lastSentBytes = 0;
   #missedChecks = 0;
 
   constructor(connection: CallConnection, deadlines: DeadlineTimer, calls: StallingCalls) {
@@ -27,21 +31,22 @@ export class StallTimer implements DeadlineEntry {
     return this.#connection.stallTimeoutMs;
   }
 
-  /** The client owes something from now on. */
+  /** Starts the periodic checks, unless they are already running. */
   begin(): void {
     if (this.heapIndex !== NOT_IN_HEAP || this.#connection.closed) return;
     this.deadlineAt = this.#connection.clock.now() + this.timeoutMs / CHECKS;
     this.#deadlines.add(this);
   }
 
-  /** The connection has ended. */
+  /** Stops the checks, because the connection has ended. */
   stop(): void {
     this.#deadlines.remove(this);
   }
 
   onDeadline(): void {
     const { unfinished, sending, readSlice, backlogBytes } = this.#connection;
-    // What is not read cannot show progress.
+    // Skip the checks while input is paused locally, because the client's progress is not visible
+    // then.
     if (!readSlice.isPaused) {
       const requests = unfinished.findStalled(CHECKS);
       if (requests.length > 0) this.#calls.onRequestsStalled(requests);
@@ -55,9 +60,9 @@ export class StallTimer implements DeadlineEntry {
 
   #checkResponses(): void {
     const { sending } = this.#connection;
-    const isStill = sending.unaryQueuedBytes > 0 && sending.sentBytes === this.#seenBytes;
-    this.#seenBytes = sending.sentBytes;
-    this.#missedChecks = isStill ? this.#missedChecks + 1 : 0;
+    const hasNoProgress = sending.unaryQueuedBytes > 0 && sending.sentBytes === this.#lastSentBytes;
+    this.#lastSentBytes = sending.sentBytes;
+    this.#missedChecks = hasNoProgress ? this.#missedChecks + 1 : 0;
     if (this.#missedChecks <= CHECKS) return;
     this.#missedChecks = 0;
     this.#calls.onResponsesStalled();
@@ -73,14 +78,18 @@ export class StallTimer implements DeadlineEntry {
 /** The calls of the connection that is watched. */
 export interface StallingCalls {
   all(): readonly Call[];
-  /** Tells the operator if requests wait for the server. Returns whether any wait at all. */
+  /**
+   * Warns the operator if a server limit is holding up requests. Returns whether any complete
+   * request is queued.
+   */
   reportPending(): boolean;
-  /** The rest of a message to these calls does not come. */
+  /** Called with the calls whose client has stopped sending in the middle of a message. */
   onRequestsStalled(callIds: readonly number[]): void;
-  /** None of the large responses that wait goes on. */
+  /** Called when none of the queued large responses has made progress for the whole timeout. */
   onResponsesStalled(): void;
-  /** These streams are not read, and the server needs their memory. */
+  /** Called with the streams that the client is not reading, if the server needs their memory. */
   onStreamsStalled(callIds: readonly number[]): void;
 }
 
+/** The timeout is divided into this many checks. */
 const CHECKS = 6;

@@ -13,21 +13,21 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
   list: LinkedList<UnfinishedMessage> | undefined;
   previous: UnfinishedMessage | undefined;
   next: UnfinishedMessage | undefined;
-  /** Whether its stream has had a message of several frames before. */
+  /** Whether the message's stream has already delivered a message of several frames. */
   isContinuing = false;
-  /** How much memory is counted for it. */
+  /** How many bytes are currently charged to the memory budget for this message. */
   countedBytes = 0;
   /** The message's length when `findStalled` last saw it grow, and how many checks ago that was. */
   seenLength = 0;
   missedChecks = 0;
-  /** How many messages of the call have arrived. */
+  /** How many complete messages of the call have arrived, which is the index of the next one. */
   #index = 0;
   #isPulled = false;
   /**
    * How many bytes the sender may send after a pulled message without using the connection's
    * credit.
    */
-  #bonusBytes = 0;
+  #extraCreditBytes = 0;
 
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number, message: MessageAssembler) {
     this.unfinished = unfinished;
@@ -36,127 +36,136 @@ export abstract class UnfinishedMessage implements Linked<UnfinishedMessage> {
     this.message = message;
   }
 
-  /** Asks for the next message, or the rest of this one, if the connection has no credit for it. */
+  /**
+   * Sends PULL for the next message, or for the rest of the current one, if unread messages have
+   * exhausted the connection's credit.
+   */
   pull(): void {
     const { credit } = this.unfinished;
-    if (credit.isExhausted) this.sendPull(credit.bonusBytes);
-  }
-
-  /** Lets the next message, or the rest of this one, come without credit of the connection. */
-  sendPull(bonusBytes: number): void {
-    if (this.#isPulled) return;
-    this.#isPulled = true;
-    // The sender ignores a PULL for a message that it has already sent, and may still use the bonus
-    // of an earlier PULL.
-    this.#bonusBytes = Math.max(this.#bonusBytes, bonusBytes);
-    this.lane.sendPull(this.callId, this.#index, bonusBytes);
+    if (credit.isExhausted) this.sendPull(credit.extraCreditBytes);
   }
 
   /**
-   * Call it for each MESSAGE frame. Returns false if the frame is flagged `PULLED`, but no PULL or
-   * bonus covers it.
+   * Sends PULL, which allows the sender to send the next message, or the rest of the current one,
+   * without the connection's credit. Up to `extraCreditBytes` may follow in the same way.
+   */
+  sendPull(extraCreditBytes: number): void {
+    if (this.#isPulled) return;
+    this.#isPulled = true;
+    // Keep the larger amount. The sender ignores a PULL for a message that it has already sent, and
+    // may then still use the extra credit of an earlier PULL.
+    this.#extraCreditBytes = Math.max(this.#extraCreditBytes, extraCreditBytes);
+    this.lane.sendPull(this.callId, this.#index, extraCreditBytes);
+  }
+
+  /**
+   * Tracks pulled messages, and must be called for each MESSAGE frame. Returns false if the frame
+   * is flagged `PULLED`, but is covered neither by a PULL nor by extra credit.
    */
   protected admit({ flags, charge }: Frame): boolean {
-    if ((flags & FrameFlag.PULLED) !== 0 && !this.#isPulled) this.#bonusBytes -= charge;
+    if ((flags & FrameFlag.PULLED) !== 0 && !this.#isPulled) this.#extraCreditBytes -= charge;
     if ((flags & FrameFlag.MORE) === 0) {
       this.#index++;
       this.#isPulled = false;
     }
-    return this.#bonusBytes >= 0;
+    return this.#extraCreditBytes >= 0;
   }
 
-  /** Whether the sender waits for credit that it was not granted. */
+  /** Whether a grant of credit is due but has not been sent, so that the sender may be waiting. */
   abstract get isHeldBack(): boolean;
 
-  /** Grants the sender what was received, so that it can continue. */
+  /** Grants the sender the credit for the bytes received so far, so that it can continue. */
   abstract releaseCredit(): void;
 }
 
 /**
- * The receiving side of a request or response that takes several frames. It cannot be read before
- * it is complete, so its credit is granted again at once, or when {@link UnfinishedMessages} allows
- * it.
+ * The receiving side of a request or response that spans several frames. The application cannot
+ * read the message before it is complete, so credit is granted again as the fragments arrive,
+ * whenever {@link UnfinishedMessages} allows it.
  */
 export class InboundWhole extends UnfinishedMessage {
   #window: number;
-  #owed = 0;
+  #ungrantedBytes = 0;
   /**
-   * Credit beyond the usual window, so that a large message does not wait for credit again and
-   * again.
+   * Credit that was granted in addition to the usual window, so that a large message does not have
+   * to wait for credit repeatedly.
    */
-  #advance = 0;
+  #advanceCreditBytes = 0;
 
   constructor(unfinished: UnfinishedMessages, lane: FrameLane, callId: number) {
     const { callCreditBytes, maxMessageBytes } = unfinished.credit.settings;
-    super(unfinished, lane, callId, new MessageAssembler(maxMessageBytes, unfinished.foresee));
+    super(unfinished, lane, callId, new MessageAssembler(maxMessageBytes, unfinished.sizeHint));
     this.#window = callCreditBytes;
   }
 
   get isHeldBack(): boolean {
-    return this.#owed * 2 >= this.unfinished.credit.settings.callCreditBytes;
+    return this.#ungrantedBytes * 2 >= this.unfinished.credit.settings.callCreditBytes;
   }
 
-  /** Takes the first frame, which is free of charge; its data begins at `start`. */
+  /** Adds the first frame, which uses no credit. The message's bytes begin at offset `start`. */
   takeFirst(frame: Frame, start: number): 'complete' | 'partial' | 'tooLarge' {
     return this.#take(frame, start);
   }
 
-  /** Takes a further fragment. */
+  /** Adds a MESSAGE frame with a further fragment. */
   takeNext(frame: Frame): 'complete' | 'partial' | 'tooLarge' | 'overdrawn' {
     const { charge } = frame;
     this.#window -= charge;
     if (this.#window < 0 || !this.admit(frame)) return 'overdrawn';
     this.unfinished.credit.giveBack(charge);
-    this.#owed += charge;
+    this.#ungrantedBytes += charge;
     const outcome = this.#take(frame, frame.start);
     if (outcome === 'partial' && this.isHeldBack && this.unfinished.mayGrow(this)) {
-      if (this.#advance === 0) this.#takeAdvance();
+      if (this.#advanceCreditBytes === 0) this.#takeAdvance();
       this.releaseCredit();
     }
     return outcome;
   }
 
   releaseCredit(): void {
-    if (this.#owed === 0) return;
-    this.#window += this.#owed;
-    this.lane.sendCredit(this.callId, this.#owed);
-    this.#owed = 0;
+    if (this.#ungrantedBytes === 0) return;
+    this.#window += this.#ungrantedBytes;
+    this.lane.sendCredit(this.callId, this.#ungrantedBytes);
+    this.#ungrantedBytes = 0;
   }
 
-  /** The call has ended: drops the fragments. */
+  /** Drops the received fragments, because the call has ended. */
   discard(): void {
     this.message.clear();
     this.unfinished.remove(this);
   }
 
   #takeAdvance(): void {
-    const advance = this.unfinished.credit.settings.connectionCreditBytes / ADVANCE_SHARE;
-    if (!this.unfinished.hasRoomFor(advance)) return;
-    this.#advance = advance;
-    this.#owed += advance;
+    const advance = this.unfinished.credit.settings.connectionCreditBytes / ADVANCE_CREDIT_DIVISOR;
+    if (!this.unfinished.hasMemoryFor(advance)) return;
+    this.#advanceCreditBytes = advance;
+    this.#ungrantedBytes += advance;
     this.unfinished.count(this, advance);
   }
 
   #take(frame: Frame, start: number): 'complete' | 'partial' | 'tooLarge' {
     const wasPartial = this.message.isPartial;
     const outcome = this.message.add(frame, start);
-    if (outcome === 'complete' && wasPartial) this.unfinished.noteComplete(this);
-    if (outcome === 'partial') this.unfinished.count(this, this.#advance);
+    if (outcome === 'complete' && wasPartial) this.unfinished.recordComplete(this);
+    if (outcome === 'partial') this.unfinished.count(this, this.#advanceCreditBytes);
     else this.unfinished.remove(this);
     return outcome;
   }
 }
 
 /** A large message gets a quarter of the connection's credit in advance. */
-const ADVANCE_SHARE = 4;
+const ADVANCE_CREDIT_DIVISOR = 4;
 
 /**
- * Decides which incomplete messages of a connection get more credit. While they use more than the
- * budget together, only the oldest does: it completes, and the next one continues. So all of them
- * arrive, and their memory stays within the budget plus the credit that each began with.
+ * Bounds the memory for message reassembly, by deciding which incomplete messages of a connection
+ * get more flow control credit. While the messages together exceed the connection's reassembly
+ * budget, only the oldest gets credit. When that message completes, the next one continues. So
+ * every message arrives eventually, and their memory stays within the budget plus the initial
+ * credit of each message.
  *
- * While the server's memory is full, only the oldest message of all its connections goes on. That
- * message is pulled, because the sender could spend the connection's credit on any other.
+ * While the server's memory is full, only the oldest message across all connections continues. The
+ * server requests that message with a PULL frame instead of granting connection credit, which the
+ * sender could spend on any other message.
  */
 export class UnfinishedMessages {
   readonly credit: ReceiveCredit;
@@ -164,13 +173,13 @@ export class UnfinishedMessages {
   readonly #messages = new LinkedList<UnfinishedMessage>();
   #bytes = 0;
   /** The size of the last message that was completed. */
-  #lastBytes = 0;
+  #lastMessageBytes = 0;
   /**
    * How many bytes may be allocated in advance for messages of a predicted size. Only completed
    * messages add to it. Otherwise a peer could send the first few bytes of a message again and
    * again, and cause an allocation of megabytes each time.
    */
-  #earnedBytes = 0;
+  #preallocationAllowance = 0;
   /**
    * Whether any message may be waiting for credit. Without this flag, ending thousands of messages
    * would scan all others each time.
@@ -194,26 +203,31 @@ export class UnfinishedMessages {
   }
 
   /**
-   * Predicts that a new message is as large as the last one. Returns 0 for unknown if too little
-   * was earned, or memory is short.
+   * Returns the size to preallocate for a new message, assuming that it is as large as the previous
+   * one. Returns 0 if the preallocation allowance does not cover that size, or if memory is short.
    */
-  readonly foresee = (): number => {
-    const bytes = this.#lastBytes;
-    if (bytes > this.#earnedBytes || this.#bytes + bytes > this.#budgetBytes || !this.credit.memory.budget.isRoomy)
+  readonly sizeHint = (): number => {
+    const bytes = this.#lastMessageBytes;
+    if (
+      bytes > this.#preallocationAllowance ||
+      this.#bytes + bytes > this.#budgetBytes ||
+      !this.credit.memory.budget.isMostlyFree
+    )
       return 0;
-    this.#earnedBytes -= bytes;
+    this.#preallocationAllowance -= bytes;
     return bytes;
   };
 
-  /** A request or response is complete. */
-  noteComplete(whole: UnfinishedMessage): void {
-    this.#lastBytes = whole.message.end;
-    this.#earnedBytes = Math.min(this.#earnedBytes + this.#lastBytes, this.#budgetBytes);
+  /** Records the size of a completed request or response, as the size hint for the next one. */
+  recordComplete(whole: UnfinishedMessage): void {
+    this.#lastMessageBytes = whole.message.end;
+    this.#preallocationAllowance = Math.min(this.#preallocationAllowance + this.#lastMessageBytes, this.#budgetBytes);
     if (whole === this.oldest) this.#hasCompleted = true;
   }
 
   /**
-   * A message has begun or grown. `ahead` is how much its sender may send beyond the usual window.
+   * Updates the memory that is counted for a message that has begun or grown. `ahead` is how many
+   * bytes its sender may send in addition to the usual window.
    */
   count(message: UnfinishedMessage, ahead = 0): void {
     if (message.list === undefined) {
@@ -221,7 +235,7 @@ export class UnfinishedMessages {
       this.#queueOf(message).add(message);
       this.pullOldest();
     }
-    this.#recount(message, MESSAGE_BYTES + message.message.partialBytes(ahead));
+    this.#recount(message, MESSAGE_OVERHEAD_BYTES + message.message.partialBytes(ahead));
   }
 
   /**
@@ -231,17 +245,17 @@ export class UnfinishedMessages {
   pullOldest(): void {
     let message = this.#messages.first;
     if (message === undefined) return;
-    for (const exempt of this.#exempt()) exempt.sendPull(0);
+    for (const exempt of this.#exemptMessages()) exempt.sendPull(0);
     if (!this.credit.isExhausted) return;
-    for (let i = 0; message && i < MAX_PULLED; i++, message = message.next) message.pull();
+    for (let i = 0; message && i < MAX_PULLED_MESSAGES; i++, message = message.next) message.pull();
   }
 
   /**
-   * Whether a message may get so much credit in advance: only while half of the budget is free, and
-   * most of the server's memory.
+   * Returns whether a message may get `bytes` of credit in advance. That requires half of the
+   * reassembly budget to stay free, and most of the server's memory to be free.
    */
-  hasRoomFor(bytes: number): boolean {
-    return this.#bytes + bytes <= this.#budgetBytes / 2 && this.credit.memory.budget.isRoomy;
+  hasMemoryFor(bytes: number): boolean {
+    return this.#bytes + bytes <= this.#budgetBytes / 2 && this.credit.memory.budget.isMostlyFree;
   }
 
   /** Whether a message may get more credit now. */
@@ -254,7 +268,7 @@ export class UnfinishedMessages {
     return mayGrow;
   }
 
-  /** A message is complete, or its call has ended. */
+  /** Stops tracking a message, because it is complete or its call has ended. */
   remove(message: UnfinishedMessage): void {
     if (message.list === undefined) return;
     this.#messages.remove(message);
@@ -268,7 +282,7 @@ export class UnfinishedMessages {
     this.pullOldest();
     if (!this.#hasWaiting) return;
     this.#hasWaiting = false;
-    for (const exempt of this.#exempt()) if (exempt.isHeldBack) exempt.releaseCredit();
+    for (const exempt of this.#exemptMessages()) if (exempt.isHeldBack) exempt.releaseCredit();
     for (let waiting = this.#messages.first; waiting; waiting = waiting.next) {
       if (!this.mayGrow(waiting)) return;
       if (waiting.isHeldBack) waiting.releaseCredit();
@@ -276,36 +290,37 @@ export class UnfinishedMessages {
   }
 
   /**
-   * Returns the ids of the calls whose messages have not grown in more than `checks` calls of this
-   * method, although their senders had credit. A message does not count as stalled while an older
-   * one grows, because a sender may finish that one first.
+   * Runs one stall check. Returns the ids of the calls whose messages have not grown for more than
+   * `checks` consecutive checks, although their senders had credit. A message does not count as
+   * stalled while an older message is growing, because the sender may finish the older one first.
    */
   findStalled(checks: number): number[] {
     const stalled: number[] = [];
     const { credit } = this;
-    const exempt = this.#exempt();
-    let isMoving = this.#hasCompleted || (credit.isUsedUp && credit.memory.withholdsCredit());
+    const exempt = this.#exemptMessages();
+    let hasProgress = this.#hasCompleted || (credit.isUsedUp && credit.memory.withholdsCredit());
     const hasCompleted = this.#hasCompleted;
     this.#hasCompleted = false;
     for (let message = this.#messages.first; message; message = message.next) {
       const length = message.message.partialLength;
       const hasGrown = length - message.seenLength >= MIN_GROWTH_BYTES;
       if (hasGrown) message.seenLength = length;
-      isMoving ||= hasGrown;
-      // The sender of the later messages may be waiting to finish this one, for which it gets no
-      // credit.
-      isMoving ||= message.isHeldBack && credit.memory.isShort();
-      const isExcused = exempt.includes(message) ? hasGrown || hasCompleted : isMoving || message.isHeldBack;
-      message.missedChecks = isExcused ? 0 : message.missedChecks + 1;
+      hasProgress ||= hasGrown;
+      // If this message is denied credit, the later messages are not stalled either, because their
+      // sender may be waiting to finish this one first.
+      hasProgress ||= message.isHeldBack && credit.memory.isShort();
+      const isNotStalled = exempt.includes(message) ? hasGrown || hasCompleted : hasProgress || message.isHeldBack;
+      message.missedChecks = isNotStalled ? 0 : message.missedChecks + 1;
       if (message.missedChecks > checks) stalled.push(message.callId);
     }
-    // An exempt message that stalls blocks all connections. So all messages of this one fail, or
-    // each would block them for another timeout.
+    // While memory is full, only the exempt messages get credit, so a stalled one blocks all
+    // connections. In that case, fail every unfinished message of this connection. Otherwise each
+    // of them could become exempt in turn, and block the server for another timeout.
     return exempt.some(({ missedChecks }) => missedChecks > checks) ? this.#callIds() : stalled;
   }
 
   /** The messages of this connection that still get credit while the server's memory is full. */
-  #exempt(): readonly UnfinishedMessage[] {
+  #exemptMessages(): readonly UnfinishedMessage[] {
     const { memory } = this.credit;
     if (!memory.isShort()) return NO_MESSAGES;
     const oldest = [memory.budget.continuing, memory.budget.beginning].map(
@@ -335,11 +350,14 @@ export class UnfinishedMessages {
   }
 }
 
-/** A message that grows by less counts as stalled. */
+/** A message must grow by at least this many bytes for a stall check to see progress. */
 const MIN_GROWTH_BYTES = 1_024;
 
-const MAX_PULLED = 16;
+const MAX_PULLED_MESSAGES = 16;
 const NO_MESSAGES: readonly UnfinishedMessage[] = [];
 
-/** What an unfinished message takes besides its bytes: its call, and the lists it is in. */
-const MESSAGE_BYTES = 1_024;
+/**
+ * The estimated memory of an unfinished message in addition to its bytes: its call object and its
+ * list entries.
+ */
+const MESSAGE_OVERHEAD_BYTES = 1_024;

@@ -3,14 +3,15 @@ import { BLOCK_BYTES, leaveBlock, takeBlock } from '../../base/util/spare-buffer
 import { type Frame, FrameFlag } from '../wire/frame.ts';
 
 /**
- * Joins the fragments of a message. A message in one frame is passed on as a view. A larger message
- * gets a buffer of its own. If its size can be predicted, the fragments are copied straight into
- * that buffer. Otherwise they wait in reused blocks, or in the input that they came in, until the
- * last fragment reveals the size. Either way, each byte is allocated about once, which matters
- * because V8 counts every allocated buffer towards its next full garbage collection.
+ * Message reassembly: joins the fragments of a message. A message in a single frame is passed on as
+ * a view of the input, and a larger message gets a buffer of its own. If the size can be predicted,
+ * the fragments are copied directly into that buffer. Otherwise they are kept in pooled blocks, or
+ * in the input chunks in which they arrived, until the last fragment reveals the size. Either way,
+ * each byte is allocated about once, which matters because V8 counts every allocated buffer towards
+ * its next full garbage collection.
  *
- * After {@link add} returned `complete`, the message is {@link bytes} from {@link start} to
- * {@link end}, until the next call.
+ * After {@link add} has returned `complete`, the message is in {@link bytes} from {@link start} to
+ * {@link end}, until the next frame is added.
  */
 export class MessageAssembler {
   bytes: Buffer = EMPTY;
@@ -19,28 +20,31 @@ export class MessageAssembler {
   /** Whether a message is incomplete. */
   isPartial = false;
   readonly #maxMessageBytes: number;
-  readonly #foresee: () => number;
+  readonly #sizeHint: () => number;
   #fragments: Buffer[] = [];
   /** The length of all fragments. */
-  #total = 0;
+  #receivedBytes = 0;
   /** How much memory the fragments keep alive, which can be more than their length. */
   #heldBytes = 0;
-  /** Fragments are copied here while they fit. */
-  #memory: Buffer = EMPTY;
-  /** How much of {@link #memory} is used. */
-  #filled = 0;
+  /** The buffer into which incoming fragments are copied, as long as they fit. */
+  #copyBuffer: Buffer = EMPTY;
+  /** How many bytes of {@link #copyBuffer} are in use. */
+  #filledBytes = 0;
   /** The blocks that hold fragments. They are reused, so the application must never see them. */
   #blocks: Buffer[] | undefined;
 
-  /** `foresee` predicts the size of a message that has begun, in bytes; 0 when it is unknown. */
-  constructor(maxMessageBytes: number, foresee: () => number = unknownSize) {
+  /**
+   * `sizeHint` returns the expected size in bytes of a message that has just begun, or 0 if
+   * unknown.
+   */
+  constructor(maxMessageBytes: number, sizeHint: () => number = unknownSize) {
     this.#maxMessageBytes = maxMessageBytes;
-    this.#foresee = foresee;
+    this.#sizeHint = sizeHint;
   }
 
   /** How much of an incomplete message has arrived. */
   get partialLength(): number {
-    return this.#total;
+    return this.#receivedBytes;
   }
 
   /**
@@ -48,7 +52,7 @@ export class MessageAssembler {
    * arrived.
    */
   partialBytes(ahead = 0): number {
-    return Math.max(this.#total + ahead, this.#heldBytes);
+    return Math.max(this.#receivedBytes + ahead, this.#heldBytes);
   }
 
   /** Whether a frame holds a complete message that can be passed on as it is. */
@@ -62,20 +66,21 @@ export class MessageAssembler {
   }
 
   /**
-   * Takes a frame whose data begins at `start` (a REQUEST has a head before it). @throws
-   * MalformedBytesError for an empty fragment in the middle.
+   * Adds a frame whose message bytes begin at offset `start`. In a REQUEST frame, they follow the
+   * request head.
+   * @throws MalformedBytesError if a fragment in the middle of a message is empty.
    */
   add(frame: Frame, start: number = frame.start): 'complete' | 'partial' | 'tooLarge' {
-    const total = this.#total + frame.end - start;
+    const total = this.#receivedBytes + frame.end - start;
     if (total > this.#maxMessageBytes) {
       this.clear();
       return 'tooLarge';
     }
     if ((frame.flags & FrameFlag.MORE) !== 0) {
       if (!this.isPartial) this.#begin(total);
-      else if (total === this.#total) throw new MalformedBytesError('a fragment without bytes');
-      this.#keep(frame, start);
-      this.#total = total;
+      else if (total === this.#receivedBytes) throw new MalformedBytesError('a fragment without bytes');
+      this.#storeFragment(frame, start);
+      this.#receivedBytes = total;
       return 'partial';
     }
     if (this.isPartial || frame.isBorrowed) {
@@ -95,7 +100,7 @@ export class MessageAssembler {
 
   /** Forgets the fragments of an unfinished message. */
   clear(): void {
-    this.#forget();
+    this.#reset();
     this.bytes = EMPTY;
     this.start = 0;
     this.end = 0;
@@ -103,30 +108,30 @@ export class MessageAssembler {
 
   #begin(firstBytes: number): void {
     this.isPartial = true;
-    const bytes = Math.min(this.#foresee(), this.#maxMessageBytes);
-    if (bytes > firstBytes) this.#setAside(Buffer.allocUnsafeSlow(bytes));
+    const bytes = Math.min(this.#sizeHint(), this.#maxMessageBytes);
+    if (bytes > firstBytes) this.#useCopyBuffer(Buffer.allocUnsafeSlow(bytes));
   }
 
-  #keep(frame: Frame, start: number): void {
+  #storeFragment(frame: Frame, start: number): void {
     const { bytes, end } = frame;
     const size = end - start;
-    const room = this.#memory.length - this.#filled;
-    if (room === 0 && isWorthKeeping(frame, size)) {
-      this.#leaveMemory();
+    const freeBytes = this.#copyBuffer.length - this.#filledBytes;
+    if (freeBytes === 0 && isWorthKeeping(frame, size)) {
+      this.#closeCopyBuffer();
       return this.#keepView(bytes.subarray(start, end));
     }
-    if (room > 0) this.#filled += bytes.copy(this.#memory, this.#filled, start, end);
-    if (size <= room) return;
-    this.#leaveMemory();
-    this.#setAside(this.#nextMemory(size - room, this.#total + size));
-    this.#filled = bytes.copy(this.#memory, 0, start + room, end);
+    if (freeBytes > 0) this.#filledBytes += bytes.copy(this.#copyBuffer, this.#filledBytes, start, end);
+    if (size <= freeBytes) return;
+    this.#closeCopyBuffer();
+    this.#useCopyBuffer(this.#nextCopyBuffer(size - freeBytes, this.#receivedBytes + size));
+    this.#filledBytes = bytes.copy(this.#copyBuffer, 0, start + freeBytes, end);
   }
 
   /**
-   * Returns memory for at least `bytes` bytes. It is a block only once enough of the message has
-   * arrived, so that a peer cannot occupy a whole block by sending a few bytes.
+   * Returns a buffer of at least `bytes` bytes. A pooled block is used only once enough of the
+   * message has arrived, so that a peer cannot occupy a whole block by sending a few bytes.
    */
-  #nextMemory(bytes: number, receivedBytes: number): Buffer {
+  #nextCopyBuffer(bytes: number, receivedBytes: number): Buffer {
     const isBlockDue = bytes <= BLOCK_BYTES && BLOCK_BYTES - bytes <= receivedBytes;
     if (!isBlockDue)
       return Buffer.allocUnsafeSlow(Math.max(bytes, Math.min(receivedBytes, BLOCK_BYTES), MIN_PIECE_BYTES));
@@ -143,56 +148,58 @@ export class MessageAssembler {
   }
 
   #finish(frame: Frame, start: number, total: number): void {
-    if (this.#fragments.length === 0 && this.#blocks === undefined && this.#memory.length >= total) {
-      frame.bytes.copy(this.#memory, this.#filled, start, frame.end);
-      const isTight = this.#memory.length - total <= total >> 3;
+    if (this.#fragments.length === 0 && this.#blocks === undefined && this.#copyBuffer.length >= total) {
+      frame.bytes.copy(this.#copyBuffer, this.#filledBytes, start, frame.end);
+      const isTight = this.#copyBuffer.length - total <= total >> 3;
       // The unused end is uninitialized memory, which the application could read through the
       // `buffer` of a decoded value.
-      this.bytes = isTight ? this.#memory.fill(0, total) : join([this.#memory.subarray(0, total)], total);
+      this.bytes = isTight ? this.#copyBuffer.fill(0, total) : join([this.#copyBuffer.subarray(0, total)], total);
     } else {
-      this.#leaveMemory();
+      this.#closeCopyBuffer();
       this.#fragments.push(frame.bytes.subarray(start, frame.end));
       this.bytes = join(this.#fragments, total);
     }
     this.start = 0;
     this.end = total;
-    this.#forget();
+    this.#reset();
   }
 
-  #setAside(memory: Buffer): void {
-    this.#memory = memory;
+  #useCopyBuffer(memory: Buffer): void {
+    this.#copyBuffer = memory;
     this.#heldBytes += memory.length;
   }
 
-  /** The memory is full: what was copied there becomes a fragment. */
-  #leaveMemory(): void {
-    const memory = this.#memory;
-    if (this.#filled > 0)
-      this.#fragments.push(this.#filled === memory.length ? memory : memory.subarray(0, this.#filled));
-    this.#memory = EMPTY;
-    this.#filled = 0;
+  /** Ends the use of the current copy buffer, and appends its contents to the list of fragments. */
+  #closeCopyBuffer(): void {
+    const memory = this.#copyBuffer;
+    if (this.#filledBytes > 0)
+      this.#fragments.push(this.#filledBytes === memory.length ? memory : memory.subarray(0, this.#filledBytes));
+    this.#copyBuffer = EMPTY;
+    this.#filledBytes = 0;
   }
 
-  #forget(): void {
+  #reset(): void {
     this.isPartial = false;
     if (this.#fragments.length > 0) this.#fragments = [];
     this.#blocks?.forEach(leaveBlock);
     this.#blocks = undefined;
-    this.#total = 0;
+    this.#receivedBytes = 0;
     this.#heldBytes = 0;
-    this.#memory = EMPTY;
-    this.#filled = 0;
+    this.#copyBuffer = EMPTY;
+    this.#filledBytes = 0;
   }
 }
 
 /**
- * Unlike `Buffer.concat`, never uses the pool of Node.js, which the application could not transfer.
+ * Concatenates fragments into a new buffer. Unlike `Buffer.concat`, this never allocates from the
+ * shared buffer pool of Node.js, whose memory the application could not transfer to a thread.
  */
 function join(fragments: readonly Buffer[], total: number): Buffer {
   const joined = Buffer.allocUnsafeSlow(total);
   let position = 0;
   for (const fragment of fragments) position += fragment.copy(joined, position);
-  // A fragment whose memory the application has detached is empty.
+  // A fragment is empty if the application has detached its buffer. Zero the resulting gap, so that
+  // no uninitialized memory is exposed.
   return position === total ? joined : joined.fill(0, position);
 }
 
@@ -201,8 +208,9 @@ function unknownSize(): number {
 }
 
 /**
- * Whether a fragment is kept as it came. A view keeps its whole chunk of input in memory, so one
- * that is a small part of its chunk is copied. So is one in borrowed memory.
+ * Returns whether a fragment should be kept as a view of its input chunk instead of being copied. A
+ * view keeps the whole chunk in memory, so a fragment that is only a small part of its chunk is
+ * copied. A fragment in memory that the transport will overwrite is copied too.
  */
 function isWorthKeeping(frame: Frame, size: number): boolean {
   return size >= MIN_PIECE_BYTES && !frame.isBorrowed && size * MAX_CHUNK_PER_FRAGMENT >= frame.bytes.buffer.byteLength;
@@ -210,7 +218,10 @@ function isWorthKeeping(frame: Frame, size: number): boolean {
 
 const EMPTY = Buffer.alloc(0);
 
-/** Full fragments that come in chunks of 64 KiB are not copied. */
+/**
+ * A fragment is kept as a view only if its chunk is at most this many times as large. That is the
+ * case for full fragments that arrive in chunks of 64 KiB.
+ */
 const MAX_CHUNK_PER_FRAGMENT = 4;
 
 /** Fragments below this size are copied into a shared buffer. */

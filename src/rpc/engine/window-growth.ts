@@ -23,7 +23,10 @@ export class WindowGrowth {
     this.#credit = credit;
   }
 
-  /** Call it before each grant, with the bytes that were read. Returns how much more to grant. */
+  /**
+   * Returns by how many bytes the window grows. Call this before each grant of credit, with the
+   * number of bytes that were read since the previous grant.
+   */
   grow(readBytes: number): number {
     const credit = this.#credit;
     const { now, roundTripMs, settings } = credit;
@@ -43,7 +46,10 @@ export class WindowGrowth {
     return lentBytes;
   }
 
-  /** The stream has ended. Returns the borrowed bytes that its unread messages do not use. */
+  /**
+   * Gives back the borrowed bytes after the stream has ended, except for those that its
+   * `unreadBytes` still occupy.
+   */
   repay(unreadBytes: number): void {
     const keptBytes = Math.min(this.#borrowedBytes, Math.max(0, unreadBytes - this.#credit.settings.callCreditBytes));
     this.#credit.repay(this.#borrowedBytes - keptBytes);
