@@ -1,6 +1,6 @@
-/** What errors say about a certificate that was refused. QUIC and TLS use the same words. */
+/** The error texts for refused certificates, which the QUIC and TLS transports share. */
 
-/** For a certificate whose key usage does not allow its role. */
+/** Returns the error text for a certificate whose extended key usage does not allow its role. */
 export function wrongPurpose(role: 'client' | 'server'): string {
   return (
     `the ${role}'s certificate is not meant for ${role}s: its extended key usage lacks ${role}Auth; ` +
@@ -9,8 +9,8 @@ export function wrongPurpose(role: 'client' | 'server'): string {
 }
 
 /**
- * For a server's certificate that lacks the expected name. `names` are those that it has, if they
- * are known.
+ * Returns the error text for a server certificate that lacks the expected name. `names` lists the
+ * names that the certificate does have, if they are known.
  */
 export function missingName(serverName: string, names?: string): string {
   const kind = /^[\d.]+$|:/.test(serverName) ? 'IP' : 'DNS';

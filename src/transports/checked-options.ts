@@ -17,7 +17,8 @@ export interface CheckedListenOptions {
   readonly key: Buffer;
   readonly ca?: Buffer;
   /**
-   * `recognize` is `request` without a `ca`: a certificate other than this server's own is ignored.
+   * `recognize` is the mode that `request` becomes on a server with a self-signed certificate and
+   * no `ca`. Any client certificate other than the server's own is then ignored.
    */
   readonly clientAuth: 'none' | 'recognize' | 'request' | 'require';
   readonly maxConnections: number;
@@ -25,7 +26,8 @@ export interface CheckedListenOptions {
 }
 
 /**
- * Checks everything before TLS does, whose errors do not say which option is wrong.
+ * Validates the options of `listen` and fills in the defaults. This runs before the TLS library
+ * sees the options, because that library's errors do not say which option is wrong.
  *
  * @throws RpcError `INVALID_ARGUMENT`
  */
@@ -71,8 +73,8 @@ export function checkListenOptions(options: Omit<ListenOptions, 'address' | 'onC
 }
 
 /**
- * Returns the options of a listener with another identity, checked as for a new listener and by
- * OpenSSL.
+ * Returns a listener's options with a new certificate and key. The result is validated like the
+ * options of a new listener, and OpenSSL must be able to load it.
  *
  * @throws RpcError `INVALID_ARGUMENT`
  */
@@ -96,7 +98,10 @@ export function withIdentity<T extends CheckedListenOptions>(options: T, identit
   return { ...options, ...checked, clientAuth, ...(isOwnAuthority ? { ca: checked.cert } : {}) };
 }
 
-/** Whether the certificate of a client that has completed its handshake counts. */
+/**
+ * Returns whether the certificate of a client that has completed its handshake identifies that
+ * client. In the mode `recognize`, only the server's own certificate does.
+ */
 export function isTrusted({ clientAuth, cert }: CheckedListenOptions, der: Uint8Array): boolean {
   return clientAuth !== 'recognize' || findSelfSigned(cert)?.raw.equals(der) === true;
 }
@@ -109,7 +114,10 @@ export interface CheckedConnectOptions extends CheckedIdentity {
   readonly idleTimeoutMs: number;
 }
 
-/** @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Validates the options of `connect` and fills in the defaults.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
 export function checkConnectOptions(options: ConnectOptions, identities: CheckedIdentities): CheckedConnectOptions {
   const { serverName = DEFAULT_SERVER_NAME, connectTimeoutMs = DEFAULT_CONNECT_TIMEOUT_MS } = options;
   const { idleTimeoutMs = DEFAULT_IDLE_TIMEOUT_MS } = options;
@@ -135,7 +143,10 @@ const DEFAULT_SERVER_NAME = 'localhost';
 export const DEFAULT_CONNECT_TIMEOUT_MS: number = 5000;
 export const DEFAULT_MAX_CONNECTIONS: number = 10_000;
 
-/** What this side trusts and shows. Without `ca` it trusts the authorities that Node.js ships. */
+/**
+ * The authorities that a client trusts, and the certificate and key that it presents. Without `ca`,
+ * the client trusts the authorities that Node.js ships.
+ */
 export interface OwnIdentity {
   readonly ca?: Buffer;
   readonly cert?: Buffer;
@@ -144,29 +155,29 @@ export interface OwnIdentity {
 
 export interface CheckedIdentity {
   readonly identity: OwnIdentity;
-  /** Who has to sign the peer's certificate, for error messages. */
+  /** Describes the authority that must have signed the peer's certificate, for error messages. */
   readonly trust: string;
 }
 
 type PemIdentity = Pick<ConnectOptions, 'ca' | 'cert' | 'key'>;
 
 /**
- * Checks identities and remembers the last few good ones: parsing certificates and a key takes
- * longer than a handshake.
+ * Validates client identities (`ca`, `cert` and `key`), and caches the most recent valid ones,
+ * because parsing the certificates and the key takes longer than a handshake.
  */
 export class CheckedIdentities {
-  readonly #known = new Map<string, CheckedIdentity>();
+  readonly #cache = new Map<string, CheckedIdentity>();
 
   /** @throws RpcError `INVALID_ARGUMENT` naming the part that is wrong. */
   check(pem: PemIdentity): CheckedIdentity {
     const key = identityKey(pem);
-    const value = this.#known.get(key) ?? checkIdentity(pem);
-    keepRecent(this.#known, { key, value, limit: MAX_KNOWN });
+    const value = this.#cache.get(key) ?? checkIdentity(pem);
+    keepRecent(this.#cache, { key, value, limit: MAX_CACHED_IDENTITIES });
     return value;
   }
 }
 
-/** A hash of what a side trusts and shows. */
+/** Returns a hash of an identity's `ca`, `cert` and `key`, for use as a cache key. */
 export function identityKey({ ca, cert, key }: PemIdentity): string {
   const hash = createHash('sha256');
   for (const part of [ca, cert, key]) {
@@ -176,7 +187,10 @@ export function identityKey({ ca, cert, key }: PemIdentity): string {
   return hash.digest('base64');
 }
 
-/** A clean copy: the caller may overwrite its buffers. */
+/**
+ * Returns a normalized copy of a PEM value. A copy is needed because the caller may overwrite its
+ * buffers later.
+ */
 function toPemBuffer(pem: Pem): Buffer {
   return Buffer.from(pemText(pem), 'latin1');
 }
@@ -188,10 +202,10 @@ function checkIdentity({ ca, cert, key }: PemIdentity): CheckedIdentity {
     checkKeyPair({ cert, key, certName: 'cert', keyName: 'key' });
   }
   const trust = describeTrust(ca);
-  const own = ca === undefined ? findSelfSigned(cert) : undefined;
-  const trusted = own === undefined ? ca : [own, ...systemAuthorities()].join('\n');
-  const shown = cert === undefined || key === undefined ? {} : { cert: toPemBuffer(cert), key: toPemBuffer(key) };
-  return { identity: { ...shown, ...(trusted === undefined ? {} : { ca: toPemBuffer(trusted) }) }, trust };
+  const ownCertificate = ca === undefined ? findSelfSigned(cert) : undefined;
+  const trusted = ownCertificate === undefined ? ca : [ownCertificate, ...systemAuthorities()].join('\n');
+  const presented = cert === undefined || key === undefined ? {} : { cert: toPemBuffer(cert), key: toPemBuffer(key) };
+  return { identity: { ...presented, ...(trusted === undefined ? {} : { ca: toPemBuffer(trusted) }) }, trust };
 }
 
 function describeTrust(ca: Pem | undefined): string {
@@ -200,10 +214,16 @@ function describeTrust(ca: Pem | undefined): string {
   return 'the given ca';
 }
 
-/** A process usually has one identity, or two while it replaces a certificate. */
-const MAX_KNOWN = 8;
+/**
+ * How many identities are cached. A process usually has one, or two while it replaces a
+ * certificate.
+ */
+const MAX_CACHED_IDENTITIES = 8;
 
-/** `host:port` of a peer. Dual-stack sockets report IPv4 addresses as `::ffff:…`. */
+/**
+ * Formats a peer's address as `host:port`, without the prefix `::ffff:` that dual-stack sockets add
+ * to IPv4 addresses.
+ */
 export function formatPeerAddress(ip: string, port: number): string {
   return formatAddress(ip.replace(/^::ffff:(?=\d+\.)/, ''), port);
 }
@@ -213,7 +233,7 @@ export interface BindTarget {
   readonly protocol: 'UDP' | 'TCP';
 }
 
-/** Turns the system's error for a socket that could not be bound into ours. */
+/** Converts the system's error for a socket that could not be bound into an `RpcError`. */
 export function bindError(cause: Error, target: BindTarget): RpcError {
   const { address } = target;
   const code = 'code' in cause ? String(cause.code) : '';
@@ -250,8 +270,8 @@ export function portInUse({ address, protocol }: BindTarget, cause: unknown): Rp
 }
 
 /**
- * Cuts the reason of a close to 255 bytes of UTF-8, between characters. The closing side does it,
- * so that both sides see the same text.
+ * Truncates the reason for closing a connection to 255 bytes of UTF-8, at a character boundary. The
+ * side that closes does this, so that both sides see the same text.
  */
 export function cutCloseReason(reason: string): string {
   const bytes = Buffer.from(reason);

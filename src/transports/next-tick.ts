@@ -1,7 +1,8 @@
 import { runInThisContext } from 'node:vm';
 
 /**
- * The `process.nextTick` of Node.js itself. Jest gives each test file a copy of `process`, and its
- * fake timers replace the function there, possibly before the package is loaded. Calls would hang.
+ * The real `process.nextTick` of Node.js. Jest gives each test file a copy of `process`, and its
+ * fake timers replace `nextTick` on that copy, possibly before this package is loaded. With the
+ * fake function, output would never be flushed and calls would hang.
  */
 export const nextTick: typeof process.nextTick = runInThisContext('process.nextTick');

@@ -9,8 +9,8 @@ export async function isPortShared({
 }
 
 /**
- * Whether `node:cluster` has forked this process, as PM2's cluster mode does. Node.js then shares
- * its TCP ports by default, even port 0.
+ * Returns whether `node:cluster` has forked this process, as PM2's cluster mode does. Node.js then
+ * shares the process's TCP ports with the other workers by default, even if it listens on port 0.
  */
 export async function isClusterWorker(): Promise<boolean> {
   return (await import('node:cluster')).default.isWorker;

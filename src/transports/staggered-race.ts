@@ -6,25 +6,26 @@ import { Deferred, type WaitLimits, waitFor } from '../base/util/wait.ts';
 import { expectAddress } from './checked-options.ts';
 import { resolveHost } from './system-names.ts';
 
-/** How a transport connects to one of the addresses of a host. */
+/** The options for {@link connectToHost}, with the transport's function for a single IP address. */
 export interface HostDial<T> {
   /** `host:port`, as the user wrote it. */
   readonly address: string;
   readonly excluded: readonly string[] | undefined;
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
-  /** What to check if nothing responds, for the error. */
+  /** Advice that is added to the error message if nothing responds. */
   readonly hint: string;
   connect(ip: string, port: number, signal: AbortSignal): Promise<T>;
 }
 
 /**
- * Connects to a host. If its name has several addresses, each is tried a little after the one
- * before; the first handshake to finish wins (RFC 8305). All get their turn, four at a time: the
- * oldest attempt is aborted for the next one.
+ * Connects to a host with Happy Eyeballs (RFC 8305). If the name has several addresses, each is
+ * tried shortly after the previous one, and the first handshake to finish wins. At most four
+ * attempts run at a time: the oldest is aborted when a fifth starts, so that every address is
+ * tried.
  *
- * @throws RpcError `CANCELLED` when the signal aborts, `UNAVAILABLE` when the time is up, otherwise
- * what the attempts failed with.
+ * @throws RpcError `CANCELLED` when the signal aborts, `UNAVAILABLE` on a timeout, and otherwise
+ * the error of a failed attempt.
  */
 export async function connectToHost<T extends Connection>(dial: HostDial<T>): Promise<T> {
   const { address, timeoutMs, signal, hint } = dial;
@@ -39,24 +40,26 @@ export async function connectToHost<T extends Connection>(dial: HostDial<T>): Pr
     if (ips.length === 0) throw new RpcError('UNAVAILABLE', `${host} has no further address`, { notTaken: true });
     const attempts = ips.map((ip) => (attemptSignal: AbortSignal) => dial.connect(ip, port, attemptSignal));
     const discard = (late: T): void => late.close(0, 'another address answered first');
-    // With many addresses, each gets less time, and the last ones half of it all.
+    // With many addresses, shorten the delay so that all attempts start within the first half of
+    // the timeout.
     const staggerMs = Math.min(STAGGER_MS, timeoutMs / 2 / ips.length);
     return raceStaggered(attempts, { staggerMs, maxAtOnce: MAX_AT_ONCE, signal: abort.signal, discard, errors });
   };
   const connection = signal?.aborted ? undefined : race();
   const outcome = await waitFor(connection, { clock: TIMERS, ms: timeoutMs, signal });
   if (outcome === 'done' && connection !== undefined) return connection;
-  // What TLS said at one address says more than that the time is up.
-  const telling = errors.find((error) => error.code !== 'UNAVAILABLE');
+  // A specific error from one address, such as a refused certificate, is more useful than the
+  // timeout.
+  const specificError = errors.find((error) => error.code !== 'UNAVAILABLE');
   abort.abort();
-  // It may have connected in the same moment.
+  // An attempt may have succeeded at the moment of the timeout or abort, so close its connection.
   connection?.then((late) => late.close(0, 'the client gave up connecting'), ignore);
   if (outcome === 'aborted')
     throw new RpcError('CANCELLED', `Connecting to ${address} was aborted`, { notTaken: true });
   const message = isResolved
     ? `Nothing answered at ${address} within ${timeoutMs} ms; ${hint}`
     : `Looking up ${host} took more than ${timeoutMs} ms; check this machine's name servers, or raise connectTimeoutMs`;
-  throw telling ?? new RpcError('UNAVAILABLE', message, { notTaken: true });
+  throw specificError ?? new RpcError('UNAVAILABLE', message, { notTaken: true });
 }
 
 /** The timers of Node.js, for {@link waitFor}. */
@@ -71,7 +74,7 @@ function ignore(): void {
   // The caller already has its error.
 }
 
-/** RFC 8305, section 8: the time between two attempts. */
+/** The delay between two attempts, as recommended by RFC 8305, section 8. */
 const STAGGER_MS = 250;
 const MAX_AT_ONCE = 4;
 
@@ -79,30 +82,33 @@ const MAX_AT_ONCE = 4;
 export type Attempt<T> = (signal: AbortSignal) => Promise<T>;
 
 export interface RaceOptions<T> {
-  /** The next attempt starts when the last one has taken this long. */
+  /** The next attempt starts when the previous one has been running for this long. */
   readonly staggerMs: number;
-  /** Above it, the oldest attempt is aborted when the next one starts. Default: no limit. */
+  /**
+   * How many attempts may run at once. At this limit, the oldest attempt is aborted when the next
+   * one starts. Default: no limit.
+   */
   readonly maxAtOnce?: number;
   /** Aborts every attempt; the race then fails with their errors. */
   readonly signal?: AbortSignal | undefined;
-  /** Called with the result of an attempt that succeeded after another one. */
+  /** Disposes of the result of an attempt that succeeded after the race was already decided. */
   readonly discard: (late: T) => void;
   /** Whether an error ends the race, because no other attempt could do better. Default: never. */
   readonly isFinal?: (error: RpcError) => boolean;
   /**
-   * Makes the error of the race from those of the attempts, oldest first. Default: the first that
-   * is not `UNAVAILABLE`.
+   * Builds the race's error from the errors of the attempts, which are in the order of failure.
+   * Default: the first error that is not `UNAVAILABLE`.
    */
   readonly combine?: (errors: readonly RpcError[]) => RpcError;
-  /** Collects the errors of the attempts. */
+  /** An array to which the error of each failed attempt is appended. */
   readonly errors?: RpcError[];
 }
 
 /**
- * Starts attempts one after the other: the next one when the last one has failed or has taken
- * `staggerMs`. The first to succeed wins, and the others are aborted.
+ * Races attempts with staggered starts. Each attempt starts when the previous one has failed, or
+ * has been running for `staggerMs`. The first to succeed wins, and the others are aborted.
  *
- * @throws RpcError what the attempts failed with.
+ * @throws RpcError if all attempts fail, or one fails with a final error.
  */
 export async function raceStaggered<T>(attempts: readonly Attempt<T>[], options: RaceOptions<T>): Promise<T> {
   return new Race(attempts, options).run();
@@ -115,7 +121,7 @@ class Race<T> {
   readonly #errors: RpcError[];
   /** The attempts under way, oldest first. */
   readonly #running = new Set<AbortController>();
-  #stagger: NodeJS.Timeout | undefined;
+  #staggerTimer: NodeJS.Timeout | undefined;
   #isSettled = false;
 
   constructor(attempts: readonly Attempt<T>[], options: RaceOptions<T>) {
@@ -135,7 +141,7 @@ class Race<T> {
     try {
       return await this.#outcome.promise;
     } finally {
-      clearTimeout(this.#stagger);
+      clearTimeout(this.#staggerTimer);
       signal?.removeEventListener('abort', onAbort);
       this.#abortAll();
     }
@@ -146,10 +152,11 @@ class Race<T> {
   }
 
   #startNext(): void {
-    clearTimeout(this.#stagger);
+    clearTimeout(this.#staggerTimer);
     const attempt = this.#untried.shift();
     if (attempt === undefined || this.#isSettled) return;
-    if (this.#untried.length > 0) this.#stagger = setTimeout(() => this.#startAfterInput(), this.#options.staggerMs);
+    if (this.#untried.length > 0)
+      this.#staggerTimer = setTimeout(() => this.#startAfterInput(), this.#options.staggerMs);
     const [oldest] = this.#running;
     if (oldest !== undefined && this.#running.size >= (this.#options.maxAtOnce ?? Number.POSITIVE_INFINITY)) {
       this.#running.delete(oldest);
@@ -157,7 +164,8 @@ class Race<T> {
     }
     const abort = new AbortController();
     this.#running.add(abort);
-    // The first attempt still starts, and fails with what an abort means.
+    // If the race was aborted before it began, the first attempt still starts, with an aborted
+    // signal, so that the race fails with that attempt's own error for an abort.
     if (this.#options.signal?.aborted) abort.abort(this.#options.signal.reason);
     attempt(abort.signal).then(
       (value) => this.#onSuccess(value, abort),
@@ -165,7 +173,10 @@ class Race<T> {
     );
   }
 
-  /** After the event loop was blocked, the response may wait behind the timer. */
+  /**
+   * Starts the next attempt after pending input has been handled. If the event loop was blocked,
+   * the timer can fire although the response to the previous attempt is already waiting.
+   */
   #startAfterInput(): void {
     const { length } = this.#untried;
     setImmediate(() => {
@@ -183,13 +194,13 @@ class Race<T> {
   #onFailure(error: unknown, attempt: AbortController): void {
     this.#running.delete(attempt);
     if (this.#isSettled) return;
-    // It was aborted for another.
+    // Ignore the failure of an attempt that was aborted only to let a newer one start.
     if (attempt.signal.aborted && !this.#options.signal?.aborted) return;
     const known = error instanceof RpcError ? error : unknownFailure(error);
     this.#errors.push(known);
     if (this.#options.isFinal?.(known)) return this.#fail(known);
     if (this.#untried.length > 0) this.#startNext();
-    else if (this.#running.size === 0) this.#fail((this.#options.combine ?? mostTelling)(this.#errors));
+    else if (this.#running.size === 0) this.#fail((this.#options.combine ?? mostSpecificError)(this.#errors));
   }
 
   #fail(error: RpcError): void {
@@ -198,7 +209,10 @@ class Race<T> {
   }
 }
 
-/** For example an address that the system accepts and the QUIC engine does not. */
+/**
+ * Wraps an unexpected exception from an attempt, for example for an address that the system accepts
+ * but the QUIC engine does not.
+ */
 function unknownFailure(cause: unknown): RpcError {
   return new RpcError('UNAVAILABLE', `An attempt to connect failed: ${RpcError.from(cause).message}`, {
     notTaken: true,
@@ -206,6 +220,6 @@ function unknownFailure(cause: unknown): RpcError {
   });
 }
 
-function mostTelling(errors: readonly RpcError[]): RpcError {
+function mostSpecificError(errors: readonly RpcError[]): RpcError {
   return errors.find((error) => error.code !== 'UNAVAILABLE') ?? (errors[0] as RpcError);
 }

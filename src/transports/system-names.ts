@@ -17,8 +17,8 @@ export interface SystemNamesOptions {
 }
 
 /**
- * Looks up names with the system's resolver. Nothing is cached, but simultaneous lookups of a name
- * share one answer.
+ * Returns a resolver that uses the system's DNS lookup. Nothing is cached, but concurrent lookups
+ * of the same host share one result.
  */
 export function systemNames(options: SystemNamesOptions = {}): NameResolver {
   return new SystemNames(options);
@@ -35,13 +35,13 @@ class SystemNames implements NameResolver {
 
   addresses(host: string): Promise<readonly string[]> {
     if (isIP(host) !== 0) return Promise.resolve([host]);
-    let answer = this.#pending.get(host);
-    if (answer === undefined) {
+    let result = this.#pending.get(host);
+    if (result === undefined) {
       const { lookup: find = lookupAll } = this.#options;
-      answer = this.#queue.run(() => findAddresses(host, find)).finally(() => this.#pending.delete(host));
-      this.#pending.set(host, answer);
+      result = this.#queue.run(() => findAddresses(host, find)).finally(() => this.#pending.delete(host));
+      this.#pending.set(host, result);
     }
-    return answer;
+    return result;
   }
 
   async services(name: string): Promise<readonly ServiceRecord[]> {
@@ -59,16 +59,17 @@ class SystemNames implements NameResolver {
 }
 
 /**
- * Runs two lookups at a time: the system makes them in the few threads that also read files. The
- * newest and the oldest take turns, so that a new name does not wait for a backlog of slow ones,
- * and names that keep failing bury no others.
+ * Limits DNS lookups to two at a time, because Node.js runs them in the small thread pool that also
+ * serves file I/O. The queue alternates between its newest and its oldest entry. A new name
+ * therefore does not wait behind a backlog of slow lookups, and names that are retried constantly
+ * do not starve the older entries.
  */
 export class LookupQueue {
   readonly #waiting: Deferred<void>[] = [];
   #running = 0;
-  #turns = 0;
+  #finishedCount = 0;
 
-  /** How many lookups wait for their turn. */
+  /** How many lookups are queued. */
   get length(): number {
     return this.#waiting.length;
   }
@@ -76,15 +77,15 @@ export class LookupQueue {
   async run<T>(find: () => Promise<T>): Promise<T> {
     this.#running++;
     if (this.#running > MAX_RUNNING) {
-      const turn = new Deferred<void>();
-      this.#waiting.push(turn);
-      await turn.promise;
+      const mayStart = new Deferred<void>();
+      this.#waiting.push(mayStart);
+      await mayStart.promise;
     }
     try {
       return await find();
     } finally {
       this.#running--;
-      (this.#turns++ % 2 === 0 ? this.#waiting.pop() : this.#waiting.shift())?.resolve();
+      (this.#finishedCount++ % 2 === 0 ? this.#waiting.pop() : this.#waiting.shift())?.resolve();
     }
   }
 }
@@ -92,10 +93,10 @@ export class LookupQueue {
 const MAX_RUNNING = 2;
 
 /**
- * The IP addresses of a host, IPv4 first: `localhost` can also mean `::1`, but servers listen on
- * 127.0.0.1 or 0.0.0.0 far more often.
+ * Returns the IP addresses of a host, IPv4 first. `localhost` can also resolve to `::1`, but
+ * servers far more often listen on 127.0.0.1 or 0.0.0.0.
  *
- * @throws RpcError `UNAVAILABLE` when the name has none.
+ * @throws RpcError `UNAVAILABLE` when the name has no address.
  */
 export async function resolveHost(host: string): Promise<readonly [string, ...string[]]> {
   if (isIP(host) !== 0) return [host];
@@ -123,12 +124,13 @@ async function lookupAll(host: string): Promise<readonly string[]> {
 
 function querySrv(name: string): ReturnType<Resolver['resolveSrv']> {
   const resolver = new Resolver({ timeout: 2_000, tries: 2 });
-  // Through the module: `dns.setServers()` replaces this function.
+  // Call `getServers` on the module object instead of importing it by name, because
+  // `dns.setServers()` replaces the function.
   resolver.setServers(dns.getServers());
   return resolver.resolveSrv(name);
 }
 
-function nameError(name: string, record: keyof typeof CHECKS, cause: unknown): RpcError {
+function nameError(name: string, record: keyof typeof LOOKUP_ADVICE, cause: unknown): RpcError {
   if (cause instanceof RpcError) return cause;
   const code = codeOf(cause);
   if (code !== undefined && NO_RECORD.has(code)) return noRecord(name, record, cause);
@@ -143,12 +145,12 @@ function nameError(name: string, record: keyof typeof CHECKS, cause: unknown): R
   );
 }
 
-function noRecord(name: string, record: keyof typeof CHECKS, cause: unknown): RpcError {
+function noRecord(name: string, record: keyof typeof LOOKUP_ADVICE, cause: unknown): RpcError {
   const code = codeOf(cause);
   const reason = code === undefined ? '' : ` (${code})`;
   return new RpcError(
     'UNAVAILABLE',
-    `${name} has no ${record}${record === 'SRV' ? ' record' : ''}${reason}: ${CHECKS[record]}`,
+    `${name} has no ${record}${record === 'SRV' ? ' record' : ''}${reason}: ${LOOKUP_ADVICE[record]}`,
     {
       notTaken: true,
       ...(cause === undefined ? {} : { cause }),
@@ -160,9 +162,12 @@ function codeOf(cause: unknown): string | undefined {
   return isError(cause) && 'code' in cause ? String(cause.code) : undefined;
 }
 
-const CHECKS = {
+const LOOKUP_ADVICE = {
   address: 'check its spelling, and that its nodes are in the DNS',
   SRV: 'check its spelling (it must be complete, no search domain is added), and that the service has a port of that name',
 } as const;
-/** The name does not exist or has no record of this kind. Every other error may be temporary. */
+/**
+ * The error codes that mean that the name does not exist or has no record of the requested kind.
+ * Any other error may be temporary.
+ */
 const NO_RECORD: ReadonlySet<string> = new Set(['ENOTFOUND', 'ENODATA', 'EAI_NONAME', 'EAI_NODATA']);

@@ -16,14 +16,23 @@ export interface AutoDialerOptions {
   readonly logger: Logger | undefined;
 }
 
-/** The transports that a call of `connect` has tried. Undefined while there is no result. */
+/**
+ * The result of each transport that one call of `connect` has tried. The value is undefined while
+ * the attempt is still running.
+ */
 type Results = Map<Transport, Connection | RpcError | undefined>;
 
-/** Connects with QUIC or TLS, whichever is faster, and remembers where QUIC did not work. */
+/**
+ * Connects by racing QUIC against TLS in the style of Happy Eyeballs (RFC 8305), and remembers the
+ * addresses at which QUIC did not work.
+ */
 export class AutoDialer {
   readonly #options: AutoDialerOptions;
   readonly #identities = new CheckedIdentities();
-  /** Until when TLS goes first at an address that QUIC did not reach, in monotonic milliseconds. */
+  /**
+   * For each address that QUIC did not reach, the time until which TLS is tried first, in monotonic
+   * milliseconds.
+   */
   readonly #tlsFirstUntil = new Map<string, number>();
   #isQuicMissing = false;
 
@@ -32,6 +41,8 @@ export class AutoDialer {
   }
 
   /**
+   * Connects with whichever transport completes its handshake first.
+   *
    * @throws RpcError as both transports do; `UNAVAILABLE` with both reasons when neither reached
    * the server.
    */
@@ -63,16 +74,17 @@ export class AutoDialer {
       staggerMs: Math.min(headStartMs, connectTimeoutMs / 2),
       signal,
       discard: (late) => late.close(0, 'another transport answered first'),
-      // QUIC accepts no certificate that TLS refuses, and both check the arguments alike.
+      // These errors end the race, because the other transport would fail too. Both check the
+      // arguments in the same way, and QUIC accepts no certificate that TLS refuses.
       isFinal: (error) =>
         error.code === 'INVALID_ARGUMENT' || (error.code === 'UNAUTHENTICATED' && error === results.get(tls)),
       combine: () => combinedError(address, results),
     });
-    this.#learn(address, results, winner);
+    this.#recordOutcome(address, results, winner);
     return winner;
   }
 
-  #learn(address: string, results: Results, winner: Connection): void {
+  #recordOutcome(address: string, results: Results, winner: Connection): void {
     const { quic, rememberMs, logger } = this.#options;
     const result = results.get(quic);
     const error = result instanceof RpcError ? result : undefined;
@@ -83,17 +95,21 @@ export class AutoDialer {
       this.#tlsFirstUntil.delete(address);
     } else if (results.has(quic)) {
       logger?.debug('QUIC did not connect, using TLS', { address, reason: error?.message ?? 'no answer yet' });
-      keepRecent(this.#tlsFirstUntil, { key: address, value: performance.now() + rememberMs, limit: MAX_REMEMBERED });
+      keepRecent(this.#tlsFirstUntil, {
+        key: address,
+        value: performance.now() + rememberMs,
+        limit: MAX_TLS_FIRST_ADDRESSES,
+      });
     }
   }
 }
 
 /**
- * The error when no attempt connected. That QUIC cannot be used here does not count: TLS alone
- * decides then.
+ * Builds the error for a `connect` in which every attempt failed. If QUIC could not be used locally
+ * at all, its error is left out, and only the error of TLS is reported.
  */
 function combinedError(address: string, results: Results): RpcError {
-  const failed = [...results].flatMap(([{ name }, error]) => (isVerdict(error) ? [{ name, error }] : []));
+  const failed = [...results].flatMap(([{ name }, error]) => (isReportableError(error) ? [{ name, error }] : []));
   const errors = failed.map(({ error }) => error);
   const [first] = errors;
   const single = errors.find(({ code }) => code === 'CANCELLED') ?? (errors.length === 1 ? first : undefined);
@@ -106,7 +122,7 @@ function combinedError(address: string, results: Results): RpcError {
   });
 }
 
-function isVerdict(result: Connection | RpcError | undefined): result is RpcError {
+function isReportableError(result: Connection | RpcError | undefined): result is RpcError {
   return result instanceof RpcError && !isQuicUnavailable(result) && !isCertificateUnusable(result);
 }
 
@@ -114,4 +130,4 @@ const PROTOCOLS: ReadonlyMap<string, string> = new Map([
   ['quic', 'QUIC (UDP)'],
   ['tls', 'TLS (TCP)'],
 ]);
-const MAX_REMEMBERED = 1024;
+const MAX_TLS_FIRST_ADDRESSES = 1024;

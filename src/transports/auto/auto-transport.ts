@@ -29,15 +29,16 @@ export async function listenAuto(parts: AutoListenParts, options: ListenOptions)
       return new AutoListener(tls, await listenQuic(parts, { ...options, address: tls.address }), parts.logger);
     } catch (error) {
       await tls.close();
-      const isTaken = error instanceof RpcError && error.code === 'ALREADY_EXISTS';
-      if (!isTaken || port !== 0 || attempt === MAX_ATTEMPTS) throw error;
+      const isPortInUse = error instanceof RpcError && error.code === 'ALREADY_EXISTS';
+      if (!isPortInUse || port !== 0 || attempt === MAX_ATTEMPTS) throw error;
     }
   }
 }
 
 /**
- * Returns undefined if QUIC fails where TLS has worked. Only a port in use is an error: its program
- * would get this server's clients.
+ * Starts the QUIC listener after the TLS listener has started. If QUIC fails, this logs the reason
+ * and returns undefined, and the server uses TLS only. A UDP port that is in use is still an error,
+ * because the program on that port would receive the QUIC clients of this server.
  */
 async function listenQuic({ quic, logger }: AutoListenParts, options: ListenOptions): Promise<Listener | undefined> {
   try {
@@ -63,7 +64,8 @@ class AutoListener implements Listener {
   }
 
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
-    // QUIC first: if it fails for another reason than this certificate, both keep the old one.
+    // Update QUIC first. If it fails for a reason other than an unsupported certificate, both
+    // listeners then keep the old certificate.
     for (const listener of this.#listeners.toReversed()) {
       try {
         await listener.updateIdentity?.(identity);
@@ -83,7 +85,7 @@ class AutoListener implements Listener {
   }
 }
 
-/** How many free TCP ports are tried until the same UDP port is free too. */
+/** With port 0, how many free TCP ports are tried in search of one whose UDP port is also free. */
 const MAX_ATTEMPTS = 32;
 
 export interface AutoTransportOptions {
@@ -91,21 +93,25 @@ export interface AutoTransportOptions {
   readonly tls?: Transport;
   /** How many milliseconds after QUIC the TLS attempt starts. Default 300. */
   readonly headStartMs?: number;
-  /** How many milliseconds TLS goes first at an address that QUIC did not reach. Default 60,000. */
+  /**
+   * For how many milliseconds TLS is tried first at an address that QUIC did not reach. Default
+   * 60,000.
+   */
   readonly rememberMs?: number;
   /** Logs why QUIC was not used. Default: no log. */
   readonly logger?: Logger;
 }
 
 /**
- * QUIC where it works, TLS elsewhere.
+ * Returns a transport that uses QUIC where it works, and falls back to TLS elsewhere.
  *
  * A server listens with both on the same port number. A client starts with QUIC. If QUIC has not
- * connected after `headStartMs`, or has failed, the client tries TLS too. The first handshake to
- * finish wins. If that was TLS, it goes first at that address for `rememberMs`, so that a network
- * without UDP delays only the first connection.
+ * connected after `headStartMs`, or has failed, the client tries TLS too, and the first handshake
+ * to finish wins. If TLS won, the client tries TLS first at that address for `rememberMs`, so that
+ * a network that blocks UDP delays only the first connection.
  *
- * Where QUIC cannot run, or cannot use a certificate, everything uses TLS, and the log says so.
+ * If QUIC cannot run on this machine, or cannot use the certificate, all connections use TLS, and
+ * the reason is logged.
  */
 export function autoTransport(options: AllowUndefined<AutoTransportOptions> = {}): Transport {
   const {

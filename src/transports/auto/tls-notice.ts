@@ -3,16 +3,16 @@ import type { Logger } from '../../base/interfaces/environment.ts';
 import { isQuicUnavailable } from '../quic/quic-error.ts';
 
 /**
- * Logs why `auto` goes on without QUIC. What holds for the whole machine is said once a process,
- * however many servers and clients it has.
+ * Logs why the `auto` transport continues without QUIC. If QUIC is unavailable on the whole
+ * machine, that is logged only once per process, however many servers and clients the process has.
  */
 export function logTlsOnly(logger: Logger | undefined, error: RpcError, address: string): void {
   if (logger === undefined) return;
   if (!isQuicUnavailable(error)) return logger.warn('this server uses TLS only', { address, reason: error.message });
-  if (hasToldOfMachine) return;
-  hasToldOfMachine = true;
+  if (hasLoggedQuicUnavailable) return;
+  hasLoggedQuicUnavailable = true;
   const [reason] = (error.cause === undefined ? error : RpcError.from(error.cause)).message.split('\n');
   logger.warn('calls use TLS here, because QUIC is not available', { reason });
 }
 
-let hasToldOfMachine = false;
+let hasLoggedQuicUnavailable = false;

@@ -4,21 +4,25 @@ import { expiryOf } from './peer-certificate.ts';
 import { parseCertificates, subjectOf } from './pem.ts';
 import { isSelfSigned } from './self-signed.ts';
 
-/** The certificate of a chain that expires first. Peers refuse the whole chain from then on. */
+/**
+ * Describes the certificate of a chain that expires first. Once that certificate has expired, peers
+ * refuse the whole chain.
+ */
 export interface ChainEnd {
-  /** In milliseconds since 1970. */
+  /** When the certificate expires, in milliseconds since 1970. */
   readonly expiresMs: number;
-  /** For how long that certificate is valid in all. */
+  /** The total length of the certificate's validity period. */
   readonly lifeMs: number;
   readonly subject: string;
-  /** False if it is the leaf. */
+  /** True if the certificate is that of an authority, and false if it is the leaf. */
   readonly isAuthority: boolean;
 }
 
 /**
- * Finds the earliest end among the leaf of `cert` and its issuers, which may be in `cert` or in
- * `ca`. Other authorities do not count, and of an authority that was renewed with the same name and
- * key, the later one counts. Undefined if `cert` has no certificate.
+ * Finds the certificate that expires first among the leaf of `cert` and its issuers, which may be
+ * in `cert` or in `ca`. Unrelated authorities are ignored. If an authority was renewed with the
+ * same name and key, the version that expires later is used. Returns undefined if `cert` contains
+ * no certificate.
  */
 export function findChainEnd({
   cert,
@@ -40,8 +44,9 @@ export function findChainEnd({
 }
 
 /**
- * How long before its end a certificate is reported. Short-lived ones are usually renewed when a
- * third of their time is left.
+ * Returns how long before its expiry a certificate is reported as expiring: a quarter of its
+ * lifetime, and 30 days at most. Short-lived certificates are usually renewed when a third of their
+ * lifetime is left, so a timely renewal causes no report.
  */
 export function expiryNoticeMs(lifeMs: number = Number.POSITIVE_INFINITY): number {
   return Math.min(MAX_NOTICE_MS, lifeMs / 4);
@@ -56,7 +61,8 @@ function firstToExpire(
     certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
   // As in OpenSSL, an issuer in `ca` is preferred to one that comes with the certificate.
   const issuers = (known.trusted.some(isIssuer) ? known.trusted : known.sent).filter(isIssuer);
-  // Authorities can have signed each other.
+  // Use each issuer only once, because authorities that have signed each other would cause an
+  // endless recursion.
   const isUnused = (other: X509Certificate): boolean => !issuers.includes(other);
   const rest = { trusted: known.trusted.filter(isUnused), sent: known.sent.filter(isUnused) };
   const [latest] = issuers.map((issuer) => firstToExpire(issuer, rest)).sort((a, b) => expiryOf(b) - expiryOf(a));
@@ -67,7 +73,7 @@ function certificatesIn(pem: Pem | undefined): readonly X509Certificate[] {
   try {
     return pem === undefined ? [] : parseCertificates(pem, 'cert');
   } catch {
-    // The transport reports a wrong certificate, and the one in memory needs none.
+    // An invalid certificate is reported by the transport, and the in-memory transport needs none.
     return [];
   }
 }

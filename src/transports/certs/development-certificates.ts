@@ -17,12 +17,14 @@ export interface DevelopmentCertificateOptions {
    */
   readonly commonName?: string;
   /**
-   * The node that may use the certificate; `*` is any node. Default for
-   * {@link createDevelopmentCertificates}: `*`. Default for `issue`: none, so its holder cannot
-   * join a cluster.
+   * The id of the node that may use the certificate; `*` allows any node. Default for
+   * {@link createDevelopmentCertificates}: `*`. Default for `issue`: none, so the certificate
+   * cannot be used to join a cluster.
    */
   readonly nodeId?: string;
-  /** Makes a certificate that only clients can use: it names no host. Default false. */
+  /**
+   * Creates a certificate that only clients can use, without the default host names. Default false.
+   */
   readonly isClient?: boolean;
   /** The current time in milliseconds since 1970. Default: the system clock. */
   readonly nowMs?: number;
@@ -35,8 +37,8 @@ export interface MadeCertificate {
 }
 
 /**
- * A certificate authority, and a certificate that it signed. Servers and clients can use the same
- * one.
+ * A certificate authority, and a certificate that it has signed. Servers and clients can both use
+ * that certificate.
  */
 export interface DevelopmentCertificates {
   readonly ca: MadeCertificate;
@@ -68,8 +70,8 @@ export async function createDevelopmentCertificates(
 }
 
 /**
- * Creates only an authority, which can sign several certificates. Of the options it uses `days` and
- * `nowMs`.
+ * Creates only a certificate authority, which can then sign several certificates. Only the options
+ * `days` and `nowMs` have an effect.
  */
 export async function createDevelopmentAuthority(
   options: AllowUndefined<DevelopmentCertificateOptions> = {},
@@ -77,8 +79,8 @@ export async function createDevelopmentAuthority(
   checkOptions(options as DevelopmentCertificateOptions);
   const x509 = await loadX509Library();
   const keys = await generateKeys();
-  // With two authorities of the same name, TLS reports a bad signature instead of an unknown
-  // authority.
+  // The name gets a random suffix. If two authorities had the same name, mixing them up would make
+  // TLS report a bad signature instead of an unknown authority.
   const name = [{ CN: [`RpcNet development CA ${randomBytes(4).toString('hex')}`] }];
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     ...validity(options as DevelopmentCertificateOptions),
@@ -96,15 +98,15 @@ export async function createDevelopmentAuthority(
 }
 
 /**
- * The authority whose certificate and key were written to files earlier. @throws RpcError
- * `INVALID_ARGUMENT` when they do not belong together.
+ * Restores an authority from a certificate and key that were created earlier.
+ * @throws RpcError `INVALID_ARGUMENT` when the key does not belong to the certificate.
  */
 export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthority {
   const { publicKey } = checkKeyPair({ cert, key, certName: 'the certificate of the authority', keyName: 'its key' });
   const issue = async (options: DevelopmentCertificateOptions = {}): Promise<MadeCertificate> => {
     checkOptions(options);
     const x509 = await loadX509Library();
-    const own = await generateKeys();
+    const leafKey = await generateKeys();
     const issuer = {
       publicKey: await importKey('spki', publicKey.export({ type: 'spki', format: 'der' }), 'verify'),
       privateKey: await importKey('pkcs8', createPrivateKey(key).export({ type: 'pkcs8', format: 'der' }), 'sign'),
@@ -112,15 +114,16 @@ export function authorityOf({ cert, key }: MadeCertificate): DevelopmentAuthorit
     const leaf = await x509.X509CertificateGenerator.create({
       ...validity(options),
       serialNumber: randomSerial(),
-      // In a plain string, the library would interpret quotes, backslashes and a leading #.
+      // Pass the name as `utf8String`. In a plain string, the library would interpret quotes,
+      // backslashes and a leading #.
       subject: new x509.Name([{ CN: [{ utf8String: commonNameOf(options) }] }]),
       issuer: new x509.X509Certificate(cert).subject,
-      publicKey: own.publicKey,
+      publicKey: leafKey.publicKey,
       signingKey: issuer.privateKey,
       signingAlgorithm: ALGORITHM,
-      extensions: await leafExtensions(x509, { ...options, own: own.publicKey, issuer: issuer.publicKey }),
+      extensions: await leafExtensions(x509, { ...options, leafKey: leafKey.publicKey, issuer: issuer.publicKey }),
     });
-    return { cert: leaf.toString('pem').concat('\n'), key: keyPem(own) };
+    return { cert: leaf.toString('pem').concat('\n'), key: keyPem(leafKey) };
   };
   return { cert, key, issue };
 }
@@ -147,7 +150,7 @@ function checkOptions(options: DevelopmentCertificateOptions): void {
 }
 
 interface LeafOptions extends DevelopmentCertificateOptions {
-  readonly own: webcrypto.CryptoKey;
+  readonly leafKey: webcrypto.CryptoKey;
   readonly issuer: webcrypto.CryptoKey;
 }
 
@@ -159,13 +162,13 @@ async function leafExtensions(x509: X509Library, options: LeafOptions): Promise<
     new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
     new x509.ExtendedKeyUsageExtension(options.isClient ? [clientAuth] : [serverAuth, clientAuth]),
     ...(names.length === 0 ? [] : [new x509.SubjectAlternativeNameExtension(names)]),
-    await x509.SubjectKeyIdentifierExtension.create(options.own),
+    await x509.SubjectKeyIdentifierExtension.create(options.leafKey),
     await x509.AuthorityKeyIdentifierExtension.create(options.issuer),
   ];
 }
 
 function subjectNames({ hosts = [], isClient = false, nodeId }: DevelopmentCertificateOptions): JsonGeneralName[] {
-  const names = [...new Set([...(isClient ? [] : ALWAYS_NAMED), ...hosts])].map(toGeneralName);
+  const names = [...new Set([...(isClient ? [] : DEFAULT_HOSTS), ...hosts])].map(toGeneralName);
   return nodeId === undefined ? names : [...names, { type: 'url', value: nodeName(nodeId) }];
 }
 
@@ -179,7 +182,10 @@ function validity(options: DevelopmentCertificateOptions): { notBefore: Date; no
   return { notBefore: new Date(nowMs - CLOCK_TOLERANCE_MS), notAfter: new Date(nowMs + days * DAY_MS) };
 }
 
-/** 16 random bytes, positive and without a leading zero byte (RFC 5280, 4.1.2.2). */
+/**
+ * Returns a serial number of 16 random bytes that is positive and has no leading zero byte (RFC
+ * 5280, 4.1.2.2).
+ */
 function randomSerial(): string {
   const serial = randomBytes(16);
   serial[0] = ((serial[0] ?? 0) & 0x7f) | 0x40;
@@ -195,23 +201,24 @@ function keyPem(keys: webcrypto.CryptoKeyPair): string {
 }
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
-const ALWAYS_NAMED: readonly string[] = ['localhost', '127.0.0.1', '::1'];
+const DEFAULT_HOSTS: readonly string[] = ['localhost', '127.0.0.1', '::1'];
 const DEFAULT_COMMON_NAME = 'localhost';
 const DEFAULT_DAYS = 365;
 const DNS_NAME = /^(?:\*\.)?(?:[\w-]{1,63}\.)*[\w-]{1,63}$/;
 const DAY_MS = 86_400_000;
 
-/** Lets machines whose clock is a little behind accept a new certificate. */
+/** A new certificate is backdated by this much, so that machines with a slow clock accept it. */
 const CLOCK_TOLERANCE_MS = 5 * 60_000;
 
 /** @internal */
 export type X509Library = typeof import('@peculiar/x509');
 
 /**
- * Loads the certificate library when it is first needed: running servers and clients do not use it.
+ * Loads the certificate library on first use, because running servers and clients do not need it.
  *
- * One of its dependencies (tsyringe) only loads if two functions of the old metadata proposal
- * exist. They are defined during the import and then removed, so that no other library sees them.
+ * One of the library's dependencies (tsyringe) loads only if two functions of the old `Reflect`
+ * metadata proposal exist. Stubs for them are defined during the import and then removed, so that
+ * no other library sees them.
  * @internal
  */
 export async function loadX509Library(): Promise<X509Library> {

@@ -12,10 +12,10 @@ import { pemText } from './pem-text.ts';
 import { findSelfSigned } from './self-signed.ts';
 
 export interface IdentityPaths {
-  /** The certificate chain, leaf first. */
+  /** The file with the certificate chain, leaf first. */
   readonly certPath: string;
   readonly keyPath: string;
-  /** The authorities whose certificates this side trusts. */
+  /** The file with the certificate authorities that are trusted to sign a peer's certificate. */
   readonly caPath?: string;
 }
 
@@ -28,11 +28,11 @@ export interface Identity {
 
 /**
  * Reads and checks PEM files, so that mistakes are found at startup and not at the first
- * connection. Expired authorities are left out, as long as one is valid.
+ * connection. Expired authorities are left out of `ca`, provided that at least one is valid.
  *
- * `paths` names the files, or is a folder as `rpcnet certs` writes it or a secret of Kubernetes
- * fills it. A folder yields the certificate that `joinCluster` would use, or else that of its only
- * client, with the authority as `ca`.
+ * `paths` either names the files, or is a folder written by `rpcnet certs` or mounted from a
+ * Kubernetes secret. For a folder, the result is the certificate that `joinCluster` would use, or
+ * otherwise the folder's only client certificate, with the folder's authority as `ca`.
  *
  * `nowMs` is the current time in milliseconds since 1970. Default: the system clock.
  * @throws RpcError `NOT_FOUND` for a missing file, `PERMISSION_DENIED` for an unreadable one,
@@ -55,8 +55,8 @@ export async function loadIdentity(
   const pair = { cert: pemText(cert), key: pemText(key) };
   if (ca === undefined || caPath === undefined) return pair;
   const all = parseCertificates(ca, caPath);
-  // After an authority was replaced, the file often has both. QUIC would go on trusting the expired
-  // one.
+  // After an authority has been replaced, the file often contains the old and the new one. Remove
+  // expired authorities, because the QUIC engine would continue to trust them.
   const unexpired = all.filter(({ validTo }) => nowMs <= Date.parse(validTo));
   if (!unexpired.some(({ validFrom }) => nowMs >= Date.parse(validFrom)))
     for (const authority of all) checkValidity(caPath, authority, nowMs);
@@ -73,9 +73,14 @@ async function loadFolder(folder: string, nowMs: number): Promise<Identity> {
 }
 
 /**
- * Reads the certificates of a node from a folder: its own as `rpcnet certs --node` writes it; else
- * `tls.crt`, `tls.key` and `ca.crt`, as in the secrets of Kubernetes; else the one that
- * `rpcnet certs` writes for all nodes. A self-signed certificate needs no file for its authority.
+ * Reads a node's certificate, key and authority from a folder. It uses the first of these that
+ * exists:
+ *
+ * 1. The node's own certificate, as written by `rpcnet certs --node`.
+ * 2. `tls.crt`, `tls.key` and `ca.crt`, as in a Kubernetes secret.
+ * 3. The certificate that `rpcnet certs` writes for all nodes.
+ *
+ * A self-signed certificate needs no file for its authority.
  * @throws RpcError as {@link loadIdentity}
  */
 export async function loadNodeIdentity(folder: string, nodeId: string | undefined, nowMs?: number): Promise<Identity> {
@@ -89,11 +94,12 @@ export async function loadNodeIdentity(folder: string, nodeId: string | undefine
 }
 
 /**
- * The node whose own certificate is in a folder, as `rpcnet certs --node` writes it. Undefined if
- * there is none, or if the folder has a certificate that {@link loadNodeIdentity} finds without a
- * name. Certificates of clients and operators do not count, nor do those without a key beside one
- * with a key.
- * @throws RpcError `INVALID_ARGUMENT` if there are several, and as {@link loadIdentity}
+ * Returns the id of the node whose own certificate, as written by `rpcnet certs --node`, is in a
+ * folder. Returns undefined if there is none, or if the folder has a certificate that
+ * {@link loadNodeIdentity} finds without a node id. Certificates of clients and operators are
+ * ignored. If any node certificate has its key in the folder, those without a key are ignored too.
+ * @throws RpcError `INVALID_ARGUMENT` if the folder has the certificates of several nodes, and as
+ * {@link loadIdentity}
  */
 export async function findNodeId(
   folder: string,
@@ -102,7 +108,9 @@ export async function findNodeId(
   if (existsSync(nodePaths(folder, undefined).certPath)) return undefined;
   const files = await listFolder(folder);
   const nodeIds: string[] = [];
-  for (const file of files.filter((name) => name.endsWith('_cert.pem') && name !== `${AUTHORITY}_cert.pem`).sort()) {
+  for (const file of files
+    .filter((name) => name.endsWith('_cert.pem') && name !== `${AUTHORITY_FILE_PREFIX}_cert.pem`)
+    .sort()) {
     const path = join(folder, file);
     const nodeId = nodeIdOf(await readPemFile(path, 'identity'), path);
     if (nodeId !== undefined && file === `${certificateFileName(nodeId)}_cert.pem`) nodeIds.push(nodeId);
@@ -117,9 +125,9 @@ export async function findNodeId(
 }
 
 /**
- * Reads the certificate of the only client in a folder, or else what {@link loadNodeIdentity}
- * finds.
- * @throws RpcError `INVALID_ARGUMENT` if there are several, and as {@link loadIdentity}
+ * Reads the only client certificate in a folder. If there is none, reads the node certificate that
+ * {@link loadNodeIdentity} finds.
+ * @throws RpcError `INVALID_ARGUMENT` if there are several candidates, and as {@link loadIdentity}
  */
 export async function loadCallerIdentity(folder: string): Promise<Identity> {
   expectFolder(folder);
@@ -132,14 +140,14 @@ export async function loadCallerIdentity(folder: string): Promise<Identity> {
 }
 
 /**
- * The name of the only client with a certificate and key in a folder. @throws RpcError
- * `INVALID_ARGUMENT` if there are several
+ * Returns the name of the client that has a certificate and key in a folder, if there is one.
+ * @throws RpcError `INVALID_ARGUMENT` if there are several such clients
  */
 async function findClient(folder: string): Promise<string | undefined> {
   const files = await listFolder(folder);
   const clients: string[] = [];
   for (const name of files.flatMap((file) => /^(.+)_key\.pem$/u.exec(file)?.[1] ?? [])) {
-    if (name === AUTHORITY || !files.includes(`${name}_cert.pem`)) continue;
+    if (name === AUTHORITY_FILE_PREFIX || !files.includes(`${name}_cert.pem`)) continue;
     const path = join(folder, `${name}_cert.pem`);
     if (!namesAnyNode(toPeerCertificate(parseCertificates(await readPemFile(path, 'identity'), path)[0])))
       clients.push(name);
@@ -153,8 +161,9 @@ async function findClient(folder: string): Promise<string | undefined> {
 }
 
 /**
- * The node that a certificate names, if it fits no other. Errors call it `name`. @throws RpcError
- * `INVALID_ARGUMENT`
+ * Returns the node id in a certificate, if the certificate is valid for exactly one node. `name`
+ * identifies the certificate in error messages.
+ * @throws RpcError `INVALID_ARGUMENT`
  */
 export function nodeIdOf(cert: string, name: string): string | undefined {
   return soleNodeIdIn(toPeerCertificate(parseCertificates(cert, name)[0]));
@@ -166,30 +175,35 @@ function expectFolder(folder: string): void {
 }
 
 function nodePaths(folder: string, nodeId: string | undefined): Required<IdentityPaths> {
-  const own = certificateFileName(nodeId ?? SHARED);
-  const hasOwn = nodeId !== undefined && own !== AUTHORITY && existsSync(join(folder, `${own}_cert.pem`));
+  const ownPrefix = certificateFileName(nodeId ?? SHARED_FILE_PREFIX);
+  const hasOwn =
+    nodeId !== undefined && ownPrefix !== AUTHORITY_FILE_PREFIX && existsSync(join(folder, `${ownPrefix}_cert.pem`));
   if (!hasOwn && existsSync(join(folder, 'tls.crt')))
     return { certPath: join(folder, 'tls.crt'), keyPath: join(folder, 'tls.key'), caPath: join(folder, 'ca.crt') };
-  const name = hasOwn ? own : SHARED;
+  const name = hasOwn ? ownPrefix : SHARED_FILE_PREFIX;
   return {
     certPath: join(folder, `${name}_cert.pem`),
     keyPath: join(folder, `${name}_key.pem`),
-    caPath: join(folder, `${AUTHORITY}_cert.pem`),
+    caPath: join(folder, `${AUTHORITY_FILE_PREFIX}_cert.pem`),
   };
 }
 
 /**
- * How the files of a node or client begin in that folder. A node may be called after its address.
+ * Returns the prefix of the certificate and key file names for a node or client. Special characters
+ * are replaced, because a node may be named after its address, which contains a colon.
  */
 export function certificateFileName(name: string): string {
   return name.replace(/[^\w.-]/g, '_');
 }
 
 const WRONG_PATHS = ['the argument of loadIdentity', 'the path of a folder, or { certPath, keyPath, caPath }'] as const;
-const AUTHORITY = 'ca';
-const SHARED = 'test';
+const AUTHORITY_FILE_PREFIX = 'ca';
+const SHARED_FILE_PREFIX = 'test';
 
-/** A missing folder counts as empty, so that the error names the certificate to create. */
+/**
+ * Lists the files in a folder. A missing folder counts as empty, so that the error that follows
+ * names the certificate to create.
+ */
 async function listFolder(folder: string): Promise<readonly string[]> {
   try {
     return await readdir(folder);
@@ -197,7 +211,8 @@ async function listFolder(folder: string): Promise<readonly string[]> {
     const code = systemCodeOf(cause);
     // A folder with mode 711 cannot be listed, but a file with a known name can be read.
     if (code === 'ENOENT' || (code === 'EACCES' && existsSync(nodePaths(folder, undefined).certPath))) return [];
-    // The cause quotes the value, and the text of a key is too long for a path.
+    // If the user passed the text of a key instead of a path, reading fails because the name is too
+    // long. The system's error would quote the key, so check for that case first.
     expectFolder(folder);
     throw readError(folder, cause);
   }
@@ -207,7 +222,8 @@ async function readPemFile(path: string, option: string): Promise<string> {
   try {
     return await readFile(path, 'latin1');
   } catch (cause) {
-    // The cause quotes the value too. A program without types may have passed the bytes of a file.
+    // The system's error quotes the path, so it must not be passed on if the path is really a
+    // secret. `String` is needed because a JavaScript caller may have passed the bytes of a file.
     if (mayBeSecret(String(path)) && !existsSync(path))
       throw invalidSecret(option, 'the path of a file that exists, not the text of a key or certificate');
     throw readError(path, cause);
@@ -236,17 +252,17 @@ function systemCodeOf(cause: unknown): unknown {
 type DatedCertificate = Parameters<typeof subjectOf>[0];
 
 function checkValidity(path: string, certificate: DatedCertificate, nowMs: number): void {
-  const what = `The certificate in ${path} (${subjectOf(certificate)})`;
+  const description = `The certificate in ${path} (${subjectOf(certificate)})`;
   if (nowMs > Date.parse(certificate.validTo)) {
     throw new RpcError(
       'FAILED_PRECONDITION',
-      `${what} expired on ${certificate.validTo}; renew it; for development: npx rpcnet certs --out certs --force`,
+      `${description} expired on ${certificate.validTo}; renew it; for development: npx rpcnet certs --out certs --force`,
     );
   }
   if (nowMs < Date.parse(certificate.validFrom)) {
     throw new RpcError(
       'FAILED_PRECONDITION',
-      `${what} is not valid before ${certificate.validFrom}; check the clock of this machine`,
+      `${description} is not valid before ${certificate.validFrom}; check the clock of this machine`,
     );
   }
 }

@@ -5,17 +5,18 @@ import { pemBlock, pemText } from './pem-text.ts';
 import { findSelfSigned, isSelfSigned } from './self-signed.ts';
 
 /**
- * Returns `ca` for `node:tls`. If it has this side's own self-signed certificate, that is trusted
- * for servers and for clients, whatever purposes it lists.
+ * Converts `ca` into the form to pass to `node:tls`. If `ca` contains the local side's own
+ * self-signed certificate, that certificate is marked as trusted for both servers and clients,
+ * whatever purposes it lists.
  */
 export function toOpenSslTrust(ca: Pem, cert: Pem | undefined): string {
-  const own = findSelfSigned(cert);
-  return own?.keyUsage === undefined ? pemText(ca) : markTrusted(pemText(ca), own);
+  const ownCertificate = findSelfSigned(cert);
+  return ownCertificate?.keyUsage === undefined ? pemText(ca) : markTrusted(pemText(ca), ownCertificate);
 }
 
 /**
- * The same for a server, where intermediate authorities without their issuer must be marked as
- * trust anchors.
+ * Like {@link toOpenSslTrust}, but for a server. It also marks as trust anchors the intermediate
+ * authorities whose issuer is not in `ca`, because a server would not accept them otherwise.
  */
 export function toOpenSslServerTrust(ca: Pem, cert: Pem): string {
   const all = parseCertificates(ca, 'ca');
@@ -23,7 +24,8 @@ export function toOpenSslServerTrust(ca: Pem, cert: Pem): string {
     (certificate) =>
       certificate.ca &&
       !all.some((issuer) => certificate.checkIssued(issuer)) &&
-      // The mark overrides the purposes of a certificate.
+      // Marking a certificate as trusted overrides its purposes, so mark only those that allow
+      // client authentication.
       (certificate.keyUsage?.includes(CLIENT_AUTH) ?? true),
   );
   return anchors.reduce(markTrusted, toOpenSslTrust(ca, cert));
@@ -42,7 +44,9 @@ function markTrusted(pem: string, certificate: X509Certificate): string {
   return pem.replace(pemText(String(certificate)), trusted);
 }
 
-/** What `openssl x509 -addtrust serverAuth -addtrust clientAuth` appends. */
+/**
+ * The bytes that `openssl x509 -addtrust serverAuth -addtrust clientAuth` appends to a certificate.
+ */
 const TRUST_SETTINGS = Buffer.from('3016301406082b0601050507030106082b06010505070302', 'hex');
 /** The extended key usage of client certificates: RFC 5280, 4.2.1.12. */
 const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2';

@@ -3,7 +3,7 @@ import type { TLSSocket } from 'node:tls';
 import type { PeerCertificate } from '../../base/interfaces/transport.ts';
 import { isSelfSigned } from './self-signed.ts';
 
-/** Converts a verified certificate. */
+/** Converts a verified X.509 certificate into the `PeerCertificate` that handlers see. */
 export function toPeerCertificate(certificate: X509Certificate): PeerCertificate {
   return {
     commonName: commonNameOf(certificate.subject),
@@ -15,8 +15,8 @@ export function toPeerCertificate(certificate: X509Certificate): PeerCertificate
 }
 
 /**
- * The certificate that the peer showed. On Node.js 20 and 22, `getPeerX509Certificate()` never
- * frees the chain that came with it.
+ * Returns the certificate that the peer presented. This avoids `getPeerX509Certificate()`, which on
+ * Node.js 20 and 22 never frees the chain that came with the certificate.
  */
 export function certificateOf(socket: TLSSocket): X509Certificate | undefined {
   const raw: Buffer | undefined = socket.getPeerCertificate()?.raw;
@@ -24,16 +24,17 @@ export function certificateOf(socket: TLSSocket): X509Certificate | undefined {
 }
 
 /**
- * When a certificate expires, in milliseconds since 1970. A resumed session does not check that
- * again.
+ * Returns when a certificate expires, in milliseconds since 1970. Callers need this for resumed
+ * sessions, in which TLS does not check the certificate's dates again.
  */
 export function expiryOf(certificate: X509Certificate): number {
   return Date.parse(certificate.validTo);
 }
 
 /**
- * Node.js writes attributes on lines (`O=Example\nCN=localhost`), joins those of one RDN with
- * ` + `, and escapes special characters with `\`, control characters in hex.
+ * Extracts the common name from a subject as Node.js formats it. Node.js puts attributes on
+ * separate lines (`O=Example\nCN=localhost`), joins the attributes of one RDN with ` + `, escapes
+ * special characters with `\`, and writes control characters in hex.
  */
 function commonNameOf(subject: string | undefined): string {
   const line = subject?.split(/\n| \+ /).find((attribute) => attribute.startsWith('CN='));
@@ -43,8 +44,8 @@ function commonNameOf(subject: string | undefined): string {
 }
 
 /**
- * Node.js puts names with commas or other special characters in JSON quotes. It returns null for
- * names that it cannot read.
+ * Splits the subject alternative names as Node.js formats them. Node.js writes a name with commas
+ * or other special characters as a JSON string, and returns null if it cannot read the names.
  */
 function splitSubjectNames(text: string | null | undefined): readonly string[] {
   const names = text?.match(SUBJECT_NAME) ?? [];

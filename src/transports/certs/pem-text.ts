@@ -1,28 +1,30 @@
 import type { Pem } from '../../base/interfaces/transport.ts';
 
 /**
- * Returns the PEM blocks of a text in their standard form (RFC 7468), and nothing else. It undoes
- * what editors, YAML files and environment variables do to them: a byte order mark, UTF-16,
- * indentation, and line breaks that became spaces or a literal `\n`.
+ * Returns the PEM blocks of a text in their standard form (RFC 7468), without any surrounding text.
+ * This repairs the damage that editors, YAML files and environment variables cause: a byte order
+ * mark, UTF-16, indentation, and line breaks that became spaces or a literal `\n`.
  */
 export function pemText(pem: Pem): string {
   const text = rawText(pem)
     .replaceAll('\0', '')
     .replace(/\\+[rn]/g, '\n');
   return Array.from(text.matchAll(BLOCK), ([block, label = '', body = '']) =>
-    // An encrypted key of the traditional kind has header lines.
+    // Leave a block with header lines unchanged. Encrypted keys in the traditional format have
+    // them.
     body.includes(':') ? `${block}\n` : pemBlock(label, body.replace(/[^\w+/=]|_/g, '')),
   ).join('');
 }
 
-/** Wraps base64 in a block. */
+/** Wraps base64 text in a PEM block with the given label. */
 export function pemBlock(label: string, base64: string): string {
   return `-----BEGIN ${label}-----\n${base64.replace(/.{1,64}/g, '$&\n')}-----END ${label}-----\n`;
 }
 
 /**
- * Says what a text without the wanted block is instead, and how to convert it. Undefined if it is
- * nothing known. `name` is an option or a path.
+ * Explains, for an error message, what a text contains instead of the wanted PEM block, and how to
+ * convert it. Returns undefined if the format is not recognized. `name` is the option or path that
+ * the text came from.
  */
 export function describeOtherFormat(pem: Pem, wanted: 'certificate' | 'private key', name: string): string | undefined {
   const text = rawText(pem);
@@ -51,14 +53,16 @@ export function describeOtherFormat(pem: Pem, wanted: 'certificate' | 'private k
 }
 
 /**
- * What a command in an error message calls the file: its path, or a placeholder if `name` is that
- * of an option.
+ * Returns the file name to use in a command that an error message suggests: `name` if it is a path,
+ * or a placeholder if it is the name of an option.
  */
 export function fileOf(name: string): string {
   return /[./\\]/.test(name) ? name : 'FILE';
 }
 
-/** The text as it was given. Like `node:tls`, it takes a list too. */
+/**
+ * Returns a PEM value as a string, without repairing it. Like `node:tls`, this also accepts a list.
+ */
 export function rawText(pem: Pem | readonly Pem[]): string {
   if (typeof pem === 'string') return pem;
   if (Array.isArray(pem)) return pem.map(rawText).join('\n');
@@ -66,6 +70,6 @@ export function rawText(pem: Pem | readonly Pem[]): string {
 }
 
 const BLOCK = /-----BEGIN ([A-Z\d ]+)-----((?:(?!-----).)*)-----END \1-----/gs;
-/** How the content of such a file begins: RFC 7292, 4. */
+/** The DER bytes near the start of a PKCS#12 file: version 3, then a SEQUENCE (RFC 7292, 4). */
 const PKCS12_VERSION = '\x02\x01\x030';
 const BEGIN_IN_BASE64 = 'LS0tLS1CRUdJTi';

@@ -4,10 +4,10 @@ import type { Pem } from '../../base/interfaces/transport.ts';
 import { describeOtherFormat, fileOf, pemText } from './pem-text.ts';
 
 /**
- * Parses the certificates of a PEM text, leaf first in a chain. Errors call it `name`, for example
- * `cert` or the path of a file.
+ * Parses the certificates of a PEM text, in their order (leaf first in a chain). `name` identifies
+ * the text in error messages, for example `cert` or the path of a file.
  *
- * @throws RpcError `INVALID_ARGUMENT` when there is none, or one cannot be read.
+ * @throws RpcError `INVALID_ARGUMENT` when the text has no certificate, or one that cannot be read.
  */
 export function parseCertificates(pem: Pem, name: string): readonly [X509Certificate, ...X509Certificate[]] {
   const blocks = pemText(pem).match(CERTIFICATE_BLOCK) ?? [];
@@ -63,8 +63,8 @@ export function checkKeyPair(pair: KeyPair): X509Certificate {
 
 /** The subject of a certificate on one line, for messages. */
 export function subjectOf(certificate: X509Certificate): string {
-  // Node.js returns undefined for an empty one, which certificates with only alternative names
-  // have.
+  // Node.js returns undefined for an empty subject. A certificate that has only alternative names
+  // can have such a subject.
   return (certificate.subject as string | undefined)?.replaceAll('\n', ', ') || 'no subject';
 }
 

@@ -3,9 +3,10 @@ import type { Pem } from '../../base/interfaces/transport.ts';
 import { parseCertificates } from './pem.ts';
 
 /**
- * Whether a certificate is signed with its own key. Such a certificate is its own authority: a side
- * that has it as `ca`, or as `cert` without a `ca`, trusts it byte for byte, whatever names it has.
- * The holder of its key could sign any name anyway.
+ * Returns whether a certificate is signed with its own key. Such a certificate is its own
+ * authority. A side that has it as `ca`, or as `cert` without a `ca`, trusts a peer that presents
+ * exactly this certificate, whatever names it contains. Checking the names would add no security,
+ * because the holder of the key could sign a certificate for any name.
  */
 export function isSelfSigned(certificate: X509Certificate): boolean {
   return certificate.issuer === certificate.subject && certificate.verify(certificate.publicKey);
@@ -17,7 +18,7 @@ export function findSelfSigned(cert: Pem | undefined): X509Certificate | undefin
     const [leaf] = parseCertificates(cert ?? '', 'cert');
     return isSelfSigned(leaf) ? leaf : undefined;
   } catch {
-    // The transport reports a wrong certificate, and the one in memory needs none.
+    // An invalid certificate is reported by the transport, and the in-memory transport needs none.
     return undefined;
   }
 }

@@ -12,13 +12,15 @@ export function systemAuthorities(): readonly string[] {
   );
 }
 
-/** Node.js lists them only since 22.15. */
+/**
+ * Reads the authorities in `NODE_EXTRA_CA_CERTS`, which Node.js before 22.15 has no API to list.
+ */
 function extraAuthorities(): readonly string[] {
   const path = process.env.NODE_EXTRA_CA_CERTS;
   try {
     return path ? [pemText(readFileSync(path))] : [];
   } catch {
-    // Node.js has warned of it at its start.
+    // Node.js has already warned about the unreadable file at startup.
     return [];
   }
 }

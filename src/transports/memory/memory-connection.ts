@@ -24,13 +24,13 @@ export interface MemoryConnectionOptions {
 }
 
 /**
- * One end of a connection in memory. Open until one side closes, the idle timeout, or a crash. What
- * arrives before `setHandler` waits for it.
+ * One end of an in-memory connection. It is open until either side closes it, the idle timeout
+ * passes, or its endpoint crashes. Anything that arrives before `setHandler` is queued until then.
  */
 export class MemoryConnection implements Connection, MemorySocket {
   readonly address: string;
   readonly peer: Peer;
-  readonly #world: MemoryWorld;
+  readonly #environment: MemoryEnvironment;
   readonly #options: MemoryConnectionOptions;
   readonly #out: MemoryPipe;
   #other: MemoryConnection | undefined;
@@ -39,38 +39,38 @@ export class MemoryConnection implements Connection, MemorySocket {
   #openedLanes = 0;
   #lastArrivalMs: number;
   #idleTimer: ScheduledTask | undefined;
-  #end: CloseInfo | undefined;
+  #closeInfo: CloseInfo | undefined;
   #hasVanished = false;
   #isKilled = false;
 
-  constructor(world: MemoryWorld, options: MemoryConnectionOptions) {
-    this.#world = world;
+  constructor(environment: MemoryEnvironment, options: MemoryConnectionOptions) {
+    this.#environment = environment;
     this.#options = options;
     this.address = options.address;
     this.peer = options.peer;
-    this.#out = new MemoryPipe(world, options.address, options.peer.address);
-    this.#lastArrivalMs = world.clock.now();
+    this.#out = new MemoryPipe(environment, options.address, options.peer.address);
+    this.#lastArrivalMs = environment.clock.now();
     this.#other = options.other;
     if (options.other) options.other.#other = this;
-    world.ends.add(this);
+    environment.ends.add(this);
     this.#watchIdle(options.idleTimeoutMs);
   }
 
   get isClosed(): boolean {
-    return this.#end !== undefined || this.#hasVanished;
+    return this.#closeInfo !== undefined || this.#hasVanished;
   }
 
   setHandler(handler: ConnectionHandler): void {
     this.#handler = handler;
     if (this.#waiting.length > 0)
-      this.#world.clock.afterInput(() => this.#world.whenAwake(this.address, () => this.#deliverWaiting()));
+      this.#environment.clock.afterInput(() => this.#environment.whenAwake(this.address, () => this.#deliverWaiting()));
   }
 
   openLane(): Lane {
     if (this.isClosed) {
       throw new RpcError(
         'UNAVAILABLE',
-        `The connection to ${this.peer.address} is closed: ${this.#end?.reason ?? 'its endpoint crashed'}`,
+        `The connection to ${this.peer.address} is closed: ${this.#closeInfo?.reason ?? 'its endpoint crashed'}`,
       );
     }
     if (this.#openedLanes >= MAX_LANES)
@@ -81,12 +81,12 @@ export class MemoryConnection implements Connection, MemorySocket {
 
   close(code: number, reason: string): void {
     if (this.isClosed) return;
-    const cut = cutCloseReason(reason);
+    const shortReason = cutCloseReason(reason);
     this.#out.send(() => {
       const other = this.#other;
-      if (other !== undefined) other.#finish({ code, reason: cut, by: 'remote' });
+      if (other !== undefined) other.#finish({ code, reason: shortReason, by: 'remote' });
     });
-    this.#finish({ code, reason: cut, by: 'local' });
+    this.#finish({ code, reason: shortReason, by: 'local' });
   }
 
   /** Carries bytes of a lane to the other end, then reports them as delivered. */
@@ -96,13 +96,17 @@ export class MemoryConnection implements Connection, MemorySocket {
       if (other === undefined || other.#hasVanished) return;
       other.#arrive(() => other.#laneFor(lane).receive(bytes));
       if (this.isClosed) return;
-      // An acknowledgement is a sign of life too.
-      this.#lastArrivalMs = this.#world.clock.now();
-      this.#world.whenAwake(this.address, () => this.isClosed || lane.onDelivered(bytes.length));
+      // A real network would acknowledge the delivered bytes, which resets the sender's idle
+      // timeout.
+      this.#lastArrivalMs = this.#environment.clock.now();
+      this.#environment.whenAwake(this.address, () => this.isClosed || lane.onDelivered(bytes.length));
     });
   }
 
-  /** The reset follows what the process had already sent. */
+  /**
+   * Simulates a killed process: the peer receives the bytes that were already sent, and then a
+   * connection reset.
+   */
   kill(): void {
     this.#out.send(() => {
       const other = this.#other;
@@ -121,20 +125,20 @@ export class MemoryConnection implements Connection, MemorySocket {
   }
 
   onHealed(): void {
-    this.#out.arm();
+    this.#out.scheduleDelivery();
     const other = this.#other;
     if (other === undefined) return;
-    if (other.#isKilled) other.#out.arm();
+    if (other.#isKilled) other.#out.scheduleDelivery();
   }
 
   #arrive(deliver: () => void): void {
     if (this.isClosed) return;
-    this.#lastArrivalMs = this.#world.clock.now();
+    this.#lastArrivalMs = this.#environment.clock.now();
     if (this.#handler === undefined || this.#waiting.length > 0) this.#waiting.push(deliver);
     else deliver();
   }
 
-  /** This side's end of a lane of the other side. */
+  /** Returns the local end of a lane that the peer has written to, and creates it on first use. */
   #laneFor(lane: MemoryLane): MemoryLane {
     if (lane.other === undefined) {
       lane.other = new MemoryLane(this);
@@ -148,35 +152,36 @@ export class MemoryConnection implements Connection, MemorySocket {
     const waiting = this.#waiting;
     this.#waiting = [];
     for (const deliver of waiting) {
-      // A handler closed the connection: the rest is dropped, and the end waits in the new list.
-      if (this.#end?.by === 'local' && this.#waiting.length > 0) return;
+      // If a handler has closed the connection, drop the remaining deliveries. The close event is
+      // already queued in the new `#waiting` list.
+      if (this.#closeInfo?.by === 'local' && this.#waiting.length > 0) return;
       deliver();
     }
   }
 
   #finish(end: CloseInfo): void {
     if (this.isClosed) return;
-    this.#end = end;
+    this.#closeInfo = end;
     this.#release();
     const report = (): void => this.#handler?.onClose(end);
     this.#waiting = end.by === 'local' ? [report] : [...this.#waiting, report];
     if (this.#handler !== undefined)
-      this.#world.clock.afterInput(() => this.#world.whenAwake(this.address, () => this.#deliverWaiting()));
+      this.#environment.clock.afterInput(() => this.#environment.whenAwake(this.address, () => this.#deliverWaiting()));
   }
 
   #release(): void {
     this.#idleTimer?.cancel();
-    this.#world.ends.delete(this);
+    this.#environment.ends.delete(this);
     this.#options.onEnded?.(this);
   }
 
   #watchIdle(delayMs: number): void {
-    const onDue = (): void => this.#world.whenAwake(this.address, () => this.isClosed || this.#onIdleTimer());
-    this.#idleTimer = this.#world.clock.schedule(delayMs, onDue, { unref: true });
+    const onDue = (): void => this.#environment.whenAwake(this.address, () => this.isClosed || this.#onIdleTimer());
+    this.#idleTimer = this.#environment.clock.schedule(delayMs, onDue, { unref: true });
   }
 
   #onIdleTimer(): void {
-    const remainingMs = this.#lastArrivalMs + this.#options.idleTimeoutMs - this.#world.clock.now();
+    const remainingMs = this.#lastArrivalMs + this.#options.idleTimeoutMs - this.#environment.clock.now();
     if (remainingMs > 0) return this.#watchIdle(remainingMs);
     this.#out.stop();
     this.#finish({ code: 0, reason: 'received nothing from the peer within the idle timeout', by: 'network' });
@@ -189,7 +194,7 @@ class MemoryLane implements Lane {
   other: MemoryLane | undefined;
   readonly #connection: MemoryConnection;
   #handler: LaneHandler | undefined;
-  #bytesUnderWay = 0;
+  #bytesInFlight = 0;
   #isFull = false;
 
   constructor(connection: MemoryConnection) {
@@ -203,8 +208,8 @@ class MemoryLane implements Lane {
   write(bytes: Uint8Array): boolean {
     if (this.#connection.isClosed) return false;
     if (bytes.length === 0) return !this.#isFull;
-    this.#bytesUnderWay += bytes.length;
-    if (this.#bytesUnderWay >= BUFFER_BYTES) this.#isFull = true;
+    this.#bytesInFlight += bytes.length;
+    if (this.#bytesInFlight >= BUFFER_BYTES) this.#isFull = true;
     this.#connection.send(this, bytes);
     return !this.#isFull;
   }
@@ -214,32 +219,32 @@ class MemoryLane implements Lane {
   }
 
   onDelivered(count: number): void {
-    this.#bytesUnderWay -= count;
-    if (!this.#isFull || this.#bytesUnderWay > 0) return;
+    this.#bytesInFlight -= count;
+    if (!this.#isFull || this.#bytesInFlight > 0) return;
     this.#isFull = false;
     this.#handler?.onDrain();
   }
 }
 
-/** Both as on QUIC. */
+/** The limit on lanes and the size of a lane's send buffer are the same as on QUIC. */
 const MAX_LANES = 256;
 const BUFFER_BYTES = 256 * 1024;
 
 /**
- * Carries what one end of a connection sends: in order, without loss, each delivery after its
- * delay. During a partition everything waits.
+ * One direction of an in-memory connection. It delivers everything in order and without loss, each
+ * item after its simulated delay. During a partition, deliveries wait.
  */
 class MemoryPipe {
-  readonly #world: MemoryWorld;
+  readonly #environment: MemoryEnvironment;
   readonly #from: string;
   readonly #to: string;
   readonly #queue = new Queue<{ readonly dueAt: number; readonly deliver: () => void }>();
   #lastDueAt = Number.NEGATIVE_INFINITY;
-  #isArmed = false;
+  #isDeliveryScheduled = false;
   #isStopped = false;
 
-  constructor(world: MemoryWorld, from: string, to: string) {
-    this.#world = world;
+  constructor(environment: MemoryEnvironment, from: string, to: string) {
+    this.#environment = environment;
     this.#from = from;
     this.#to = to;
   }
@@ -247,36 +252,39 @@ class MemoryPipe {
   send(deliver: () => void): void {
     if (this.#isStopped) return;
     // Jitter must not change the order.
-    this.#lastDueAt = Math.max(this.#lastDueAt, this.#world.clock.now() + this.#world.drawDelayMs());
+    this.#lastDueAt = Math.max(this.#lastDueAt, this.#environment.clock.now() + this.#environment.drawDelayMs());
     this.#queue.push({ dueAt: this.#lastDueAt, deliver });
-    this.arm();
+    this.scheduleDelivery();
   }
 
   /** Schedules the next delivery, unless there is a partition. */
-  arm(): void {
+  scheduleDelivery(): void {
     const next = this.#queue.peek();
-    if (this.#isArmed || next === undefined || this.#world.isCut(this.#from, this.#to)) return;
-    this.#isArmed = true;
-    this.#world.later(next.dueAt - this.#world.clock.now(), () => this.#world.whenAwake(this.#to, this.#run));
+    if (this.#isDeliveryScheduled || next === undefined || this.#environment.isCut(this.#from, this.#to)) return;
+    this.#isDeliveryScheduled = true;
+    this.#environment.later(next.dueAt - this.#environment.clock.now(), () =>
+      this.#environment.whenAwake(this.#to, this.#run),
+    );
   }
 
-  /** Drops everything, now and later. */
+  /** Drops all queued deliveries, and ignores any that are sent later. */
   stop(): void {
     this.#isStopped = true;
     this.#queue.clear();
   }
 
   readonly #run = (): void => {
-    this.#isArmed = false;
-    const now = this.#world.clock.now();
-    // Deliveries that send again on this pipe wait for another turn, or this loop might never end.
+    this.#isDeliveryScheduled = false;
+    const now = this.#environment.clock.now();
+    // Handle only the deliveries that are queued now. A delivery may send on this pipe again, and
+    // the loop might never end if it handled those too.
     for (let left = this.#queue.length; left > 0; left--) {
       const next = this.#queue.peek();
-      if (next === undefined || next.dueAt > now || this.#world.isCut(this.#from, this.#to)) break;
+      if (next === undefined || next.dueAt > now || this.#environment.isCut(this.#from, this.#to)) break;
       this.#queue.shift();
       next.deliver();
     }
-    this.arm();
+    this.scheduleDelivery();
   };
 }
 
@@ -284,28 +292,32 @@ class MemoryPipe {
 export interface MemorySocket {
   /** `host:port` */
   readonly address: string;
-  /** Its process has crashed: it sends, receives and reports nothing from now on. */
+  /**
+   * Simulates a crash of the socket's process: the socket no longer sends, receives or reports
+   * anything.
+   */
   vanish(): void;
-  /** Like `vanish`, but its machine tells the peer. */
+  /** Like `vanish`, but the peer is notified, as by the operating system of a killed process. */
   kill?(): void;
-  /** There is no partition any more. */
+  /** Called when all partitions have ended. */
   onHealed?(): void;
 }
 
-/** What the sockets of a memory network share: addresses, partitions and delays. */
-export class MemoryWorld {
+/** The state that all sockets of a memory network share: addresses, partitions and delays. */
+export class MemoryEnvironment {
   readonly clock: Clock;
   /**
-   * The ends of open connections, and attempts to connect. Their addresses cannot be connected to.
+   * The ends of open connections, and the connection attempts in progress. Unlike bound sockets,
+   * these cannot be connected to.
    */
   readonly ends: Set<MemorySocket> = new Set<MemorySocket>();
   readonly #random: Random;
   #conditions: Required<MemoryConditions> = { latencyMs: 0, jitterMs: 0, datagramLoss: 0, datagramDuplication: 0 };
   readonly #bound = new Map<string, MemorySocket>();
   readonly #crashed = new Set<string>();
-  /** What waits for each frozen host. */
+  /** The tasks that wait for each frozen host to thaw. */
   readonly #frozen = new Map<string, Record<TaskKind, (() => void)[]>>();
-  #cuts: { readonly left: ReadonlySet<string>; readonly right: ReadonlySet<string> }[] = [];
+  #partitions: { readonly left: ReadonlySet<string>; readonly right: ReadonlySet<string> }[] = [];
   #nextPort = FIRST_FREE_PORT;
 
   constructor(clock: Clock, random: Random) {
@@ -319,19 +331,19 @@ export class MemoryWorld {
     this.#conditions = { ...this.#conditions, ...conditions };
   }
 
-  /** Runs `task` after the delay, at the earliest in the next turn of the event loop. */
+  /** Runs `task` after the delay, and no earlier than the next event-loop iteration. */
   later(delayMs: number, task: () => void): void {
     if (delayMs <= 0) this.clock.afterInput(task);
     else this.clock.schedule(delayMs, task);
   }
 
-  /** How long the next delivery takes. */
+  /** Returns the delay for the next delivery: the latency plus random jitter. */
   drawDelayMs(): number {
     const { latencyMs, jitterMs } = this.#conditions;
     return jitterMs === 0 ? latencyMs : latencyMs + jitterMs * this.#random.next();
   }
 
-  /** How many copies of the next datagram arrive. */
+  /** Decides at random how many copies of the next datagram arrive. */
   drawCopies(): 0 | 1 | 2 {
     const { datagramLoss, datagramDuplication } = this.#conditions;
     if (datagramLoss > 0 && this.#random.next() < datagramLoss) return 0;
@@ -352,7 +364,7 @@ export class MemoryWorld {
     throw new RpcError('RESOURCE_EXHAUSTED', `No free port on ${host} in the memory network`);
   }
 
-  /** A port for an outgoing connection. */
+  /** Returns the next ephemeral port. */
   nextPort(): number {
     const port = this.#nextPort;
     this.#nextPort = port + 1 === FIRST_FREE_PORT + FREE_PORTS ? FIRST_FREE_PORT : port + 1;
@@ -369,8 +381,8 @@ export class MemoryWorld {
   }
 
   /**
-   * What is bound to a canonical address. A socket on `0.0.0.0` or `[::]` has its port on every
-   * host.
+   * Returns the socket that is bound to a canonical address. A socket that is bound to `0.0.0.0` or
+   * `[::]` matches its port on every host.
    */
   find(address: string): MemorySocket | undefined {
     const port = address.slice(address.lastIndexOf(':'));
@@ -382,17 +394,17 @@ export class MemoryWorld {
   }
 
   isCut(from: string, to: string): boolean {
-    return this.#cuts.some(
+    return this.#partitions.some(
       ({ left, right }) => (isNamed(left, from) && isNamed(right, to)) || (isNamed(left, to) && isNamed(right, from)),
     );
   }
 
   partition(left: readonly string[], right: readonly string[]): void {
-    this.#cuts.push({ left: new Set(left.map(toIp)), right: new Set(right.map(toIp)) });
+    this.#partitions.push({ left: new Set(left.map(toIp)), right: new Set(right.map(toIp)) });
   }
 
   heal(): void {
-    this.#cuts = [];
+    this.#partitions = [];
     for (const end of [...this.ends]) end.onHealed?.();
   }
 
@@ -408,7 +420,8 @@ export class MemoryWorld {
   }
 
   kill(host: string): void {
-    // Connections first, because a listener that vanishes takes its own along.
+    // Kill the connections first. A listener that vanishes makes its connections vanish too,
+    // without notifying their peers.
     for (const socket of [...this.ends, ...this.#bound.values()]) {
       if (hostOf(socket.address) !== toIp(host)) continue;
       this.unbind(socket);
@@ -422,7 +435,7 @@ export class MemoryWorld {
     if (!this.#frozen.has(toIp(host))) this.#frozen.set(toIp(host), { timer: [], input: [] });
   }
 
-  /** As in Node.js, overdue timers run before the input that has waited. */
+  /** Lets a frozen host run again. As in Node.js, overdue timers run before the queued input. */
   thaw(host: string): void {
     const held = this.#frozen.get(toIp(host));
     if (held === undefined) return;
@@ -468,18 +481,18 @@ const FREE_PORTS = 16_384;
 /** How the network behaves. Everything can be changed while it runs. */
 export interface MemoryConditions {
   /**
-   * Milliseconds that everything takes one way. Default 0: delivered in the next turn of the event
-   * loop.
+   * The one-way latency of everything that is sent, in milliseconds. Default 0: delivered in the
+   * next event-loop iteration.
    */
   readonly latencyMs?: number;
   /**
-   * Up to this much is added to each delivery, at random. Datagrams can overtake each other.
-   * Default 0.
+   * The largest random delay that is added to each delivery, in milliseconds. Datagrams can then
+   * overtake each other. Default 0.
    */
   readonly jitterMs?: number;
-  /** The share of datagrams that are lost, from 0 to 1. Default 0. */
+  /** The fraction of datagrams that are lost, from 0 to 1. Default 0. */
   readonly datagramLoss?: number;
-  /** The share of datagrams that arrive twice, from 0 to 1. Default 0. */
+  /** The fraction of datagrams that arrive twice, from 0 to 1. Default 0. */
   readonly datagramDuplication?: number;
 }
 

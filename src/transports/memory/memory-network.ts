@@ -12,16 +12,16 @@ import { parseAddress } from '../../base/util/address.ts';
 import { withoutUndefined } from '../../base/util/allow-undefined.ts';
 import { ANY_NODE, nodeName } from '../../base/util/node-names.ts';
 import { expectAddress } from '../checked-options.ts';
-import { canonicalAddress, type MemoryConditions, type MemorySocket, MemoryWorld } from './memory-connection.ts';
+import { canonicalAddress, type MemoryConditions, MemoryEnvironment, type MemorySocket } from './memory-connection.ts';
 import { memoryTransport } from './memory-transport.ts';
 
 /**
- * A network inside one process: connections and datagrams with latency, loss, duplicates,
- * reordering, partitions and crashes. Time and randomness come from the options, so with a virtual
- * clock and a seed every run is the same.
+ * A simulated network inside one process. It offers connections and datagrams with latency, loss,
+ * duplicates, reordering, partitions and crashes. Time and randomness come from the options, so
+ * with a virtual clock and a fixed seed, every run is the same.
  *
- * There is no TLS: PEM options are ignored, and endpoints show the
- * {@link MemoryEndpointOptions.certificate} that they were given.
+ * There is no TLS: PEM options are ignored, and each endpoint presents the
+ * {@link MemoryEndpointOptions.certificate} that it was given.
  */
 export interface MemoryNetwork {
   /** A transport for one endpoint. */
@@ -32,29 +32,31 @@ export interface MemoryNetwork {
    */
   datagrams(options?: Pick<MemoryEndpointOptions, 'host'>): DatagramNetwork;
   /**
-   * Host names and SRV records, for the seeds of clusters. Connections and datagrams go to hosts,
-   * not to names.
+   * The network's host names and SRV records, which clusters use to find their seeds. Connections
+   * and datagrams do not look up these names, and must be addressed to a host.
    */
   readonly names: MemoryNames;
   /** Changes some of the conditions for everything that is sent from now on. */
   setConditions(conditions: MemoryConditions): void;
   /**
-   * Separates the endpoints of `left` from those of `right`, each a host or `host:port`. Datagrams
-   * are lost; what is sent on connections waits for {@link heal}, unless the idle timeout ends the
-   * connection first. Further calls add partitions.
+   * Separates the endpoints in `left` from those in `right`. Each endpoint is a host or
+   * `host:port`. Datagrams between the two sides are lost. Data on connections waits for
+   * {@link heal}, unless the idle timeout ends the connection first. Further calls add more
+   * partitions.
    */
   partition(left: readonly string[], right: readonly string[]): void;
   /** Ends all partitions. */
   heal(): void;
   /**
-   * Ends every socket of an endpoint (a host or `host:port`) as if its process was killed. Its own
-   * handlers are not called any more, peers notice it by their idle timeout, and connection
-   * attempts get no answer until something listens there again. Programs on the endpoint keep
-   * running and can connect again: close their servers, clients and cluster nodes too.
+   * Ends every socket of an endpoint (a host or `host:port`) as if it had crashed. The endpoint's
+   * own handlers are no longer called, its peers notice only through their idle timeout, and
+   * connection attempts get no response until something listens there again. Programs on the
+   * endpoint keep running and can connect again, so close their servers, clients and cluster nodes
+   * too.
    */
   crash(endpoint: string): void;
-  /** Kills and freezes, for `TestNetwork`. @internal */
-  readonly hosts: Pick<MemoryWorld, 'kill' | 'freeze' | 'thaw' | 'whenAwake'>;
+  /** Lets `TestNetwork` kill and freeze hosts. @internal */
+  readonly hosts: Pick<MemoryEnvironment, 'kill' | 'freeze' | 'thaw' | 'whenAwake'>;
 }
 
 export interface MemoryNetworkOptions extends MemoryConditions {
@@ -66,9 +68,10 @@ export interface MemoryEndpointOptions {
   /** The host that outgoing connections come from. Default `127.0.0.1`. */
   readonly host?: string;
   /**
-   * The certificate that this endpoint shows; peers accept any. Unless it has `subjectNames`, it is
-   * that of any node. Clients always see the server's. A server sees the client's if its
-   * `clientAuth` is `request` or `require`, and with `require` it refuses clients without one.
+   * The certificate that this endpoint presents. Peers accept any certificate. Without
+   * `subjectNames`, it is valid for any node id. A client always sees the server's certificate. A
+   * server sees the client's certificate if its `clientAuth` is `request` or `require`, and with
+   * `require` it refuses clients that have none.
    */
   readonly certificate?: Pick<PeerCertificate, 'commonName'> & Partial<PeerCertificate>;
 }
@@ -84,29 +87,29 @@ export interface MemoryEndpointOptions {
  */
 export function createMemoryNetwork(options: MemoryNetworkOptions): MemoryNetwork {
   const { clock, random, ...conditions } = options;
-  const world = new MemoryWorld(clock, random);
-  world.setConditions(conditions);
+  const environment = new MemoryEnvironment(clock, random);
+  environment.setConditions(conditions);
   const names = new MemoryNames();
   return {
     names,
-    hosts: world,
+    hosts: environment,
     transport: ({ host = DEFAULT_HOST, certificate } = {}) =>
-      memoryTransport(world, host, certificate && completeCertificate(certificate)),
+      memoryTransport(environment, host, certificate && completeCertificate(certificate)),
     datagrams: ({ host = DEFAULT_HOST } = {}) => ({
       names,
       bind: async (address, onMessage) => {
-        const socket = new MemoryDatagramSocket(world, world.chooseAddress(expectAddress(address, 0)), {
+        const socket = new MemoryDatagramSocket(environment, environment.chooseAddress(expectAddress(address, 0)), {
           host,
           onMessage,
         });
-        world.bind(socket);
+        environment.bind(socket);
         return socket;
       },
     }),
-    setConditions: (changed) => world.setConditions(changed),
-    partition: (left, right) => world.partition(left, right),
-    heal: () => world.heal(),
-    crash: (endpoint) => world.crash(endpoint),
+    setConditions: (changed) => environment.setConditions(changed),
+    partition: (left, right) => environment.partition(left, right),
+    heal: () => environment.heal(),
+    crash: (endpoint) => environment.crash(endpoint),
   };
 }
 
@@ -125,20 +128,20 @@ function completeCertificate(
 const DEFAULT_HOST = '127.0.0.1';
 
 interface DatagramSocketOptions {
-  /** What datagrams come from when the socket is bound to every host. */
+  /** The source host of outgoing datagrams if the socket is bound to `0.0.0.0` or `[::]`. */
   readonly host: string;
   readonly onMessage: (bytes: Uint8Array, from: string) => void;
 }
 
 class MemoryDatagramSocket implements DatagramSocket, MemorySocket {
   readonly address: string;
-  readonly #world: MemoryWorld;
+  readonly #environment: MemoryEnvironment;
   readonly #options: DatagramSocketOptions;
   readonly #from: string;
   #isOpen = true;
 
-  constructor(world: MemoryWorld, address: string, options: DatagramSocketOptions) {
-    this.#world = world;
+  constructor(environment: MemoryEnvironment, address: string, options: DatagramSocketOptions) {
+    this.#environment = environment;
     this.#options = options;
     this.address = address;
     this.#from = address.replace(/^(?:0\.0\.0\.0|\[::\])(?=:)/, options.host);
@@ -148,21 +151,21 @@ class MemoryDatagramSocket implements DatagramSocket, MemorySocket {
     const target = parseAddress(address);
     if (!this.#isOpen || target === undefined) return;
     const to = canonicalAddress(target);
-    if (this.#world.isCut(this.#from, to)) return;
-    for (let copies = this.#world.drawCopies(); copies > 0; copies--) {
+    if (this.#environment.isCut(this.#from, to)) return;
+    for (let copies = this.#environment.drawCopies(); copies > 0; copies--) {
       const copy = Uint8Array.prototype.slice.call(bytes);
-      this.#world.later(this.#world.drawDelayMs(), () => {
-        const receiver = this.#world.find(to);
-        if (!(receiver instanceof MemoryDatagramSocket) || !receiver.#isOpen || this.#world.isCut(this.#from, to))
+      this.#environment.later(this.#environment.drawDelayMs(), () => {
+        const receiver = this.#environment.find(to);
+        if (!(receiver instanceof MemoryDatagramSocket) || !receiver.#isOpen || this.#environment.isCut(this.#from, to))
           return;
-        this.#world.whenAwake(to, () => receiver.#isOpen && receiver.#options.onMessage(copy, this.#from));
+        this.#environment.whenAwake(to, () => receiver.#isOpen && receiver.#options.onMessage(copy, this.#from));
       });
     }
   }
 
   async close(): Promise<void> {
     this.#isOpen = false;
-    this.#world.unbind(this);
+    this.#environment.unbind(this);
   }
 
   vanish(): void {
@@ -171,8 +174,8 @@ class MemoryDatagramSocket implements DatagramSocket, MemorySocket {
 }
 
 /**
- * The names of a memory network. A host name without addresses stands for itself. Everything can be
- * changed at any time.
+ * The simulated DNS of a memory network. A host name that has not been set resolves to itself.
+ * Records can be changed at any time.
  *
  * @example
  * network.names.set('workers', ['a', 'b']);
@@ -182,12 +185,12 @@ class MemoryDatagramSocket implements DatagramSocket, MemorySocket {
 export class MemoryNames implements NameResolver {
   readonly #hosts = new Map<string, readonly string[] | RpcError>();
   readonly #services = new Map<string, readonly ServiceRecord[] | RpcError>();
-  /** How many lookups there were. @internal */
+  /** How many lookups have been made. @internal */
   questions = 0;
 
   /**
-   * Sets the hosts that a name stands for (none: it has no record), or the error with which its
-   * lookup fails.
+   * Sets the hosts that a name resolves to, or the error with which its lookup fails. An empty list
+   * means that the name has no record.
    */
   set(host: string, addresses: readonly string[] | RpcError): void {
     this.#hosts.set(host, addresses);
@@ -199,14 +202,14 @@ export class MemoryNames implements NameResolver {
   }
 
   addresses(host: string): Promise<readonly string[]> {
-    return this.#answer(host, this.#hosts.get(host) ?? [host]);
+    return this.#respond(host, this.#hosts.get(host) ?? [host]);
   }
 
   services(name: string): Promise<readonly ServiceRecord[]> {
-    return this.#answer(name, this.#services.get(name) ?? []);
+    return this.#respond(name, this.#services.get(name) ?? []);
   }
 
-  async #answer<T>(name: string, found: readonly T[] | RpcError): Promise<readonly T[]> {
+  async #respond<T>(name: string, found: readonly T[] | RpcError): Promise<readonly T[]> {
     this.questions++;
     if (found instanceof RpcError) throw found;
     if (found.length === 0)

@@ -17,71 +17,79 @@ import {
   DEFAULT_MAX_CONNECTIONS,
   expectAddress,
 } from '../checked-options.ts';
-import { canonicalAddress, MemoryConnection, type MemorySocket, type MemoryWorld } from './memory-connection.ts';
+import { canonicalAddress, MemoryConnection, type MemoryEnvironment, type MemorySocket } from './memory-connection.ts';
 
 /** The transport of one endpoint of a memory network. */
-export function memoryTransport(world: MemoryWorld, host: string, certificate: PeerCertificate | undefined): Transport {
+export function memoryTransport(
+  environment: MemoryEnvironment,
+  host: string,
+  certificate: PeerCertificate | undefined,
+): Transport {
   return {
     name: 'memory',
     listen: async (options) => {
       expectText('alpn', options.alpn);
       expectInteger('maxConnections', options.maxConnections ?? DEFAULT_MAX_CONNECTIONS, 1);
-      const address = world.chooseAddress(expectAddress(options.address, 0));
-      const listener = new MemoryListener(world, { address, options, certificate });
-      world.bind(listener);
+      const address = environment.chooseAddress(expectAddress(options.address, 0));
+      const listener = new MemoryListener(environment, { address, options, certificate });
+      environment.bind(listener);
       return listener;
     },
     connect: async (address, options, signal) => {
       expectText('alpn', options.alpn);
       const to = canonicalAddress(expectAddress(address, 1));
-      return dial(world, { from: formatAddress(host, world.nextPort()), to, options, certificate }, signal);
+      return dial(environment, { from: formatAddress(host, environment.nextPort()), to, options, certificate }, signal);
     },
   };
 }
 
 /** One attempt to connect, as the listener sees it. */
-interface Caller {
+interface ConnectAttempt {
   readonly from: string;
   readonly to: string;
   readonly options: ConnectOptions;
   readonly certificate: PeerCertificate | undefined;
 }
 
-async function dial(world: MemoryWorld, caller: Caller, signal: AbortSignal | undefined): Promise<Connection> {
+async function dial(
+  environment: MemoryEnvironment,
+  caller: ConnectAttempt,
+  signal: AbortSignal | undefined,
+): Promise<Connection> {
   const { from, to, options } = caller;
   const { connectTimeoutMs = DEFAULT_CONNECT_TIMEOUT_MS } = options;
-  const answered = new Deferred<MemoryConnection>();
+  const response = new Deferred<MemoryConnection>();
   let hasGivenUp = false;
   const arrive = (resendMs = FIRST_RESEND_MS): void => {
     if (hasGivenUp) return;
-    if (world.isFrozen(to)) return world.whenAwake(to, () => arrive(resendMs));
-    const listener = world.find(to);
-    // A crashed host does not even refuse.
-    const isLost = world.isCut(from, to) || (!(listener instanceof MemoryListener) && world.hasCrashed(to));
-    if (isLost) return void world.clock.schedule(resendMs, () => arrive(resendMs * 2), { unref: true });
-    const answer = listener instanceof MemoryListener ? listener.accept(caller) : nothingListens(to);
-    world.later(world.drawDelayMs(), () => {
-      if (world.isCut(from, to)) return;
-      if (answer instanceof RpcError) answered.reject(answer);
-      else answered.resolve(answer);
+    if (environment.isFrozen(to)) return environment.whenAwake(to, () => arrive(resendMs));
+    const listener = environment.find(to);
+    // A crashed host does not respond at all, so the attempt is lost instead of refused.
+    const isLost = environment.isCut(from, to) || (!(listener instanceof MemoryListener) && environment.hasCrashed(to));
+    if (isLost) return void environment.clock.schedule(resendMs, () => arrive(resendMs * 2), { unref: true });
+    const result = listener instanceof MemoryListener ? listener.accept(caller) : nothingListens(to);
+    environment.later(environment.drawDelayMs(), () => {
+      if (environment.isCut(from, to)) return;
+      if (result instanceof RpcError) response.reject(result);
+      else response.resolve(result);
     });
   };
-  if (!signal?.aborted) world.later(world.drawDelayMs(), arrive);
+  if (!signal?.aborted) environment.later(environment.drawDelayMs(), arrive);
   const kill = (): void => {
     hasGivenUp = true;
   };
   const attempt: MemorySocket = { address: from, kill, vanish: () => undefined };
-  world.ends.add(attempt);
+  environment.ends.add(attempt);
   let outcome: Awaited<ReturnType<typeof waitFor>>;
   try {
-    outcome = await waitFor(answered.promise, { clock: world.clock, ms: connectTimeoutMs, signal });
+    outcome = await waitFor(response.promise, { clock: environment.clock, ms: connectTimeoutMs, signal });
   } finally {
-    if (world.isFrozen(from)) await new Promise<void>((resolve) => world.whenAwake(from, resolve));
-    world.ends.delete(attempt);
+    if (environment.isFrozen(from)) await new Promise<void>((resolve) => environment.whenAwake(from, resolve));
+    environment.ends.delete(attempt);
   }
-  if (outcome === 'done') return answered.promise;
+  if (outcome === 'done') return response.promise;
   hasGivenUp = true;
-  answered.promise.then(
+  response.promise.then(
     (late) => late.close(0, 'the client gave up connecting'),
     () => undefined,
   );
@@ -90,8 +98,8 @@ async function dial(world: MemoryWorld, caller: Caller, signal: AbortSignal | un
 }
 
 /**
- * TCP and QUIC send their first packet again after this time, which doubles: RFC 6298, 2.1 and RFC
- * 9002, 6.2.2.
+ * How long a lost connection attempt waits before it is resent. The delay doubles each time, as in
+ * TCP and QUIC (RFC 6298, 2.1 and RFC 9002, 6.2.2).
  */
 const FIRST_RESEND_MS = 1_000;
 
@@ -109,19 +117,19 @@ class MemoryListener implements Listener, MemorySocket {
   readonly address: string;
   readonly fingerprint: string | undefined;
   readonly isShared = false;
-  readonly #world: MemoryWorld;
+  readonly #environment: MemoryEnvironment;
   readonly #options: MemoryListenerOptions;
   readonly #connections = new Set<MemoryConnection>();
 
-  constructor(world: MemoryWorld, options: MemoryListenerOptions) {
-    this.#world = world;
+  constructor(environment: MemoryEnvironment, options: MemoryListenerOptions) {
+    this.#environment = environment;
     this.#options = options;
     this.address = options.address;
     this.fingerprint = options.certificate?.fingerprint256;
   }
 
   handOver(): void {
-    this.#world.unbind(this);
+    this.#environment.unbind(this);
   }
 
   async close(): Promise<void> {
@@ -130,19 +138,25 @@ class MemoryListener implements Listener, MemorySocket {
   }
 
   vanish(): void {
-    // Their addresses differ from the listener's when it is bound to every host.
+    // A crash finds sockets by address. It can miss these connections, whose addresses differ from
+    // the listener's if the listener is bound to `0.0.0.0` or `[::]`.
     for (const connection of this.#connections) connection.vanish();
   }
 
   /** Returns the client's end of a new connection, or why it is refused. */
-  accept({ from, to, options: wanted, certificate: shown }: Caller): MemoryConnection | RpcError {
+  accept({
+    from,
+    to,
+    options: clientOptions,
+    certificate: clientCertificate,
+  }: ConnectAttempt): MemoryConnection | RpcError {
     const { options, certificate } = this.#options;
     const { alpn, clientAuth = 'none', maxConnections = DEFAULT_MAX_CONNECTIONS } = options;
-    if (wanted.alpn !== alpn) {
+    if (clientOptions.alpn !== alpn) {
       const hint = `it offers ${alpn}); check the port and the version there`;
-      return new RpcError('FAILED_PRECONDITION', `${to} does not speak ${wanted.alpn} (${hint}`);
+      return new RpcError('FAILED_PRECONDITION', `${to} does not speak ${clientOptions.alpn} (${hint}`);
     }
-    if (clientAuth === 'require' && shown === undefined)
+    if (clientAuth === 'require' && clientCertificate === undefined)
       return new RpcError(
         'UNAUTHENTICATED',
         `${to} wants a client certificate; give one to transport({ certificate })`,
@@ -153,12 +167,16 @@ class MemoryListener implements Listener, MemorySocket {
     }
     const idleTimeoutMs = Math.min(
       options.idleTimeoutMs ?? DEFAULT_IDLE_TIMEOUT_MS,
-      wanted.idleTimeoutMs ?? DEFAULT_IDLE_TIMEOUT_MS,
+      clientOptions.idleTimeoutMs ?? DEFAULT_IDLE_TIMEOUT_MS,
     );
-    const client = new MemoryConnection(this.#world, { address: from, peer: peerOf(to, certificate), idleTimeoutMs });
-    const server = new MemoryConnection(this.#world, {
+    const client = new MemoryConnection(this.#environment, {
+      address: from,
+      peer: peerOf(to, certificate),
+      idleTimeoutMs,
+    });
+    const server = new MemoryConnection(this.#environment, {
       address: to,
-      peer: peerOf(from, clientAuth === 'none' ? undefined : shown),
+      peer: peerOf(from, clientAuth === 'none' ? undefined : clientCertificate),
       idleTimeoutMs,
       other: client,
       onEnded: (ended) => this.#connections.delete(ended),

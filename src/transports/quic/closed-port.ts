@@ -3,12 +3,13 @@ import { clearTimeout, setTimeout } from 'node:timers';
 import type { HostPort } from '../../base/util/address.ts';
 
 /**
- * Calls `onClosed` if the machine at an IP address reports that nothing listens on the UDP port.
- * Returns a function that stops watching.
+ * Calls `onClosed` if the machine at an IP address reports that nothing listens on the UDP port
+ * (ICMP port unreachable). Returns a function that stops watching.
  *
- * The engine gets such reports too, but they can be forged, so it waits three round trips for an
- * answer. Before the first answer it assumes 333 ms for each (RFC 9002, 6.2.2). This believes the
- * first report, and so is only for clients that can try TLS instead.
+ * The QUIC engine receives such reports too. But they can be forged, so the engine still waits
+ * three round trips for a response, and before the first response it assumes 333 ms per round trip
+ * (RFC 9002, 6.2.2). This function trusts the first report, so use it only for clients that can
+ * fall back to TLS.
  */
 export function watchForClosedPort({ host, port }: HostPort, onClosed: () => void): () => void {
   let socket: Socket | undefined;
@@ -17,7 +18,7 @@ export function watchForClosedPort({ host, port }: HostPort, onClosed: () => voi
     socket = probe;
     // Other errors say nothing about the port.
     probe.on('error', ({ code }: NodeJS.ErrnoException) => code === 'ECONNREFUSED' && onClosed());
-    // A server drops an empty datagram.
+    // The probe is an empty datagram, which a QUIC server ignores.
     probe.once('connect', () => probe.send(''));
     probe.connect(port, host);
   }, PROBE_AFTER_MS);
@@ -27,5 +28,7 @@ export function watchForClosedPort({ host, port }: HostPort, onClosed: () => voi
   };
 }
 
-/** A server nearby has answered by then, and costs no additional socket. */
+/**
+ * The delay before the probe. A nearby server has responded by then, so no extra socket is needed.
+ */
 const PROBE_AFTER_MS = 20;

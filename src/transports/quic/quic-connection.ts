@@ -16,9 +16,9 @@ import { toCloseInfo, tooManyLanes } from './quic-error.ts';
 export interface QuicConnectionOptions {
   readonly id: number;
   readonly peer: Peer;
-  /** The connection has ended, and nothing of it is left. */
+  /** Called when the connection has ended and its lanes have been released. */
   readonly onEnded: (connection: QuicConnection) => void;
-  /** Bytes can be written although the handshake of this client is not complete. */
+  /** Called when a client may write early data (0-RTT), before its handshake is complete. */
   readonly onEarly?: ((connection: QuicConnection) => void) | undefined;
 }
 
@@ -27,8 +27,8 @@ export class QuicConnection implements Connection, EngineConnection {
   readonly protocol = 'quic';
   readonly id: number;
   /**
-   * Told when the handshake is over: when the peer's certificate expires, or how the connection
-   * ended.
+   * Called when the handshake is over. The argument is the expiry time of the peer's certificate if
+   * the handshake succeeded, and otherwise describes how the connection ended.
    */
   onHandshake: ((outcome: EngineEnd | number) => void) | undefined;
   #peer: Peer;
@@ -37,8 +37,8 @@ export class QuicConnection implements Connection, EngineConnection {
   readonly #onEarly: ((connection: QuicConnection) => void) | undefined;
   readonly #lanes = new Set<QuicLane>();
   #handler: ConnectionHandler | undefined;
-  #unheardLanes: QuicLane[] = [];
-  #end: CloseInfo | undefined;
+  #unannouncedLanes: QuicLane[] = [];
+  #closeInfo: CloseInfo | undefined;
 
   constructor(socket: QuicSocket, { id, peer, onEnded, onEarly }: QuicConnectionOptions) {
     this.#socket = socket;
@@ -55,12 +55,13 @@ export class QuicConnection implements Connection, EngineConnection {
 
   setHandler(handler: ConnectionHandler): void {
     this.#handler = handler;
-    if (this.#unheardLanes.length > 0 || this.#end !== undefined) nextTick(() => this.#tellUnheard(handler));
+    if (this.#unannouncedLanes.length > 0 || this.#closeInfo !== undefined)
+      nextTick(() => this.#reportPendingEvents(handler));
   }
 
   openLane(): Lane {
-    if (this.#end !== undefined)
-      throw new RpcError('UNAVAILABLE', `The connection to ${this.peer.address} is closed: ${this.#end.reason}`);
+    if (this.#closeInfo !== undefined)
+      throw new RpcError('UNAVAILABLE', `The connection to ${this.peer.address} is closed: ${this.#closeInfo.reason}`);
     const id = this.#socket.newId();
     if (!this.#socket.engine.openLane(this.id, id)) throw tooManyLanes();
     return this.#addLane(id);
@@ -71,11 +72,11 @@ export class QuicConnection implements Connection, EngineConnection {
   }
 
   close(code: number, reason: string): void {
-    if (this.#end !== undefined) return;
-    const cut = cutCloseReason(reason);
-    this.#socket.engine.closeConnection(this.id, code, cut);
+    if (this.#closeInfo !== undefined) return;
+    const shortReason = cutCloseReason(reason);
+    this.#socket.engine.closeConnection(this.id, code, shortReason);
     this.#socket.flush();
-    this.#finish({ code, reason: cut, by: 'local' });
+    this.#finish({ code, reason: shortReason, by: 'local' });
   }
 
   onEarly(): void {
@@ -89,7 +90,7 @@ export class QuicConnection implements Connection, EngineConnection {
 
   onLane(id: number): void {
     const lane = this.#addLane(id);
-    if (this.#handler === undefined || this.#unheardLanes.length > 0) this.#unheardLanes.push(lane);
+    if (this.#handler === undefined || this.#unannouncedLanes.length > 0) this.#unannouncedLanes.push(lane);
     else this.#handler.onLane(lane);
   }
 
@@ -105,22 +106,22 @@ export class QuicConnection implements Connection, EngineConnection {
     return lane;
   }
 
-  #tellUnheard(handler: ConnectionHandler): void {
-    for (const lane of this.#unheardLanes.splice(0)) if (this.#end === undefined) handler.onLane(lane);
-    if (this.#end !== undefined) this.#tellEnd(this.#end);
+  #reportPendingEvents(handler: ConnectionHandler): void {
+    for (const lane of this.#unannouncedLanes.splice(0)) if (this.#closeInfo === undefined) handler.onLane(lane);
+    if (this.#closeInfo !== undefined) this.#reportEnd(this.#closeInfo);
   }
 
   #finish(end: CloseInfo): void {
-    if (this.#end !== undefined) return;
-    this.#end = end;
+    if (this.#closeInfo !== undefined) return;
+    this.#closeInfo = end;
     this.#socket.connections.delete(this.id);
     for (const lane of this.#lanes) lane.close();
     this.#lanes.clear();
     this.#onEnded(this);
-    nextTick(() => this.#tellEnd(end));
+    nextTick(() => this.#reportEnd(end));
   }
 
-  #tellEnd(end: CloseInfo): void {
+  #reportEnd(end: CloseInfo): void {
     const handler = this.#handler;
     this.#handler = undefined;
     handler?.onClose(end);
@@ -132,9 +133,9 @@ class QuicLane implements Lane, EngineLane {
   readonly id: number;
   readonly #socket: QuicSocket;
   #handler: LaneHandler | undefined;
-  /** What came before there was a handler. */
-  #early: Buffer[] = [];
-  #earlyEnd: string | undefined;
+  /** Copies of the bytes that arrived before `setHandler` was called. */
+  #bufferedInput: Buffer[] = [];
+  #bufferedEndReason: string | undefined;
   #isClosed = false;
 
   constructor(socket: QuicSocket, id: number) {
@@ -144,16 +145,17 @@ class QuicLane implements Lane, EngineLane {
 
   setHandler(handler: LaneHandler): void {
     this.#handler = handler;
-    if (this.#early.length > 0 || this.#earlyEnd !== undefined) nextTick(() => this.#tellEarly(handler));
+    if (this.#bufferedInput.length > 0 || this.#bufferedEndReason !== undefined)
+      nextTick(() => this.#deliverBuffered(handler));
   }
 
   write(bytes: Uint8Array, lender?: MemoryLender): boolean {
     if (this.#isClosed) return false;
-    const hasRoom = this.#socket.engine.write(this.id, bytes);
+    const canWriteMore = this.#socket.engine.write(this.id, bytes);
     if (bytes.length < FLUSH_BYTES) this.#socket.flushSoon();
     else this.#socket.flush();
     lender?.onWritten();
-    return hasRoom;
+    return canWriteMore;
   }
 
   pause(): void {
@@ -168,7 +170,7 @@ class QuicLane implements Lane, EngineLane {
 
   onData(bytes: Buffer): void {
     const handler = this.#handler;
-    if (handler === undefined || this.#early.length > 0) this.#early.push(Buffer.from(bytes));
+    if (handler === undefined || this.#bufferedInput.length > 0) this.#bufferedInput.push(Buffer.from(bytes));
     else if (handler.onBorrowedData !== undefined) handler.onBorrowedData(bytes);
     else handler.onData(Buffer.from(bytes));
   }
@@ -178,34 +180,35 @@ class QuicLane implements Lane, EngineLane {
   }
 
   onEnded(reason: string): void {
-    if (this.#handler === undefined || this.#early.length > 0) this.#earlyEnd = reason;
+    if (this.#handler === undefined || this.#bufferedInput.length > 0) this.#bufferedEndReason = reason;
     else this.#handler.onEnd(reason);
     this.#releaseId();
   }
 
-  /** The connection has ended: nothing more is told. */
+  /** Drops the lane's handler and buffered input, because the connection has ended. */
   close(): void {
-    this.#early = [];
-    this.#earlyEnd = undefined;
+    this.#bufferedInput = [];
+    this.#bufferedEndReason = undefined;
     this.#handler = undefined;
     this.#releaseId();
   }
 
-  /** From now on, another lane may get this id. */
+  /** Unregisters the lane from its socket, after which another lane may get the same id. */
   #releaseId(): void {
     if (!this.#isClosed) this.#socket.lanes.delete(this.id);
     this.#isClosed = true;
   }
 
-  #tellEarly(handler: LaneHandler): void {
-    // The handler may close the connection, which leaves nothing to tell.
-    for (let bytes = this.#early.shift(); bytes !== undefined; bytes = this.#early.shift()) handler.onData(bytes);
-    if (this.#earlyEnd !== undefined) handler.onEnd(this.#earlyEnd);
+  #deliverBuffered(handler: LaneHandler): void {
+    // If the handler closes the connection, `close` empties the list, which ends this loop.
+    for (let bytes = this.#bufferedInput.shift(); bytes !== undefined; bytes = this.#bufferedInput.shift())
+      handler.onData(bytes);
+    if (this.#bufferedEndReason !== undefined) handler.onEnd(this.#bufferedEndReason);
   }
 }
 
 /**
- * A write of this size leaves without waiting for the end of the tick, so that the peer can begin
- * to work on it.
+ * A write of at least this size is sent without waiting for the end of the tick, so that the peer
+ * can start working on it.
  */
 const FLUSH_BYTES = 12 * 1024;

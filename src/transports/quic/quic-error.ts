@@ -5,30 +5,31 @@ import { bindError } from '../checked-options.ts';
 import { CERTIFICATE_REFUSED } from '../tls/tls-close-record.ts';
 import type { EngineEnd } from './quic-engine.ts';
 
-/** The only place where codes and messages of the QUIC engine become ours. */
+/** This file is the only place that translates the QUIC engine's codes and messages into errors. */
 
-/** How an open connection ended. */
+/** Describes how an open connection ended, in the terms of the `Transport` interface. */
 export function toCloseInfo({ by, code, reason }: EngineEnd): CloseInfo {
   if (by === 0 && code === CERTIFICATE_REFUSED) return { code: 0, reason, by: 'remote', isTlsRefusal: true };
   if (by === 0) return { code, reason, by: 'remote' };
   if (by === 3) return { code: 0, reason, by: 'network' };
   if (by === 1 && isTlsCode(code)) {
-    const alert = ALERTS.get(code - TLS_CODES);
+    const alert = ALERTS.get(code - FIRST_TLS_ALERT_CODE);
     const advice =
       'check that your certificate has not expired, is signed by an authority that the peer trusts, and is not itself marked as one (CA:TRUE)';
-    const text = alert?.ofClient ?? `${alert?.name ?? `alert ${code - TLS_CODES}`}; ${advice}`;
+    const text =
+      alert?.clientCertificateProblem ?? `${alert?.name ?? `alert ${code - FIRST_TLS_ALERT_CODE}`}; ${advice}`;
     return { code: 0, reason: `the peer rejected the TLS handshake: ${text}`, by: 'remote', isTlsRefusal: true };
   }
   return { code: 0, reason: describe({ by, code, reason }), by: by === 1 ? 'remote' : 'network' };
 }
 
-/** What a failed attempt to connect is told about. */
+/** The details of a connection attempt that its error messages mention. */
 export interface DialTarget {
-  /** As the user wrote it, with the IP address in use where that differs. */
+  /** The address as the user wrote it, followed by the resolved address if that differs. */
   readonly address: string;
   readonly serverName: string;
   readonly alpn: string;
-  /** Who has to sign the server's certificate. */
+  /** Describes the authority that must have signed the server's certificate. */
   readonly trust: string;
 }
 
@@ -36,21 +37,22 @@ export interface DialTarget {
 export function handshakeError(end: EngineEnd, target: DialTarget): RpcError {
   const { code } = end;
   const { address, alpn } = target;
-  if (code === TLS_CODES + NO_APPLICATION_PROTOCOL)
+  if (code === FIRST_TLS_ALERT_CODE + NO_APPLICATION_PROTOCOL)
     return new RpcError(
       'FAILED_PRECONDITION',
       `${address} does not speak ${alpn} (no common ALPN protocol); check the port and the version there`,
     );
-  // An observer of the first packet can forge an alert of the server. Its verdict on our
-  // certificate comes after the handshake.
+  // Only a TLS alert that the local engine raised counts as an authentication failure. During the
+  // handshake, anyone who saw the first packet can forge an alert from the server. A real refusal
+  // of the client's certificate arrives after the handshake.
   if (end.by === 2 && isTlsCode(code))
     return new RpcError('UNAUTHENTICATED', `TLS with ${address} failed: ${explainAlert(code, target)}`);
   return new RpcError('UNAVAILABLE', `Cannot connect to ${address} with QUIC: ${describe(end)}`, { notTaken: true });
 }
 
 /**
- * The engine takes fewer kinds of certificates than Node.js, which has checked the certificate and
- * its key before.
+ * Returns the error for a certificate that the QUIC engine cannot use. Node.js has already
+ * validated the certificate and its key, but the engine supports fewer kinds of certificate.
  */
 export function identityError(
   cause: unknown,
@@ -61,8 +63,8 @@ export function identityError(
 }
 
 /**
- * The error for a server that could not start. The engine begins its message with the number of the
- * system's error.
+ * Returns the error for a server that could not bind its socket. The engine's message begins with
+ * the operating system's error number.
  */
 export function listenError(cause: unknown, address: string): RpcError {
   if (cause instanceof RpcError) return cause;
@@ -71,7 +73,7 @@ export function listenError(cause: unknown, address: string): RpcError {
   return bindError(Object.assign(new Error(message, { cause }), { code }), { address, protocol: 'UDP' });
 }
 
-/** The error at the limit of lanes. */
+/** Returns the error for opening a lane beyond the number that the peer allows. */
 export function tooManyLanes(): RpcError {
   return new RpcError('RESOURCE_EXHAUSTED', 'The peer allows no more lanes on this connection');
 }
@@ -86,7 +88,10 @@ export function missingBinary(cause: unknown): RpcError {
   );
 }
 
-/** The error for a system that gives all clients of a shared port to the same process. */
+/**
+ * Returns the error for sharing a UDP port on a system other than Linux, where a single process
+ * would receive all the clients.
+ */
 export function cannotSharePort(address: string): RpcError {
   return new RpcError(
     'FAILED_PRECONDITION',
@@ -95,7 +100,7 @@ export function cannotSharePort(address: string): RpcError {
   );
 }
 
-/** Whether an error says that this machine cannot use QUIC, whatever is tried. */
+/** Returns whether an error means that QUIC cannot be used on this machine at all. */
 export function isQuicUnavailable(error: RpcError): boolean {
   return reasonOf(error) === QUIC_UNAVAILABLE;
 }
@@ -121,37 +126,46 @@ function describe({ by, code, reason }: EngineEnd): string {
 }
 
 function isTlsCode(code: number): boolean {
-  return code >= TLS_CODES && code < TLS_CODES + 0x100;
+  return code >= FIRST_TLS_ALERT_CODE && code < FIRST_TLS_ALERT_CODE + 0x100;
 }
 
 function explainAlert(code: number, target: DialTarget): string {
-  const alert = ALERTS.get(code - TLS_CODES);
-  return alert?.explain(target) ?? `alert ${code - TLS_CODES}; check ca, serverName and the dates of the certificate`;
+  const alert = ALERTS.get(code - FIRST_TLS_ALERT_CODE);
+  return (
+    alert?.explain(target) ??
+    `alert ${code - FIRST_TLS_ALERT_CODE}; check ca, serverName and the dates of the certificate`
+  );
 }
 
 interface Alert {
   readonly name: string;
-  /** What it means when this side, checking the server's certificate, raised it. */
+  /** Explains the alert when the local client raised it while checking the server's certificate. */
   explain(target: DialTarget): string;
-  /** What it means when the server raised it, if that is certain. */
-  readonly ofClient?: string;
+  /**
+   * Explains the alert when the server raised it about the client's certificate, if the cause is
+   * certain.
+   */
+  readonly clientCertificateProblem?: string;
 }
 
-/** TLS alerts as QUIC codes (RFC 9001, 4.8). */
-const TLS_CODES = 0x100;
+/** A TLS alert is reported as this QUIC error code plus the alert's number (RFC 9001, 4.8). */
+const FIRST_TLS_ALERT_CODE = 0x100;
 const NO_APPLICATION_PROTOCOL = 120;
 const MISSING_CERTIFICATE = 'a client certificate is required, but none was sent; set cert and key';
 
-/** RFC 9000, 20.1. The engine of a server sends it only when that is full. */
+/**
+ * The QUIC error CONNECTION_REFUSED (RFC 9000, 20.1). The engine sends it only when the server is
+ * full.
+ */
 const CONNECTION_REFUSED = 2;
 
 /**
- * APPLICATION_ERROR of RFC 9000, 10.2.3: stands in for a code and a reason of the application while
- * packets may still be read by others.
+ * The QUIC error APPLICATION_ERROR (RFC 9000, 10.2.3). It replaces the application's close code and
+ * reason during the handshake, when third parties may still be able to read the packets.
  */
 const HIDDEN_APPLICATION_ERROR = 12;
 
-/** Numbers of Linux, macOS and Windows that mean the same on all of them. */
+/** Maps the error numbers of Linux, macOS and Windows to the error codes of Node.js. */
 const SYSTEM_ERRORS: ReadonlyMap<number, string> = new Map([
   [13, 'EACCES'],
   [10013, 'EACCES'],
@@ -166,7 +180,7 @@ const SYSTEM_ERRORS: ReadonlyMap<number, string> = new Map([
   [10047, 'EAFNOSUPPORT'],
 ]);
 
-/** Alerts of RFC 8446, 6.2 that certificates lead to. */
+/** The TLS alerts (RFC 8446, 6.2) that problems with certificates or the handshake cause. */
 const ALERTS: ReadonlyMap<number, Alert> = new Map<number, Alert>([
   [40, { name: 'handshake failure', explain: () => 'no common TLS settings (handshake failure)' }],
   [
@@ -176,7 +190,14 @@ const ALERTS: ReadonlyMap<number, Alert> = new Map<number, Alert>([
       explain: ({ serverName }) => `${missingName(serverName)}; or it is malformed`,
     },
   ],
-  [43, { name: 'unsupported certificate', explain: () => wrongPurpose('server'), ofClient: wrongPurpose('client') }],
+  [
+    43,
+    {
+      name: 'unsupported certificate',
+      explain: () => wrongPurpose('server'),
+      clientCertificateProblem: wrongPurpose('client'),
+    },
+  ],
   [44, { name: 'certificate revoked', explain: () => "the server's certificate was revoked" }],
   [
     45,
@@ -202,5 +223,8 @@ const ALERTS: ReadonlyMap<number, Alert> = new Map<number, Alert>([
     },
   ],
   [70, { name: 'protocol version', explain: () => 'the server does not support TLS 1.3' }],
-  [116, { name: 'certificate required', explain: () => MISSING_CERTIFICATE, ofClient: MISSING_CERTIFICATE }],
+  [
+    116,
+    { name: 'certificate required', explain: () => MISSING_CERTIFICATE, clientCertificateProblem: MISSING_CERTIFICATE },
+  ],
 ]);

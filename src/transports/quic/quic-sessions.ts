@@ -7,28 +7,29 @@ import { type CheckedConnectOptions, identityKey, type OwnIdentity } from '../ch
 import { loadEngine, mtuOf, type NativeIdentity, type NativeTlsOptions } from './quic-engine.ts';
 import { identityError } from './quic-error.ts';
 
-/** What a client shows to one server, with the session tickets from there. */
+/** A client's identity for one server, together with the session tickets from that server. */
 export interface QuicSession {
   readonly identity: NativeIdentity;
   /**
-   * Milliseconds since 1970. A ticket stands for the last full handshake, and from then on there
-   * has to be a new one.
+   * When the session must be replaced, in milliseconds since 1970. A ticket relies on the
+   * certificate checks of the last full handshake, so a new full handshake is needed from then on.
    */
   expiresAt: number;
 }
 
 /**
- * Keeps the sessions with the latest servers, at most 256. They outlive the sockets, so that a
- * client which connects again needs no certificates and can send early data.
+ * A cache for QUIC session resumption, with the sessions of the 256 most recently used servers.
+ * Sessions outlive their sockets, so a client that reconnects can skip the certificate exchange and
+ * send early data (0-RTT).
  *
- * A handshake with a ticket does not check the certificates again. So a ticket is never used with
- * another `ca`, own certificate or server name than it came with, never after one of the two
- * certificates has expired, and never for longer than {@link MAX_AGE_MS}.
+ * A handshake with a ticket does not check the certificates again. A ticket is therefore used only
+ * with the `ca`, client certificate and server name for which it was issued, only until the
+ * client's or the server's certificate expires, and for {@link MAX_AGE_MS} at most.
  */
 export class QuicSessions {
   readonly #sessions = new Map<string, QuicSession>();
 
-  with(server: string, options: CheckedConnectOptions): QuicSession {
+  sessionFor(server: string, options: CheckedConnectOptions): QuicSession {
     const key = [server, identityKey(options.identity), options.alpn, options.idleTimeoutMs].join(' ');
     const known = this.#sessions.get(key);
     const value = known !== undefined && Date.now() < known.expiresAt ? known : createSession(server, options);
@@ -39,9 +40,12 @@ export class QuicSessions {
 
 function createSession(server: string, { identity, alpn, idleTimeoutMs }: CheckedConnectOptions): QuicSession {
   const { QuicIdentity } = loadEngine();
-  const [own] = identity.cert === undefined ? [] : parseCertificates(identity.cert, 'cert');
-  const expiresAt = Math.min(Date.now() + MAX_AGE_MS, own === undefined ? Number.POSITIVE_INFINITY : expiryOf(own));
-  const options = { ...identity, ...trusted(identity), alpn, idleTimeoutMs, mtu: mtuOf(server) };
+  const [ownCertificate] = identity.cert === undefined ? [] : parseCertificates(identity.cert, 'cert');
+  const expiresAt = Math.min(
+    Date.now() + MAX_AGE_MS,
+    ownCertificate === undefined ? Number.POSITIVE_INFINITY : expiryOf(ownCertificate),
+  );
+  const options = { ...identity, ...trustOptions(identity), alpn, idleTimeoutMs, mtu: mtuOf(server) };
   try {
     return { identity: new QuicIdentity(options), expiresAt };
   } catch (cause) {
@@ -50,13 +54,18 @@ function createSession(server: string, { identity, alpn, idleTimeoutMs }: Checke
   }
 }
 
-/** Certificates in `ca` are trusted as authorities, and each also as the server's own. */
-function trusted({ ca }: OwnIdentity): Pick<NativeTlsOptions, 'ca' | 'pins'> {
+/**
+ * Returns the engine's trust options. Each certificate in `ca` is trusted as an authority, and is
+ * also pinned, so that it is accepted if the server presents it as its own.
+ */
+function trustOptions({ ca }: OwnIdentity): Pick<NativeTlsOptions, 'ca' | 'pins'> {
   if (ca === undefined) return { ca: Buffer.from(systemAuthorities().join('\n')) };
   return { ca, pins: pinsOf(ca) };
 }
 
-/** The certificates of a `ca`, as the engine compares them with that of a peer. */
+/**
+ * Converts the certificates in `ca` into pins, which the engine compares with a peer's certificate.
+ */
 export function pinsOf(ca: Uint8Array): NonNullable<NativeTlsOptions['pins']> {
   return parseCertificates(ca, 'ca').map((certificate) => ({
     der: certificate.raw,
@@ -68,5 +77,7 @@ export function pinsOf(ca: Uint8Array): NonNullable<NativeTlsOptions['pins']> {
 
 const MAX_SESSIONS = 256;
 
-/** How long a certificate can still be trusted after it was replaced. */
+/**
+ * The longest lifetime of a session, which limits how long a replaced certificate stays trusted.
+ */
 const MAX_AGE_MS = 3_600_000;

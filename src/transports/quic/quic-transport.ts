@@ -32,13 +32,13 @@ import { cannotSharePort, handshakeError, identityError, listenError } from './q
 import { pinsOf, QuicSessions } from './quic-sessions.ts';
 
 /**
- * QUIC on the engine in `native/`. A lane is a bidirectional stream. All client connections of a
- * process share one UDP socket for each address family, and all connections of a server share its
- * port; none of them costs a thread.
+ * Returns the QUIC transport, which runs on the engine in `native/`. Each lane is a bidirectional
+ * QUIC stream. All client connections of a process share one UDP socket per address family, and all
+ * connections of a server share its port. No connection needs a thread.
  *
- * `hasFallback` says that TLS is tried when QUIC fails. Then no untested binary is used, connecting
- * fails at the first report of a closed port, and a server that cannot use its renewed certificate
- * refuses new connections.
+ * Set `hasFallback` if TLS is tried when QUIC fails. The transport then uses no binary that is
+ * untested on this platform, connecting fails at the first report of a closed port, and a server
+ * that cannot use its renewed certificate refuses new QUIC connections.
  */
 export function quicTransport({ hasFallback = false }: { readonly hasFallback?: boolean | undefined } = {}): Transport {
   const identities = new CheckedIdentities();
@@ -69,9 +69,11 @@ export function quicTransport({ hasFallback = false }: { readonly hasFallback?: 
 }
 
 /**
- * @throws RpcError `ALREADY_EXISTS` port in use, `PERMISSION_DENIED` port needs a privilege,
- * `INVALID_ARGUMENT` options or address, `FAILED_PRECONDITION` the port is to be shared, which this
- * system cannot, `UNAVAILABLE` else.
+ * Starts a QUIC server.
+ *
+ * @throws RpcError `ALREADY_EXISTS` when the port is in use, `PERMISSION_DENIED` when it needs a
+ * privilege, `INVALID_ARGUMENT` for a wrong option or address, `FAILED_PRECONDITION` when the port
+ * must be shared and this system cannot do that, `UNAVAILABLE` for other errors.
  */
 async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise<Listener> {
   const { host, port } = expectAddress(options.address, 0);
@@ -89,7 +91,8 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
       isTrusted: (der) => isTrusted(checked, der),
       onAccepted: (id, peer, expiresAt) => {
         const connection = new QuicConnection(socket, { id, peer, onEnded: () => connections.delete(connection) });
-        // Only a session ticket can have brought it here.
+        // A client with an expired certificate can get this far only by resuming a session, because
+        // a full handshake checks the dates.
         if (expiresAt < Date.now()) return connection.close(CERTIFICATE_REFUSED, describeRefusal('CERT_HAS_EXPIRED'));
         if (connections.size >= checked.maxConnections)
           return connection.close(0, `the server has reached its limit of ${checked.maxConnections} connections`);
@@ -120,7 +123,8 @@ async function listenQuic(options: ListenOptions, hasFallback: boolean): Promise
       try {
         serve(renewed);
       } catch (cause) {
-        // New clients go on to TLS, which has the new certificate.
+        // Refuse new QUIC connections, so that clients fall back to TLS, which has the new
+        // certificate.
         if (hasFallback) serve({ ...checked, maxConnections: 0 });
         throw identityError(cause);
       }
@@ -145,11 +149,11 @@ function bind(options: ConstructorParameters<typeof QuicSocket>[0], address: str
   }
 }
 
-/** One address of a server. */
+/** An attempt to connect to one IP address of a server. */
 interface Attempt {
   readonly ip: string;
   readonly port: number;
-  /** As the user wrote it. */
+  /** The server's address as the user wrote it, before the name was resolved. */
   readonly address: string;
   readonly options: CheckedConnectOptions;
   readonly sessions: QuicSessions;
@@ -178,7 +182,7 @@ async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Conne
     ? watchForClosedPort({ host: ip, port }, () => outcome.resolve(CLOSED_PORT))
     : undefined;
   try {
-    const session = sessions.with(resolved, options);
+    const session = sessions.sessionFor(resolved, options);
     socket.engine.connect(id, session.identity, LOOPBACKS[ip] ?? ip, port, serverName);
     socket.flush();
     const end = await outcome.promise;
@@ -198,14 +202,17 @@ async function connectQuic(attempt: Attempt, signal: AbortSignal): Promise<Conne
   }
 }
 
-/** `listen` can return these addresses, and TCP takes them for this machine. */
+/**
+ * Maps wildcard addresses to loopback. `listen` can return a wildcard address, and TCP treats a
+ * connection to one as a connection to the local machine, so QUIC does the same.
+ */
 const LOOPBACKS: Readonly<Record<string, string>> = { '0.0.0.0': '127.0.0.1', '::': '::1' };
 
 const CLOSED_PORT: EngineEnd = { by: 3, code: 0, reason: "nothing listens on the peer's port" };
 
 /**
- * The socket of all clients of the process for one address family, from the first connection to the
- * last.
+ * The UDP socket that all QUIC clients of the process share for one address family. It is opened
+ * for the first connection and closed after the last.
  */
 class ClientSocket {
   readonly socket: QuicSocket;
@@ -216,7 +223,10 @@ class ClientSocket {
     this.socket = new QuicSocket({ host: family, port: 0, isShared: false });
   }
 
-  /** A connection has ended. With the last one the socket goes, so that the process can end. */
+  /**
+   * Called when a connection has ended. Closes the socket if no connection is left, so that the
+   * process can exit.
+   */
   release(): void {
     setImmediate(() => {
       if (this.socket.connections.size > 0 || clientSockets.get(this.#family) !== this) return;

@@ -3,9 +3,9 @@ import type { PeerCertificate } from '../../base/interfaces/transport.ts';
 import { keepRecent } from '../../base/util/lists.ts';
 import { identityKey, type OwnIdentity } from '../checked-options.ts';
 
-/** A ticket serves only for connections that are equal in all of this. */
+/** A session ticket is reused only for a connection that matches in all of these fields. */
 export interface TicketScope {
-  /** `host:port` of the server, resolved. */
+  /** The server's resolved IP address and port, as `host:port`. */
   readonly address: string;
   readonly serverName: string;
   readonly alpn: string;
@@ -13,50 +13,50 @@ export interface TicketScope {
 }
 
 /**
- * Keeps the latest session ticket of each server, at most 256. With it a handshake needs no
- * certificates and signatures.
+ * A cache for TLS session resumption, with the latest ticket of up to 256 servers. A handshake with
+ * a ticket needs no certificates or signatures.
  *
- * A handshake with a ticket does not check the certificate again. So a ticket is never used with
- * another `ca`, own certificate or server name than it came with, not after the certificate has
- * expired, and not when it was last checked longer than {@link MAX_AGE_MS} ago (RFC 8446, 4.6.1
- * allows seven days).
+ * Such a handshake does not check the server's certificate again. A ticket is therefore used only
+ * with the `ca`, client certificate and server name for which it was issued, only until the
+ * server's certificate expires, and for at most {@link MAX_AGE_MS} after that certificate was
+ * checked (RFC 8446, 4.6.1 allows seven days).
  */
 export class TicketStore {
   readonly #tickets = new Map<string, KeptTicket>();
 
-  /** The key for the tickets of a scope. */
-  slot({ address, serverName, alpn, identity }: TicketScope): string {
+  /** Returns the cache key for the tickets of a scope. */
+  cacheKey({ address, serverName, alpn, identity }: TicketScope): string {
     return JSON.stringify([address, serverName, alpn, identityKey(identity)]);
   }
 
-  find(slot: string): KeptTicket | undefined {
-    const kept = this.#tickets.get(slot);
+  find(cacheKey: string): KeptTicket | undefined {
+    const kept = this.#tickets.get(cacheKey);
     if (kept === undefined) return undefined;
     if (performance.now() - kept.server.checkedAt < MAX_AGE_MS && Date.now() < kept.server.validToMs) return kept;
-    this.#tickets.delete(slot);
+    this.#tickets.delete(cacheKey);
     return undefined;
   }
 
-  keep(slot: string, kept: KeptTicket): void {
-    keepRecent(this.#tickets, { key: slot, value: kept, limit: MAX_TICKETS });
+  keep(cacheKey: string, kept: KeptTicket): void {
+    keepRecent(this.#tickets, { key: cacheKey, value: kept, limit: MAX_TICKETS });
   }
 
   /** Forgets the ticket after a failed handshake. */
-  drop(slot: string): void {
-    this.#tickets.delete(slot);
+  drop(cacheKey: string): void {
+    this.#tickets.delete(cacheKey);
   }
 }
 
 /**
- * A ticket with the server that issued it. Another server may have the address by the time a ticket
- * arrives, so the two are never kept apart.
+ * A session ticket together with the server that issued it. The two are always stored as a pair,
+ * because another server may have taken over the address by the time a ticket arrives.
  */
 export interface KeptTicket {
   readonly ticket: Buffer;
   readonly server: CheckedServer;
 }
 
-/** What a full handshake showed of the server. */
+/** What the client learned about the server in a full handshake. */
 export interface CheckedServer {
   readonly certificate: PeerCertificate | undefined;
   /** When the certificate expires. */
@@ -67,5 +67,8 @@ export interface CheckedServer {
 
 const MAX_TICKETS = 256;
 
-/** How long a certificate can still be trusted after its authority was replaced. */
+/**
+ * How long tickets are used after a full handshake. This limits how long a certificate stays
+ * trusted after its authority was replaced.
+ */
 const MAX_AGE_MS = 3_600_000;

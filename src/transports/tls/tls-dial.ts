@@ -69,7 +69,7 @@ export async function dialTls({
 interface AttemptOptions {
   readonly ip: string;
   readonly port: number;
-  /** As the user wrote it. */
+  /** The server's address as the user wrote it, before the name was resolved. */
   readonly address: string;
   readonly options: CheckedConnectOptions;
   readonly tickets: TicketStore;
@@ -80,25 +80,25 @@ interface AttemptOptions {
 class TlsAttempt {
   readonly #attempt: AttemptOptions;
   readonly #outcome = new Deferred<TlsConnection>();
-  readonly #resolved: string;
-  readonly #slot: string;
+  readonly #resolvedAddress: string;
+  readonly #ticketKey: string;
   /**
-   * The ticket that this attempt offers. A server that accepts it does not show its certificate
-   * again.
+   * The session ticket that this attempt offers. A server that accepts the ticket does not present
+   * its certificate again.
    */
-  readonly #offered: KeptTicket | undefined;
+  readonly #offeredTicket: KeptTicket | undefined;
 
   constructor(attempt: AttemptOptions) {
     this.#attempt = attempt;
     const { ip, port, options, tickets } = attempt;
-    this.#resolved = formatAddress(ip, port);
-    this.#slot = tickets.slot({
-      address: this.#resolved,
+    this.#resolvedAddress = formatAddress(ip, port);
+    this.#ticketKey = tickets.cacheKey({
+      address: this.#resolvedAddress,
       serverName: options.serverName,
       alpn: options.alpn,
       identity: options.identity,
     });
-    this.#offered = tickets.find(this.#slot);
+    this.#offeredTicket = tickets.find(this.#ticketKey);
   }
 
   async run(signal: AbortSignal): Promise<TlsConnection> {
@@ -121,7 +121,7 @@ class TlsAttempt {
 
   #connect(): TLSSocket {
     const { ip, port, options, contexts } = this.#attempt;
-    const session = this.#offered?.ticket;
+    const session = this.#offeredTicket?.ticket;
     const input = new TlsInput();
     const settings: ConnectionOptions & { readonly onread: OnReadOpts } = {
       host: ip,
@@ -136,9 +136,10 @@ class TlsAttempt {
       ...(session === undefined ? {} : { session }),
     };
     const socket = connect(settings);
-    // Node.js converts the whole chain for `checkServerIdentity`, unsigned certificates included,
-    // and a long OID in one crashes the process. No option turns that off, so this socket's method
-    // returns only the verified leaf.
+    // Node.js converts the whole certificate chain for `checkServerIdentity`, including
+    // certificates that nobody has verified, and a long OID in one of them crashes the process. No
+    // option turns that off, so the socket's method is replaced with one that returns only the
+    // verified leaf.
     socket.getPeerCertificate = socket.getPeerCertificate.bind(socket, false) as TLSSocket['getPeerCertificate'];
     const onFailure = (cause?: Error): void => this.#fail(tlsDialError(cause, this.#target()));
     const onEnd = (): void => onFailure();
@@ -156,17 +157,17 @@ class TlsAttempt {
     const { alpn, idleTimeoutMs } = this.#attempt.options;
     if (socket.alpnProtocol !== alpn) return this.#fail(noCommonProtocol(this.#target()));
     const isResumed = socket.isSessionReused();
-    const server = isResumed && this.#offered ? this.#offered.server : checkedServerOf(socket);
-    socket.on('session', (ticket) => this.#attempt.tickets.keep(this.#slot, { ticket, server }));
+    const server = isResumed && this.#offeredTicket ? this.#offeredTicket.server : checkedServerOf(socket);
+    socket.on('session', (ticket) => this.#attempt.tickets.keep(this.#ticketKey, { ticket, server }));
     const { certificate } = server;
-    const address = this.#resolved;
+    const address = this.#resolvedAddress;
     const peer = certificate === undefined ? { address } : { address, certificate };
     this.#outcome.resolve(new TlsConnection({ socket, peer, input, isResumed, idleTimeoutMs }));
   }
 
   #fail(error: RpcError): void {
-    // The ticket may be the reason: the next attempt does a full handshake.
-    this.#attempt.tickets.drop(this.#slot);
+    // The ticket may have caused the failure, so drop it. The next attempt does a full handshake.
+    this.#attempt.tickets.drop(this.#ticketKey);
     this.#outcome.reject(error);
   }
 
@@ -174,7 +175,7 @@ class TlsAttempt {
     const { address, options } = this.#attempt;
     const { serverName, alpn, trust } = options;
     return {
-      address: this.#resolved === address ? address : `${address} (${this.#resolved})`,
+      address: this.#resolvedAddress === address ? address : `${address} (${this.#resolvedAddress})`,
       serverName,
       alpn,
       trust,
@@ -183,18 +184,23 @@ class TlsAttempt {
 }
 
 function checkedServerOf(socket: TLSSocket): CheckedServer {
-  const shown = certificateOf(socket);
+  const presented = certificateOf(socket);
   return {
-    certificate: shown && toPeerCertificate(shown),
-    validToMs: Date.parse(shown?.validTo ?? ''),
+    certificate: presented && toPeerCertificate(presented),
+    validToMs: Date.parse(presented?.validTo ?? ''),
     checkedAt: performance.now(),
   };
 }
 
 /**
- * A client may not send an IP address as the server's name (RFC 6066, 3), but the certificate can
- * contain one. The common name does not count (RFC 9525, 2): without subject names, Node.js would
- * accept it. A self-signed certificate needs no name: it gets here only if it is in `ca`.
+ * Returns the options that check the server's certificate against `serverName`.
+ *
+ * - An IP address must not be sent as the server name (RFC 6066, 3), but it is still compared with
+ *   the certificate.
+ * - The common name must be ignored (RFC 9525, 2). The subject is blanked, because Node.js would
+ *   accept the common name of a certificate without alternative names.
+ * - A self-signed certificate needs no matching name, because it passes verification only if it is
+ *   in `ca`.
  */
 function expectedName(serverName: string): ConnectionOptions {
   return {
@@ -232,7 +238,10 @@ function createContext(identity: OwnIdentity): SecureContext {
   });
 }
 
-/** Before OpenSSL 3.5, the default lets any server choose a key exchange that takes 0.14 s. */
+/**
+ * Restricts the key exchange to fast curves. Before OpenSSL 3.5, the default list lets a server
+ * choose a key exchange that costs the client 0.14 s.
+ */
 const FAST_CURVES = /^(?:1|3\.[0-4])\./.test(process.versions.openssl) ? { ecdhCurve: 'X25519:P-256:P-384' } : {};
 const MAX_CONTEXTS = 64;
 const NO_SUBJECT = { C: '', ST: '', L: '', O: '', OU: '', CN: '' };

@@ -2,13 +2,13 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { CloseInfo } from '../../base/interfaces/transport.ts';
 import { missingName, wrongPurpose } from '../certificate-advice.ts';
 
-/** What error messages say about the server of a failed attempt to connect. */
+/** The details of a connection attempt that its error messages mention. */
 export interface TlsTarget {
-  /** As the user wrote it, and the IP address if that differs. */
+  /** The address as the user wrote it, followed by the resolved address if that differs. */
   readonly address: string;
   readonly serverName: string;
   readonly alpn: string;
-  /** Who has to sign the server's certificate. */
+  /** Describes the authority that must have signed the server's certificate. */
   readonly trust: string;
 }
 
@@ -116,7 +116,9 @@ const CERTIFICATE_REQUIRED = 'a client certificate is required, but none was sen
 const CHECK_OWN_CERTIFICATE =
   'check that your certificate has not expired and is signed by an authority that the peer trusts';
 
-/** Codes of OpenSSL's verification as Node.js names them. */
+/**
+ * OpenSSL's verification errors for a certificate from an unknown authority, as Node.js names them.
+ */
 const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
   'UNABLE_TO_GET_ISSUER_CERT',
   'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',

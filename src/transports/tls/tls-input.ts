@@ -3,14 +3,16 @@ import type { TLSSocket } from 'node:tls';
 import { nextTick } from '../next-tick.ts';
 
 /**
- * Reads the socket of a client into one buffer that is used again and again. With a new buffer for
- * each read, large messages would keep the garbage collector busy. Node.js offers this (`onread`)
- * only for sockets that connect, not for those that a server accepts.
+ * Reads a client's socket into a single reused buffer. With a new buffer for each read, large
+ * messages would keep the garbage collector busy. Node.js offers this feature (`onread`) only for
+ * sockets that connect, and not for those that a server accepts.
  */
 export class TlsInput {
   #onBytes: ((bytes: Buffer) => void) | undefined;
-  /** Copies of what arrived before `listen` was called. The socket is paused then. */
-  #early: Buffer[] = [];
+  /**
+   * Copies of the bytes that arrived before `listen` was called. The socket is paused meanwhile.
+   */
+  #bufferedInput: Buffer[] = [];
   #isStopped = false;
 
   /** For the option `onread` of `tls.connect`. */
@@ -20,13 +22,13 @@ export class TlsInput {
   };
 
   /**
-   * From the next tick on, passes all bytes to `onBytes`, including those that arrived earlier.
-   * They are overwritten after each call.
+   * Passes all bytes to `onBytes` from the next tick on, including those that arrived earlier. The
+   * bytes are overwritten after `onBytes` returns.
    */
   listen(socket: TLSSocket, onBytes: (bytes: Buffer) => void): void {
     nextTick(() => {
-      for (const bytes of this.#early) onBytes(bytes);
-      this.#early = [];
+      for (const bytes of this.#bufferedInput) onBytes(bytes);
+      this.#bufferedInput = [];
       this.#onBytes = onBytes;
       socket.resume();
     });
@@ -35,13 +37,13 @@ export class TlsInput {
   /** Drops all further input. */
   stop(): void {
     this.#isStopped = true;
-    this.#early = [];
+    this.#bufferedInput = [];
   }
 
   #onRead(buffer: Buffer, count: number): boolean {
     if (this.#isStopped) return true;
     const bytes = buffer.subarray(0, count);
-    if (this.#onBytes === undefined) this.#early.push(Buffer.from(bytes));
+    if (this.#onBytes === undefined) this.#bufferedInput.push(Buffer.from(bytes));
     else this.#onBytes(bytes);
     return this.#onBytes !== undefined;
   }

@@ -5,28 +5,29 @@ import { ByteWriter } from '../../base/util/byte-writer.ts';
 import { Queue } from '../../base/util/lists.ts';
 
 /**
- * The only lane of a TLS connection. Each write is a call into TLS, which costs more than copying a
- * few kilobytes, so callers collect what belongs together.
+ * The only lane of a TLS connection. Each write is a call into the TLS library, which costs more
+ * than copying a few kilobytes, so callers should combine small writes.
  */
 export class TlsLane implements Lane {
   readonly #socket: TLSSocket;
   readonly #now: () => number;
   #handler: LaneHandler | undefined;
   /**
-   * Node.js copies all writes that wait in a socket into one. So lent ones, which are large, wait
-   * here until it is idle, and with them all later ones.
+   * The writes that have not been passed to the socket yet. Node.js copies all writes that are
+   * pending in a socket into one buffer. To avoid that copy, writes with a lender, which are large,
+   * wait here until the socket is idle. All later writes wait behind them to keep the order.
    */
   readonly #waiting = new Queue<{ readonly bytes: Uint8Array; readonly lender: MemoryLender | undefined }>();
   /**
-   * The small writes behind those that wait. A peer that does not read can cause 150,000, and
-   * Node.js would settle them all at once.
+   * The small writes that follow those in `#waiting`, joined into one buffer. A peer that does not
+   * read can cause 150,000 small writes, and Node.js would run all their callbacks at once.
    */
-  #joined: ByteWriter | undefined;
+  #joinedSmallWrites: ByteWriter | undefined;
   #waitingBytes = 0;
-  /** How many writes the socket has not finished, and the lender of the oldest. */
-  #writes = 0;
+  /** How many writes the socket has not finished, and the lender of the oldest write's memory. */
+  #unfinishedWrites = 0;
   #lender: MemoryLender | undefined;
-  /** `write` returned false, so `onDrain` is due. */
+  /** Whether `write` has returned false, so that the handler is waiting for `onDrain`. */
   #isFull = false;
   #fullSince = 0;
   #limitBytes = SLOW_LIMIT_BYTES;
@@ -43,8 +44,8 @@ export class TlsLane implements Lane {
   }
 
   /**
-   * Returns false when {@link SLOW_LIMIT_BYTES} are waiting, or {@link FAST_LIMIT_BYTES} if the
-   * last full buffer was sent quickly.
+   * Writes bytes to the socket. Returns false once {@link SLOW_LIMIT_BYTES} are buffered. If the
+   * last full buffer drained quickly, the limit is {@link FAST_LIMIT_BYTES} instead.
    */
   write(bytes: Uint8Array, lender?: MemoryLender): boolean {
     if (this.#isClosed) return false;
@@ -91,14 +92,14 @@ export class TlsLane implements Lane {
   stop(): void {
     this.#isClosed = true;
     this.#waiting.clear();
-    this.#joined = undefined;
+    this.#joinedSmallWrites = undefined;
   }
 
   #wait(bytes: Uint8Array, lender: MemoryLender | undefined): void {
     this.#waitingBytes += bytes.length;
     if (lender === undefined && bytes.length < SMALL_WRITE_BYTES) {
-      this.#joined ??= new ByteWriter(bytes.length);
-      this.#joined.writeRaw(bytes);
+      this.#joinedSmallWrites ??= new ByteWriter(bytes.length);
+      this.#joinedSmallWrites.writeRaw(bytes);
     } else {
       this.#queueJoined();
       this.#waiting.push({ bytes, lender });
@@ -106,23 +107,23 @@ export class TlsLane implements Lane {
   }
 
   #queueJoined(): void {
-    if (this.#joined) this.#waiting.push({ bytes: this.#joined.view(), lender: undefined });
-    this.#joined = undefined;
+    if (this.#joinedSmallWrites) this.#waiting.push({ bytes: this.#joinedSmallWrites.view(), lender: undefined });
+    this.#joinedSmallWrites = undefined;
   }
 
   #canSend(lender: MemoryLender | undefined): boolean {
-    return this.#writes < (lender === undefined ? MAX_WRITES : 1);
+    return this.#unfinishedWrites < (lender === undefined ? MAX_WRITES : 1);
   }
 
   #send(bytes: Uint8Array, lender: MemoryLender | undefined): void {
     this.#lender ??= lender;
-    this.#writes++;
+    this.#unfinishedWrites++;
     this.#socket.write(bytes, this.#onWritten);
   }
 
   readonly #onWritten = (error?: Error | null): void => {
     if (error || this.#isClosed) return;
-    this.#writes--;
+    this.#unfinishedWrites--;
     this.#lender?.onWritten();
     this.#lender = undefined;
     this.#queueJoined();
@@ -131,30 +132,36 @@ export class TlsLane implements Lane {
       this.#waitingBytes -= next.bytes.length;
       this.#send(next.bytes, next.lender);
     }
-    if (this.#writes === 0 && this.#isFull) this.#drain();
+    if (this.#unfinishedWrites === 0 && this.#isFull) this.#drain();
   };
 
   #drain(): void {
     this.#isFull = false;
-    this.#limitBytes = this.#now() - this.#fullSince < QUICK_MS ? FAST_LIMIT_BYTES : SLOW_LIMIT_BYTES;
+    this.#limitBytes = this.#now() - this.#fullSince < FAST_DRAIN_MS ? FAST_LIMIT_BYTES : SLOW_LIMIT_BYTES;
     this.#handler?.onDrain();
   }
 }
 
 const NOTHING = new Uint8Array(0);
 
-/** Unfinished writes of a socket. Only a peer that is behind leaves so many. */
+/**
+ * The most writes that may be unfinished in the socket. Only a peer that reads too slowly causes
+ * this many.
+ */
 const MAX_WRITES = 256;
 const SMALL_WRITE_BYTES = 1_024;
 
-/** How much may wait at first, and on slow links. Pings and small calls queue behind it. */
+/**
+ * The send buffer's limit at first, and on slow links. It is small because pings and small calls
+ * have to wait behind the buffered bytes.
+ */
 const SLOW_LIMIT_BYTES = 256 * 1024;
 
 /**
- * How much may wait on fast links. With a quarter of it, large messages cost 10 to 20 % more CPU
- * time, because they need more writes.
+ * The send buffer's limit on fast links. With a quarter of this value, large messages need more
+ * writes and cost 10 to 20 % more CPU time.
  */
 export const FAST_LIMIT_BYTES: number = 1024 * 1024;
 
 /** If a full buffer is sent within this time, the link counts as fast. */
-const QUICK_MS = 20;
+const FAST_DRAIN_MS = 20;

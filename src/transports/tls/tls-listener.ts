@@ -43,7 +43,7 @@ export async function listenTls(options: ListenOptions): Promise<Listener> {
   const checked = checkListenOptions(options);
   const exclusive = options.exclusive === true;
   const reusePort = options.reusePort === true && !exclusive;
-  // Workers of `node:cluster` share their ports without that.
+  // Workers of `node:cluster` share their ports even where `reusePort` is not supported.
   if (reusePort && !(await isClusterWorker())) expectReusePort();
   const [ip] = await resolveHost(host);
   const { onConnection, maxConnectionsPerAddress = Number.POSITIVE_INFINITY } = options;
@@ -84,30 +84,31 @@ class TlsListener implements Listener {
   readonly #sockets = new Set<Socket>();
   readonly #perAddress = new AddressCounts();
   /** Replaces the server's context for clients that send a server name. */
-  #namedContext: SecureContext | undefined;
+  #sniContext: SecureContext | undefined;
   #address = '';
   #closing: Promise<void> | undefined;
 
   constructor(options: TlsListenerOptions, isShared: boolean) {
     this.isShared = isShared;
     this.#options = options;
-    this.#namedContext = partialChainContextOf(options);
+    this.#sniContext = partialChainContextOf(options);
     this.#server = createServer({
       ...contextOf(options),
-      SNICallback: (_name, done) => done(null, this.#namedContext),
+      SNICallback: (_name, done) => done(null, this.#sniContext),
       ALPNProtocols: [options.alpn],
       requestCert: options.clientAuth !== 'none',
-      // Checked in #onSecure, because Node.js would disconnect the client without a reason.
+      // The client's certificate is checked in #onSecure instead, because Node.js would disconnect
+      // the client without telling it the reason.
       rejectUnauthorized: false,
       handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
       noDelay: true,
     });
-    // Node.js drops connections above this number silently. Up to it, #onSecure refuses them with a
-    // reason.
+    // Node.js silently drops connections above this number. The margin lets #onSecure refuse the
+    // connections above the user's limit with a reason.
     this.#server.maxConnections = options.maxConnections + EXTRA_CONNECTIONS;
     this.#server.on('connection', (socket) => this.#track(socket));
     this.#server.on('secureConnection', (socket) => this.#onSecure(socket));
-    // From clients that never finished their handshake, such as port scanners.
+    // These errors come from clients that never finished their handshake, such as port scanners.
     this.#server.on('tlsClientError', (_error, socket) => socket.destroy());
   }
 
@@ -123,20 +124,21 @@ class TlsListener implements Listener {
     this.#server.listen({ host, port, reusePort, exclusive, backlog: BACKLOG }, () => bound.resolve());
     await bound.promise;
     this.#server.off('error', onError);
-    // Accepting can fail later, when the process has too many open files. The client sees an error.
+    // Accepting a connection can fail later, when the process has too many open files. That must
+    // not crash the server, and the client sees an error of its own.
     this.#server.on('error', () => undefined);
     const address = this.#server.address();
     if (address !== null && typeof address === 'object') this.#address = formatAddress(address.address, address.port);
   }
 
   /**
-   * Open connections continue. Old session tickets become invalid, because their keys belong to the
-   * old context.
+   * Replaces the server's certificate. Open connections continue. Old session tickets become
+   * invalid, because their keys belong to the old TLS context.
    */
   async updateIdentity(identity: ListenerIdentity): Promise<void> {
     const options = withIdentity(this.#options, identity);
     this.#server.setSecureContext(contextOf(options));
-    this.#namedContext = partialChainContextOf(options);
+    this.#sniContext = partialChainContextOf(options);
     this.#options = options;
   }
 
@@ -165,11 +167,11 @@ class TlsListener implements Listener {
   #track(socket: Socket): void {
     const host = socket.remoteAddress ?? '';
     if (this.#perAddress.of(host) >= this.#options.maxConnectionsPerAddress) return void socket.destroy();
-    const leave = this.#perAddress.add(host);
+    const releaseAddressCount = this.#perAddress.add(host);
     this.#sockets.add(socket);
     socket.on('close', () => {
       this.#sockets.delete(socket);
-      leave();
+      releaseAddressCount();
     });
   }
 
@@ -178,12 +180,13 @@ class TlsListener implements Listener {
     socket.on('error', ignore);
     // TLS itself refuses clients that offer other protocols, but not those that offer none.
     if (socket.alpnProtocol !== alpn || socket.remoteAddress === undefined) return void socket.destroy();
-    // A certificate that was not verified may contain anything.
+    // Parse the certificate only if it was verified, because otherwise it may contain anything.
     const verified = socket.authorized ? certificateOf(socket) : undefined;
     const certificate = verified && isTrusted(this.#options, verified.raw) ? verified : undefined;
     const refusal = this.#refusalOf(socket, certificate);
-    // Any such call clears OpenSSL's errors about the certificate, at which Node.js 26 would end
-    // the socket before the client has the reason.
+    // This call is made for its side effect: it clears OpenSSL's pending errors about the
+    // certificate. Node.js 26 would otherwise close the socket before the client has received the
+    // reason.
     if (refusal !== undefined) socket.getX509Certificate();
     const connection = new TlsConnection({
       socket,
@@ -221,7 +224,7 @@ class TlsListener implements Listener {
 
 function hasBadCertificate(socket: TLSSocket): boolean {
   if (socket.authorized) return false;
-  // Node.js also reports this fault for a client without a certificate.
+  // Node.js also reports UNABLE_TO_GET_ISSUER_CERT for a client that sent no certificate at all.
   return (
     String(socket.authorizationError) !== 'UNABLE_TO_GET_ISSUER_CERT' || socket.getPeerCertificate()?.raw !== undefined
   );
@@ -238,9 +241,9 @@ function contextOf({ cert, key, ca }: TlsListenerOptions): SecureContextOptions 
 }
 
 /**
- * A context that trusts every certificate in `ca` without its issuer, a client's own included. A
- * server of Node.js ignores `allowPartialTrustChain`, except in a context that `SNICallback`
- * returns.
+ * Returns a TLS context that trusts every certificate in `ca` even without its issuer, including a
+ * pinned client certificate. A separate context is needed because a Node.js server ignores
+ * `allowPartialTrustChain`, except in a context that `SNICallback` returns.
  */
 function partialChainContextOf(options: TlsListenerOptions): SecureContext | undefined {
   const { ca, cert } = options;
@@ -248,7 +251,10 @@ function partialChainContextOf(options: TlsListenerOptions): SecureContext | und
   return createSecureContext({ ...contextOf(options), ca: toOpenSslTrust(ca, cert), allowPartialTrustChain: true });
 }
 
-/** With others, such as P-521, the first message of any client costs milliseconds. */
+/**
+ * The key exchanges that the server accepts. With slower ones, such as P-521, any client could make
+ * the server spend milliseconds on its first message.
+ */
 const KEY_EXCHANGES = ['X25519MLKEM768', 'X25519', 'P-256'];
 
 function isSupported(ecdhCurve: string): boolean {
@@ -256,13 +262,13 @@ function isSupported(ecdhCurve: string): boolean {
     createSecureContext({ ecdhCurve });
     return true;
   } catch {
-    // The post-quantum one needs OpenSSL 3.5.
+    // The post-quantum key exchange X25519MLKEM768 needs OpenSSL 3.5.
     return false;
   }
 }
 
 function ignore(): void {
-  // A close event follows.
+  // The error can be ignored, because the socket's close event follows.
 }
 
 /** How many connections above `maxConnections` can be refused with a reason at the same time. */

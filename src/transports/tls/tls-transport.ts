@@ -29,7 +29,7 @@ export function tlsTransport(): Transport {
   };
 }
 
-/** Close records need it. Deno doesn't have it. */
+/** Throws if the runtime lacks `exportKeyingMaterial`, as Deno does. The close record needs it. */
 function expectKeyExport(): void {
   if (typeof TLSSocket.prototype.exportKeyingMaterial === 'function') return;
   throw new RpcError(

@@ -13,8 +13,8 @@ import { bindError, formatPeerAddress } from '../checked-options.ts';
 import { LookupQueue, resolveHost, systemNames } from '../system-names.ts';
 
 /**
- * Datagrams on UDP sockets, IPv4 and IPv6. Host names are looked up every 30 s, not for each
- * datagram.
+ * Returns a datagram network on real UDP sockets, IPv4 and IPv6. Host names are looked up every 30
+ * s, and not for each datagram.
  */
 export function udpNetwork(options: HostLookupsOptions = {}): DatagramNetwork {
   const lookups = new HostLookups(options);
@@ -27,8 +27,8 @@ export function udpNetwork(options: HostLookupsOptions = {}): DatagramNetwork {
 }
 
 /**
- * Connecting a UDP socket sends nothing: the system only looks for a way and chooses the address to
- * send from.
+ * Returns the local IP address from which datagrams to `ip` would be sent. Connecting a UDP socket
+ * sends nothing: the system only finds a route and chooses the source address.
  */
 async function hostSeenFrom(ip: string): Promise<string | undefined> {
   const socket = createSocket(isIP(ip) === 6 ? 'udp6' : 'udp4');
@@ -65,8 +65,8 @@ async function bindUdp(
 }
 
 /**
- * The default takes a tick even for an IP address, so a datagram that is sent while the process
- * exits would never leave.
+ * A lookup function that returns an IP address synchronously. The default function takes a tick
+ * even for an IP address, so a datagram that is sent while the process exits would never leave.
  */
 function lookUpNamesOnly(
   host: string,
@@ -84,7 +84,7 @@ class UdpSocket implements DatagramSocket {
   readonly #lookups: HostLookups;
   readonly #targets = new Map<string, Target | undefined>();
   /** How many datagrams wait for a lookup. */
-  #waiting = 0;
+  #datagramsAwaitingLookup = 0;
   #closed: Promise<void> | undefined;
 
   constructor(socket: Socket, onMessage: (bytes: Uint8Array, from: string) => void, lookups: HostLookups) {
@@ -119,10 +119,10 @@ class UdpSocket implements DatagramSocket {
       if (ip !== undefined && this.#closed === undefined) this.#transmit(copy, { host: ip, port });
     };
     if (!(found instanceof Promise)) return transmit(found);
-    if (this.#waiting >= MAX_WAITING) return;
-    this.#waiting++;
+    if (this.#datagramsAwaitingLookup >= MAX_WAITING) return;
+    this.#datagramsAwaitingLookup++;
     void found.then((addresses) => {
-      this.#waiting--;
+      this.#datagramsAwaitingLookup--;
       transmit(addresses);
     });
   }
@@ -139,10 +139,12 @@ class UdpSocket implements DatagramSocket {
     await closed.promise;
   }
 
-  /** Parses each address once: gossip keeps going to the same ones. */
+  /**
+   * Parses an address and caches the result, because gossip keeps sending to the same addresses.
+   */
   #target(address: string): Target | undefined {
     if (this.#targets.has(address)) return this.#targets.get(address);
-    // Addresses that a peer invents must not fill the memory.
+    // Bound the cache, so that a peer cannot fill the memory by inventing addresses.
     if (this.#targets.size >= MAX_CACHED_TARGETS) this.#targets.clear();
     const target = this.#parseTarget(address);
     this.#targets.set(address, target);
@@ -186,7 +188,9 @@ function ignore(): void {
 }
 
 const MAX_CACHED_TARGETS = 4096;
-/** How many datagrams can wait for first lookups; more are dropped. */
+/**
+ * How many datagrams may wait for the first lookup of their host name. Further ones are dropped.
+ */
 const MAX_WAITING = 64;
 const RECEIVE_BUFFER_BYTES = 1024 * 1024;
 
@@ -195,20 +199,23 @@ export interface HostLookupsOptions {
    * Returns the IP addresses of a name, or rejects if it has none. Default: the system's resolver.
    */
   readonly lookup?: (host: string) => Promise<readonly string[]>;
-  /** Monotonic milliseconds. */
+  /** Returns the current time in monotonic milliseconds. */
   readonly now?: () => number;
 }
 
 /**
- * Caches the addresses of host names: an answer for {@link FRESH_MS}, a failure for
- * {@link FAILED_MS}. An old answer is used while a new lookup runs and after it fails, so a DNS
- * outage makes no node unreachable.
+ * A DNS cache. A successful lookup is cached for {@link FRESH_MS}, and a failure for
+ * {@link FAILED_MS}. The previous addresses stay in use while a new lookup runs, and after it has
+ * failed, so a DNS outage does not make any node unreachable.
  */
 export class HostLookups {
   readonly #lookup: (host: string) => Promise<readonly string[]>;
   readonly #now: () => number;
   readonly #found = new Map<string, Entry>();
-  /** Kept apart, so that names which a peer makes up push out no answers. */
+  /**
+   * The names that have never resolved. They have a cache of their own, so that names that a peer
+   * invents cannot evict real entries.
+   */
   readonly #neverFound = new Map<string, Entry>();
   readonly #queue = new LookupQueue();
 
@@ -218,13 +225,13 @@ export class HostLookups {
   }
 
   /**
-   * The addresses of a host, without a promise if they are known; empty if it has none. Never
-   * rejects.
+   * Returns the addresses of a host, or an empty list if it has none. The result is a promise only
+   * if no address is known yet and a lookup is pending. That promise never rejects.
    */
   find(host: string): readonly string[] | Promise<readonly string[]> {
     const entry = this.#found.get(host) ?? this.#neverFound.get(host);
-    if (entry && this.#now() < entry.goodUntil) return entry.addresses;
-    const current = entry ?? { addresses: [], goodUntil: Number.NEGATIVE_INFINITY, pending: undefined };
+    if (entry && this.#now() < entry.expiresAt) return entry.addresses;
+    const current = entry ?? { addresses: [], expiresAt: Number.NEGATIVE_INFINITY, pending: undefined };
     if (current.pending === undefined) {
       if (this.#queue.length >= MAX_QUEUED) return current.addresses;
       current.pending = this.#queue.run(() => this.#renew(host, current));
@@ -252,9 +259,9 @@ export class HostLookups {
         this.#keep(host, entry);
       }
     } catch {
-      // The old answer stays. Without one, datagrams to this host are lost.
+      // Keep the previous addresses. If there are none, datagrams to this host are dropped.
     }
-    entry.goodUntil = this.#now() + (isFound ? FRESH_MS : FAILED_MS);
+    entry.expiresAt = this.#now() + (isFound ? FRESH_MS : FAILED_MS);
     entry.pending = undefined;
     return entry.addresses;
   }
@@ -262,12 +269,15 @@ export class HostLookups {
 
 interface Entry {
   addresses: readonly string[];
-  goodUntil: number;
+  expiresAt: number;
   pending: Promise<readonly string[]> | undefined;
 }
 
 const FRESH_MS = 30_000;
-/** Shorter, because a name may get its first address right after a failed lookup. */
+/**
+ * A failure is cached for less time, because a name may get its first address right after a failed
+ * lookup.
+ */
 const FAILED_MS = 10_000;
 const MAX_NAMES = 1_024;
 const MAX_QUEUED = 1_024;

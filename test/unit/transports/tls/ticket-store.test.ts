@@ -9,17 +9,20 @@ const server = { certificate: undefined, validToMs: Number.POSITIVE_INFINITY, ch
 describe('a store of session tickets', () => {
   it('keeps the latest ticket of a scope, until it is dropped', () => {
     const store = new TicketStore();
-    const slot = store.slot(scope);
+    const slot = store.cacheKey(scope);
     store.keep(slot, { ticket: Buffer.from('one'), server });
     store.keep(slot, { ticket: Buffer.from('two'), server });
-    assert.equal(store.find(store.slot({ ...scope, identity: { ca: Buffer.from('ca') } }))?.ticket.toString(), 'two');
+    assert.equal(
+      store.find(store.cacheKey({ ...scope, identity: { ca: Buffer.from('ca') } }))?.ticket.toString(),
+      'two',
+    );
     store.drop(slot);
     assert.equal(store.find(slot), undefined);
   });
 
   it('gives none after the certificate has expired, or an hour after it was checked, however often the session was resumed', (t) => {
     const store = new TicketStore();
-    const slot = store.slot(scope);
+    const slot = store.cacheKey(scope);
     store.keep(slot, { ticket: Buffer.from('one'), server: { ...server, validToMs: Date.now() - 1 } });
     assert.equal(store.find(slot), undefined);
     let now = 0;
@@ -48,14 +51,14 @@ describe('a store of session tickets', () => {
   for (const { title, other } of others) {
     it(`gives none to another ${title}`, () => {
       const store = new TicketStore();
-      store.keep(store.slot(scope), { ticket: Buffer.from('one'), server });
-      assert.equal(store.find(store.slot(other)), undefined);
+      store.keep(store.cacheKey(scope), { ticket: Buffer.from('one'), server });
+      assert.equal(store.find(store.cacheKey(other)), undefined);
     });
   }
 
   it('forgets the oldest above 256', () => {
     const store = new TicketStore();
-    const slots = Array.from({ length: 257 }, (_, port) => store.slot({ ...scope, address: `127.0.0.1:${port}` }));
+    const slots = Array.from({ length: 257 }, (_, port) => store.cacheKey({ ...scope, address: `127.0.0.1:${port}` }));
     for (const slot of slots) store.keep(slot, { ticket: Buffer.from(slot), server });
     assert.equal(store.find(slots[0]!), undefined);
     assert.equal(store.find(slots[1]!)?.ticket.toString(), slots[1]);
