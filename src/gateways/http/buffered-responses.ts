@@ -3,15 +3,16 @@ import { maxOutputBytes } from '../../rpc/server/server-options.ts';
 import { STALL_TIMEOUT_MS } from './request-memory.ts';
 
 /**
- * Large responses and events that clients have yet to read. As at a server, those that made no
- * progress for a minute are dropped above `maxBufferedBytes`, and far above it those that have
- * waited longest.
+ * Limits the memory of large responses and events that slow clients have not read yet. The rules
+ * are the same as in an RPC server. Above `maxBufferedBytes`, responses that have made no progress
+ * for a minute are dropped. Far above that limit, the responses that have waited longest are
+ * dropped without that delay.
  */
 export class BufferedResponses<TResponse> {
   readonly #limitBytes: number;
   readonly #clock: Pick<Clock, 'now'>;
   readonly #drop: (response: TResponse) => void;
-  /** The one whose last progress is oldest comes first. */
+  /** The unread responses, ordered by the time of their last progress, oldest first. */
   readonly #unread = new Map<TResponse, { readonly bytes: number; readonly since: number }>();
   #bytes = 0;
 
@@ -22,8 +23,9 @@ export class BufferedResponses<TResponse> {
   }
 
   /**
-   * Notes that a response has made progress, and how much memory it holds from now on: 0 when it
-   * was read, or its client has left.
+   * Records that a response has made progress, and how much memory it now holds. Pass 0 when the
+   * response has been read or its client has disconnected. If the total is over the limit, drops
+   * other responses.
    */
   hold(response: TResponse, bytes: number): void {
     this.#bytes -= this.#unread.get(response)?.bytes ?? 0;
@@ -41,5 +43,8 @@ export class BufferedResponses<TResponse> {
   }
 }
 
-/** About what a connection takes anyway. */
+/**
+ * Responses up to this size are not counted, because a connection takes about this much memory
+ * anyway.
+ */
 const SMALL_BYTES = 65_536;

@@ -1,26 +1,28 @@
-// What both gateways do to a connection when a request or its response does not run to its end.
+// Connection handling that the HTTP gateway and the model gateway share: `100 Continue`, lingering
+// close after a request that was not read to its end, and aborting an incomplete response.
 import type { ServerResponse } from 'node:http';
 import type { Clock } from '../../base/interfaces/environment.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 
 /**
- * Returns what asks a client with `Expect: 100-continue` for its body, and undefined for other
- * clients. It is idempotent. Only for the servers of a `Drain`: any other server has asked by
- * itself.
+ * Returns an idempotent function that sends `100 Continue` to a client that has sent
+ * `Expect: 100-continue`. Returns undefined for other clients. Use it only for servers that a
+ * `Drain` has started, because any other server of Node.js sends `100 Continue` automatically.
  */
-export function bodyInvitation(response: ServerResponse): (() => void) | undefined {
+export function createContinueSender(response: ServerResponse): (() => void) | undefined {
   if (response.req.headers.expect === undefined || response.req.httpVersion !== '1.1') return undefined;
-  let isInvited = false;
+  let isSent = false;
   return () => {
-    if (!isInvited && !response.headersSent) response.writeContinue();
-    isInvited = true;
+    if (!isSent && !response.headersSent) response.writeContinue();
+    isSent = true;
   };
 }
 
 /**
- * Sends the last bytes of a response, and ends it. Closing a connection with unread input resets
- * it, and the client loses the response (RFC 9112, 9.6). So such a connection stays open while the
- * rest of its request is discarded.
+ * Sends the last bytes of a response, and ends the response. Closing a connection that has unread
+ * input causes a TCP reset, which can make the client lose the response (RFC 9112, section 9.6). So
+ * a connection that would close is kept open while the rest of the request is discarded (a
+ * lingering close).
  */
 export function endResponse(response: ServerResponse, last: string | Uint8Array | undefined, clock: Clock): void {
   if (!wouldCloseEarly(response)) return void response.end(last);
@@ -35,12 +37,14 @@ export function endResponse(response: ServerResponse, last: string | Uint8Array 
 export function cutOff(response: ServerResponse, error: Error): void {
   const { httpVersion, httpVersionMajor } = response.req;
   try {
-    // In HTTP/1.0, which nginx speaks by default, a normal close is the end of the body.
+    // In HTTP/1.0, which nginx uses by default, a normal close marks the end of the body. Only a
+    // TCP reset shows that the body is incomplete.
     if (httpVersion === '1.0' && response.socket?.writable) response.socket.resetAndDestroy();
   } catch {
-    // Only plain TCP can be reset.
+    // Only a plain TCP socket can be reset. Other sockets are closed normally below.
   }
-  // Without an error, a reset of HTTP/2 looks like the end of the response.
+  // An HTTP/2 stream must be destroyed with an error, or the client takes the reset for the normal
+  // end of the response.
   response.destroy(httpVersionMajor === 2 ? error : undefined);
 }
 
@@ -48,26 +52,37 @@ function wouldCloseEarly(response: ServerResponse): boolean {
   const { complete, httpVersion, httpVersionMajor, headers } = response.req;
   if (complete || httpVersionMajor !== 1 || response.destroyed) return false;
   if (headers['content-length'] === undefined && headers['transfer-encoding'] === undefined) return false;
-  // Node.js also closes after a response that came in place of `100 Continue`, and a client need
-  // not wait for either.
+  // Node.js also closes the connection after a final response that was sent instead of
+  // `100 Continue`. The client may already be sending its body, because it does not have to wait
+  // for either response.
   if (httpVersion === '1.0' || headers.expect !== undefined) return true;
   return /\bclose\b/iu.test(`${headers.connection} ${response.getHeader('connection')}`);
 }
 
-/** Resolves when the request is complete, its client has left or is silent, or the time is up. */
+/**
+ * Reads and discards the rest of a request. Resolves when the request is complete, when the client
+ * disconnects or stops sending, or after `DISCARD_MS`.
+ */
 async function discardRequest(response: ServerResponse, clock: Clock): Promise<void> {
   const { req: request, socket } = response;
-  const over = new Deferred<void>();
-  request.once('end', over.resolve).resume();
-  response.once('close', over.resolve);
+  const finished = new Deferred<void>();
+  request.once('end', finished.resolve).resume();
+  response.once('close', finished.resolve);
   for (const until = clock.now() + DISCARD_MS; clock.now() < until; ) {
-    const before = socket?.bytesRead;
-    if ((await waitFor(over.promise, { clock, ms: SILENCE_MS })) === 'done' || socket?.bytesRead === before) return;
+    const previousBytesRead = socket?.bytesRead;
+    if (
+      (await waitFor(finished.promise, { clock, ms: SILENCE_MS })) === 'done' ||
+      socket?.bytesRead === previousBytesRead
+    )
+      return;
   }
 }
 
-/** How long a client may go on sending a body that is not needed. */
+/** How long the gateway keeps discarding a request body that it does not need. */
 export const DISCARD_MS = 60_000;
 
-/** The default of nginx's `lingering_timeout`. */
+/**
+ * Discarding ends when the client sends nothing for this long. This is the default of nginx's
+ * `lingering_timeout`.
+ */
 const SILENCE_MS = 5_000;

@@ -4,13 +4,13 @@ import { DONE } from '../../rpc/streams/iteration.ts';
 import { isBytes } from '../../rpc/wire/values/built-ins.ts';
 import type { Events } from './event-stream.ts';
 
-/** How a response of bytes is sent as a file. */
+/** Options for sending a method's bytes as a file download. */
 export interface DownloadOptions {
-  /** Default `application/octet-stream`. */
+  /** The media type of the file. Default `application/octet-stream`. */
   readonly contentType?: string | undefined;
   /**
-   * The name under which browsers save the file. Any text is safe: slashes and control characters
-   * become `_`.
+   * The name under which browsers save the file. Any text is safe to use, because slashes and
+   * control characters are replaced with `_`.
    */
   readonly fileName?: string | undefined;
 }
@@ -30,12 +30,12 @@ export function downloadHeaders(options: DownloadOptions): Record<string, string
 }
 
 /**
- * RFC 6266, appendix D: a plain name for all clients, and the exact one in UTF-8 where that
- * differs.
+ * Builds the `Content-Disposition` header as RFC 6266, appendix D, recommends: an ASCII name that
+ * all clients understand, followed by the exact name in UTF-8 if the two differ.
  */
 function contentDisposition(fileName: string): string {
   if (fileName === '') return 'attachment';
-  // The end has the extension.
+  // A name that is too long is cut at its beginning, to keep the file extension.
   const name = [...fileName.replace(/[\p{Cc}\p{Cs}\p{Bidi_Control}/\\]/gu, '_')].slice(-MAX_NAME_LENGTH).join('');
   const plain = name.replace(/[^ -~]|["%]/gu, '_');
   const encoded = encodeURIComponent(name).replace(
@@ -46,8 +46,9 @@ function contentDisposition(fileName: string): string {
 }
 
 /**
- * Waits for the first chunk, so that an error before it gets its own status. After a later error,
- * the body rejects with what `onBroken` returns, and the connection must be cut.
+ * Returns the body of a download once the first chunk has arrived, so that an error before that
+ * chunk can still be reported with an HTTP error status. After a later error, the body rejects with
+ * the result of `onBroken`, and the caller must cut the connection.
  * @throws RpcError
  */
 export async function openDownload(
@@ -80,5 +81,8 @@ export async function openDownload(
   return body;
 }
 
-/** File systems take no more, and proxies limit the size of headers. */
+/**
+ * The maximum length of a file name. File systems do not allow longer names, and proxies limit the
+ * size of headers.
+ */
 const MAX_NAME_LENGTH = 255;

@@ -10,16 +10,22 @@ import { bindError } from '../../transports/checked-options.ts';
 import { cutOff } from './client-connection.ts';
 
 /**
- * The requests and HTTP servers of a gateway, and their graceful shutdown.
+ * Tracks a gateway's HTTP servers and running requests, and shuts them down gracefully (connection
+ * draining). The states are:
  *
- * - *open* until {@link close}.
- * - *draining*: its servers accept no connection, and each connection ends after its response. A
- *   request that still arrives is served. Ends when nothing is left, or with the grace period.
- * - *closed*: requests are aborted with {@link GATEWAY_CLOSED}, new ones at once.
+ * - *open*: the normal state, until {@link close} is called.
+ * - *draining*: the servers accept no new connections, and each connection closes after its
+ *   response. A request that still arrives is served. This state ends when no request is left, or
+ *   when the grace period is over.
+ * - *closed*: running requests are aborted with {@link GATEWAY_CLOSED}, and new requests are
+ *   aborted immediately.
  */
 export class Drain {
   readonly #runtime: Runtime;
-  /** With their responses, if those are of Node.js. */
+  /**
+   * The running requests, each with its Node.js response. A request that came through `fetch` has
+   * none.
+   */
   readonly #running = new Map<AbortController, ServerResponse | undefined>();
   readonly #servers = new Set<Server>();
   readonly #sockets = new Set<Socket>();
@@ -33,8 +39,8 @@ export class Drain {
   }
 
   /**
-   * Starts an HTTP server that closes with this, and returns its address. It leaves `100 Continue`
-   * to the listener: see `bodyInvitation`.
+   * Starts an HTTP server that {@link close} shuts down, and returns its address. The server does
+   * not send `100 Continue` automatically; the listener must do so, with `createContinueSender`.
    * @throws RpcError `INVALID_ARGUMENT` for a wrong address, `ALREADY_EXISTS` when the port is in
    * use, `CANCELLED` after {@link close}
    */
@@ -45,8 +51,9 @@ export class Drain {
       const http = createServer(SERVER_OPTIONS, listener).on('checkContinue', listener);
       http.on('connection', (socket) => {
         this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)));
-        // The `close` that follows an error ends the request. Node.js does not listen for errors
-        // during all of a socket's life.
+        // Node.js does not have an error listener on a socket at all times, and an unhandled error
+        // would crash the process. The error can be ignored, because the `close` event that follows
+        // ends the request.
         socket.on('error', () => undefined);
       });
       await once(http.listen(parsed.port, parsed.host), 'listening').catch((error: Error) => {
@@ -56,7 +63,8 @@ export class Drain {
         http.close();
         throw new RpcError('CANCELLED', `The gateway was closed before it listened on ${at}`);
       }
-      // Accepting can fail at any time, when the process has too many open files.
+      // Accepting a connection can fail at any time, for example when the process has too many open
+      // files.
       http.on('error', ({ message }) =>
         this.#runtime.logger.warn('could not accept an HTTP connection', { reason: message }),
       );
@@ -67,8 +75,8 @@ export class Drain {
   }
 
   /**
-   * Lets requests to its servers, now and later, take longer to arrive than the five minutes of
-   * `node:http`.
+   * Turns off the five-minute limit that `node:http` puts on receiving a request, for all current
+   * and future servers.
    */
   removeRequestTimeout(): void {
     this.#hasRequestTimeout = false;
@@ -76,16 +84,18 @@ export class Drain {
   }
 
   /**
-   * Counts a request until its response closes, or without one until {@link end}. Returns what
-   * aborts its call.
+   * Registers a running request, and returns the controller that aborts its call. The request
+   * counts as running until its response closes or, if there is no `response`, until {@link end} is
+   * called.
    */
   begin(response?: ServerResponse): AbortController {
     const request = new AbortController();
     this.#running.set(request, response);
-    // A request that is destroyed forgets its socket.
+    // The socket is saved now, because a destroyed request no longer refers to its socket.
     const socket = response?.req.socket;
     response?.once('close', () => {
-      // A stream has sent its headers before it could say `Connection: close`.
+      // A stream that started before the shutdown could not send `Connection: close`, so its
+      // connection is closed here.
       if (this.#state !== 'open' && isHttp1(response)) socket?.destroySoon();
       this.end(request);
     });
@@ -94,13 +104,16 @@ export class Drain {
     return request;
   }
 
-  /** Idempotent. */
+  /** Records that a request has ended. Idempotent. */
   end(request: AbortController): void {
     this.#running.delete(request);
     if (this.#running.size === 0) this.#idle?.resolve();
   }
 
-  /** Resolves when all responses are sent, at the latest a moment after `graceMs`. Idempotent. */
+  /**
+   * Starts the graceful shutdown. Resolves when all responses have been sent, and at the latest
+   * about a second after `graceMs`. Idempotent.
+   */
   close(graceMs: number = DEFAULT_GRACE_MS): Promise<void> {
     this.#closing ??= this.#close(graceMs);
     return this.#closing;
@@ -110,14 +123,15 @@ export class Drain {
     const { clock } = this.#runtime;
     this.#state = 'draining';
     for (const response of this.#running.values()) announceClose(response);
-    // Clients open spare connections, and a server would wait for their first request.
+    // Connections that have never been used are closed now. Clients open connections in advance,
+    // and `http.close()` would wait for the first request on each of them.
     for (const socket of this.#sockets) if (socket.bytesRead === 0) socket.destroy();
     const serversClosed = Promise.all([...this.#servers].map((http) => new Promise((resolve) => http.close(resolve))));
     const drained = serversClosed.then(() => this.#whenIdle());
     if (graceMs > 0) await waitFor(drained, { clock, ms: graceMs });
     this.#state = 'closed';
     for (const request of this.#running.keys()) request.abort(GATEWAY_CLOSED);
-    await waitFor(drained, { clock, ms: FAREWELL_MS });
+    await waitFor(drained, { clock, ms: ABORT_GRACE_MS });
     for (const response of this.#running.values()) if (response !== undefined) cutOff(response, GATEWAY_CLOSED);
     for (const socket of this.#sockets) socket.destroy();
     await serversClosed;
@@ -129,10 +143,13 @@ export class Drain {
   }
 }
 
-/** Why a request is aborted at the end of the grace period. */
+/** The reason with which requests are aborted at the end of the grace period. */
 export const GATEWAY_CLOSED: RpcError = new RpcError('UNAVAILABLE', 'The gateway is shutting down');
 
-/** A busy connection would go on bringing new requests. */
+/**
+ * Sets `Connection: close` on a response, so that a busy keep-alive connection does not keep
+ * delivering new requests during the shutdown.
+ */
 function announceClose(response: ServerResponse | undefined): void {
   if (response !== undefined && isHttp1(response) && !response.headersSent) response.setHeader('connection', 'close');
 }
@@ -141,14 +158,14 @@ function isHttp1({ req }: ServerResponse): boolean {
   return req.httpVersionMajor === 1;
 }
 
-/** The same grace period as a server's default. */
+/** The default grace period, which is the same as that of an RPC `Server`. */
 const DEFAULT_GRACE_MS = 10_000;
 
-/** How long aborted requests have to send their error. */
-const FAREWELL_MS = 1_000;
+/** How long aborted requests have to send their error before their connections are cut. */
+const ABORT_GRACE_MS = 1_000;
 
 /**
- * Longer than clients and load balancers keep an idle connection, so that none is closed while a
- * request is on its way.
+ * The keep-alive timeout is longer than the time for which clients and load balancers keep an idle
+ * connection. Otherwise the server could close a connection just as a request is being sent on it.
  */
 const SERVER_OPTIONS: ServerOptions = { keepAliveTimeout: 75_000 };

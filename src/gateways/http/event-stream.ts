@@ -3,24 +3,33 @@ import type { YieldCounter } from '../../base/util/scheduler.ts';
 import { DONE } from '../../rpc/streams/iteration.ts';
 import type { PublicError } from './http-error.ts';
 
-/** Long events are bytes, which a socket sends without a copy. */
+/**
+ * An event that is ready to be written. Long events are encoded as bytes, which a socket can send
+ * without copying them.
+ */
 export type EncodedEvent = string | Uint8Array;
 
-/** The body of a response with events. Ask for one event at a time. */
+/**
+ * The body of a streamed response. Do not call `next()` again before the previous call has settled.
+ */
 export interface Events extends AsyncIterable<EncodedEvent> {
   next(): Promise<IteratorResult<EncodedEvent, void>>;
   return(): Promise<IteratorResult<EncodedEvent, void>>;
 }
 
-/** How items and errors become events. */
+/** The settings that turn a stream's items and errors into server-sent events. */
 export interface EventSettings<T> {
   readonly clock: Clock;
   /**
-   * Shared with other streams: thousands of items may be ready, and other clients wait while they
-   * are written.
+   * Makes the stream yield to the event loop regularly. Thousands of items may be ready at once,
+   * and other clients would have to wait while all of them are written. The counter is shared with
+   * the other streams.
    */
   readonly counter: YieldCounter;
-  /** Whether to begin with a comment. Firefox opens a stream only at the first byte of its body. */
+  /**
+   * Whether the stream starts with a keep-alive comment. Firefox reports a stream as open only when
+   * the first byte of the body has arrived.
+   */
   readonly startsQuiet?: boolean;
   /** Returns the lines of an item's event. */
   readonly toEvent: (item: T) => string;
@@ -28,12 +37,13 @@ export interface EventSettings<T> {
 }
 
 /**
- * Writes a stream as server-sent events: one for each item, and `end` or `error` as the last.
- * `first` is the outcome of the first `items.next()`, which may still be pending.
+ * Encodes a stream as server-sent events: one event for each item, followed by an `end` or `error`
+ * event. `first` is the result of the first `items.next()`, which may still be pending.
  *
- * A browser's `EventSource` connects again when a response is over, and sends the id of the last
- * event. So the last event has the id {@link END_ID}, unless its error may pass: then the browser
- * shall try again.
+ * A browser's `EventSource` reconnects whenever a response ends, and sends the id of the last event
+ * that it received. The last event therefore has the id {@link END_ID}, from which the gateway
+ * recognizes that the stream is over. The event for a temporary error has no such id, so that the
+ * browser retries.
  */
 export function eventStream<T>(
   items: AsyncIterator<T>,
@@ -44,38 +54,47 @@ export function eventStream<T>(
 }
 
 /**
- * Written by hand, so that an event costs two promises and no timer. Neither an item nor its text
- * stays in memory while the next one is awaited, which may take days.
+ * The iterator behind {@link eventStream}. A class is used instead of an async generator so that
+ * each event costs only two promises and no timer. It also keeps neither an item nor the item's
+ * text in memory while it waits for the next item, which may take days.
  */
 class EventStream<T> implements Events {
   readonly #items: AsyncIterator<T>;
   readonly #settings: EventSettings<T>;
   #first: Promise<IteratorResult<T>> | undefined;
-  /** Set while the reader waits. */
+  /** Resolves the pending call of `next()`, if there is one. */
   #resolve: ((result: IteratorResult<EncodedEvent, void>) => void) | undefined;
   #waitingSince = 0;
   #keepAlive: ScheduledTask | undefined;
-  /** An item was asked for, and its event has not been handed over. */
+  /**
+   * Whether an item has been requested from the source, and its event has not been produced yet.
+   */
   #isReading = false;
-  /** An event that came while the reader was busy with a sign of life. */
-  #ready: EncodedEvent | undefined;
+  /**
+   * An event for the next call of `next()`, which became ready while no call was pending, for
+   * example while a keep-alive comment was being written.
+   */
+  #readyEvent: EncodedEvent | undefined;
   #isOver = false;
 
   constructor(items: AsyncIterator<T>, first: Promise<IteratorResult<T>>, settings: EventSettings<T>) {
     this.#items = items;
     this.#first = first;
     this.#settings = settings;
-    if (settings.startsQuiet) this.#ready = KEEP_ALIVE;
+    if (settings.startsQuiet) this.#readyEvent = KEEP_ALIVE;
   }
 
   next(): Promise<IteratorResult<EncodedEvent, void>> {
-    return this.#isOver && this.#ready === undefined ? this.return() : new Promise(this.#wait);
+    return this.#isOver && this.#readyEvent === undefined ? this.return() : new Promise(this.#wait);
   }
 
-  /** Also when an item could not be converted, or the client has left. */
+  /**
+   * Ends the stream and cancels its source. This also runs after an item could not be converted,
+   * and after the client has disconnected.
+   */
   async return(): Promise<IteratorResult<EncodedEvent, void>> {
     this.#stop();
-    this.#ready = undefined;
+    this.#readyEvent = undefined;
     this.#resolve?.(DONE);
     this.#resolve = undefined;
     await this.#items.return?.();
@@ -89,7 +108,7 @@ class EventStream<T> implements Events {
   readonly #wait = (resolve: (result: IteratorResult<EncodedEvent, void>) => void): void => {
     const { clock, counter } = this.#settings;
     this.#resolve = resolve;
-    if (this.#ready !== undefined) return this.#deliver(this.#ready);
+    if (this.#readyEvent !== undefined) return this.#deliver(this.#readyEvent);
     this.#waitingSince = clock.now();
     this.#keepAlive ??= clock.schedule(KEEP_ALIVE_MS, this.#onKeepAlive);
     if (this.#isReading) return;
@@ -119,14 +138,15 @@ class EventStream<T> implements Events {
   };
 
   /**
-   * The timer is not moved for each event: it looks how long the reader has waited, and is set
-   * again for the rest.
+   * Sends a keep-alive comment if the consumer has waited for `KEEP_ALIVE_MS`. The timer is not
+   * reset for each event. Instead, when it fires too early, it is set again for the remaining time.
    */
   readonly #onKeepAlive = (): void => {
     const { clock } = this.#settings;
     const resolve = this.#resolve;
-    const restMs = this.#waitingSince + KEEP_ALIVE_MS - clock.now();
-    this.#keepAlive = resolve !== undefined && restMs > 0 ? clock.schedule(restMs, this.#onKeepAlive) : undefined;
+    const remainingMs = this.#waitingSince + KEEP_ALIVE_MS - clock.now();
+    this.#keepAlive =
+      resolve !== undefined && remainingMs > 0 ? clock.schedule(remainingMs, this.#onKeepAlive) : undefined;
     if (this.#keepAlive !== undefined) return;
     this.#resolve = undefined;
     resolve?.({ value: KEEP_ALIVE, done: false });
@@ -147,28 +167,40 @@ class EventStream<T> implements Events {
     const resolve = this.#resolve;
     this.#resolve = undefined;
     this.#isReading = false;
-    this.#ready = resolve === undefined ? event : undefined;
+    this.#readyEvent = resolve === undefined ? event : undefined;
     resolve?.({ value: event, done: false });
   }
 }
 
-/** The last event of a stream that has failed. */
+/** Returns the last event of a stream that has failed. */
 export function errorEvent({ body, mayPass }: PublicError): string {
-  // Browsers ignore a time that is no integer.
+  // The retry time is rounded up, because browsers ignore a value that is not an integer.
   const next = mayPass ? `retry: ${Math.ceil(body.retryAfterMs ?? RETRY_MS)}` : `id: ${END_ID}`;
   return `event: error\n${next}\ndata: ${JSON.stringify(body)}\n\n`;
 }
 
-/** The id of the last event of a stream that is over. */
+/**
+ * The id of a stream's last event. A client that reconnects with this id is told that the stream is
+ * over.
+ */
 export const END_ID = 'end';
 
-/** Proxies close connections on which nothing happens, many after a minute. */
+/**
+ * The idle time after which a keep-alive comment is sent. Proxies close idle connections, many of
+ * them after a minute.
+ */
 export const KEEP_ALIVE_MS = 15_000;
 
 const KEEP_ALIVE = ': still here\n\n';
 
-/** In characters. Shorter text would get a part of Node's shared pool. */
+/**
+ * Events of at least this many characters are encoded as bytes. A buffer for a shorter text would
+ * be a slice of the shared buffer pool of Node.js.
+ */
 const LONG_EVENT = 8_192;
 
-/** What browsers do by default. */
+/**
+ * The reconnection delay after a temporary error that specifies none. Browsers use the same
+ * default.
+ */
 const RETRY_MS = 3_000;

@@ -1,7 +1,10 @@
 import type { ErrorCode } from '../../base/errors/codes.ts';
 import { isFromNoHandler, isUnreadable, RpcError } from '../../base/errors/rpc-error.ts';
 
-/** A request that is refused with a status of its own. */
+/**
+ * An error that refuses a request with a specific HTTP status, instead of the status that follows
+ * from its code.
+ */
 export class HttpError extends RpcError {
   readonly status: number;
   readonly headers: Readonly<Record<string, string>>;
@@ -17,10 +20,10 @@ export class HttpError extends RpcError {
   }
 }
 
-/** An error as clients over HTTP see it. */
+/** An error in the form in which HTTP clients see it. */
 export interface PublicError {
   readonly status: number;
-  /** Whether a browser should try again. */
+  /** Whether the error may be temporary, so that a browser should retry. */
   readonly mayPass: boolean;
   readonly body: {
     readonly code: ErrorCode;
@@ -31,16 +34,18 @@ export interface PublicError {
 }
 
 /**
- * What a client may know of an error. What a handler meant for its caller is passed on. All else
- * could name workers and their addresses, so it gets a text that says nothing: `isHidden`.
+ * Converts an error into the form that an HTTP client may see. Errors that a handler meant for its
+ * caller are passed on. The messages of all other errors could reveal workers and their addresses,
+ * so they are replaced with a generic text, and `isHidden` is set.
  */
 export function toPublicError(error: RpcError, details?: unknown): PublicError & { readonly isHidden: boolean } {
   const { retryAfterMs } = error;
-  // The call reached no handler: unless its request was refused, the client has not caused that.
+  // If the call never reached a handler, the client is not at fault and gets `UNAVAILABLE`. The
+  // exceptions are a timeout, and a request that the server could not decode.
   const code =
     isFromNoHandler(error) && error.code !== 'DEADLINE_EXCEEDED' && !isUnreadable(error) ? 'UNAVAILABLE' : error.code;
-  // Such as a message above `maxMessageBytes`. Clients repeat a request after 429, and this one can
-  // never succeed.
+  // A fixed limit was exceeded, such as `maxMessageBytes`. The status is 413 instead of 429,
+  // because clients retry after a 429, and this request can never succeed.
   const isBeyondLimit = code === 'RESOURCE_EXHAUSTED' && !error.retryable && retryAfterMs === undefined;
   const status = error instanceof HttpError ? error.status : isBeyondLimit ? 413 : HTTP_STATUS[code];
   const hidden = HIDDEN_TEXTS[status];
@@ -57,9 +62,10 @@ export function toPublicError(error: RpcError, details?: unknown): PublicError &
   };
 }
 
-/** The status for each code. */
+/** The HTTP status for each error code. */
 export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {
-  // Of a client that has left, nobody sees the answer: here this process has ended the call.
+  // A client that has disconnected never sees a response. So a client that does see `CANCELLED` had
+  // its call ended by this process, which makes it a 503.
   CANCELLED: 503,
   UNKNOWN: 500,
   INVALID_ARGUMENT: 400,

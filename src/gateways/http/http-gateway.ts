@@ -20,7 +20,7 @@ import { ThrottledLog } from '../../rpc/throttled-log.ts';
 import type { MethodDescriptor } from '../../rpc/wire/method.ts';
 import { isBytes } from '../../rpc/wire/values/built-ins.ts';
 import type { BufferedResponses } from './buffered-responses.ts';
-import { bodyInvitation, cutOff } from './client-connection.ts';
+import { createContinueSender, cutOff } from './client-connection.ts';
 import { Drain } from './drain.ts';
 import type { Events } from './event-stream.ts';
 import { createLocalClient, type LocalClient } from './local-client.ts';
@@ -38,30 +38,31 @@ import {
 } from './route.ts';
 import { sendResponse, unreadResponses } from './send-response.ts';
 
-/** Settings of an {@link HttpGateway}; every one optional. */
+/** The options of an {@link HttpGateway}. All of them are optional. */
 export interface HttpGatewayOptions {
   /**
-   * Headers that handlers find in `context.metadata`, for example
+   * The request headers that are forwarded to handlers in `context.metadata`, for example
    * `['authorization', 'traceparent']`. Default: none.
    */
   readonly forwardHeaders?: readonly string[];
   /**
-   * The largest body of a request, in bytes. The file of an upload does not count: its route has
-   * `maxFileBytes`. Default 4 MiB.
+   * The maximum size of a request body, in bytes. The file of an upload does not count, because the
+   * route's `maxFileBytes` limits it. Default 4 MiB.
    */
   readonly maxBodyBytes?: number;
   /**
-   * Limits the bytes held for requests, from their first chunk until their call ends. Above it,
-   * senders wait. A service of this process has the same limit as a server. Default 512 MiB, at
-   * least 64 MiB.
+   * Limits the memory that requests hold, from their first chunk until their call ends. Above the
+   * limit, clients have to wait before they can send more. If the target is a service of this
+   * process, its server gets the same limit. Default 512 MiB, at least 64 MiB.
    *
-   * A request counts by its size at first, then by twice its size plus its decoded values. At the
-   * limit, the gateway stops reading bodies above 64 KiB, except the oldest. While running calls
-   * alone fill it, no further call starts. So both together can take twice the limit.
+   * While a request is being received, it counts with its size. Once decoded, it counts with twice
+   * its size plus its decoded values. At the limit, the gateway stops reading bodies above 64 KiB,
+   * except for the oldest one. While running calls alone reach the limit, no further call starts.
+   * Bodies and running calls together can therefore take twice the limit.
    *
-   * Unread responses of `listener` above 64 KiB count separately. Above the limit, those that have
-   * stalled for 60 s are cut off. At twice the limit, and at least 1 GiB, the one that has waited
-   * longest is cut off at once.
+   * Responses above 64 KiB that `listener` has sent and that clients have not read yet are counted
+   * separately. Above the limit, responses that have stalled for 60 s are cut off. At twice the
+   * limit, but at least 1 GiB, the response that has waited longest is cut off immediately.
    */
   readonly maxBufferedBytes?: number;
   /**
@@ -74,10 +75,12 @@ export interface HttpGatewayOptions {
 }
 
 /**
- * Serves methods over HTTP: requests and responses as JSON, streams as server-sent events, and
- * streams of bytes as uploads and downloads. Only methods that were given a path are served.
+ * Serves RPC methods over HTTP. Requests and responses are JSON, streams are server-sent events,
+ * and streams of bytes are uploads and downloads. Only the methods that you add with `route` are
+ * served.
  *
- * When a client leaves, its call is cancelled. While it reads slowly, the handler waits.
+ * When a client disconnects, its call is cancelled. When a client reads slowly, the handler waits
+ * (backpressure).
  *
  * @example
  * const gateway = new HttpGateway(await joinCluster({ seeds: ['10.0.0.1:4001'] }));
@@ -87,8 +90,11 @@ export interface HttpGatewayOptions {
 export class HttpGateway implements AsyncDisposable {
   readonly #parts: Omit<RouteParts<never, never>, 'method' | 'settings'>;
   readonly #routes = new Map<string, Endpoint>();
-  readonly #buffered: BufferedResponses<ServerResponse>;
-  /** A framework may drop a response without cancelling its stream. */
+  readonly #unreadResponses: BufferedResponses<ServerResponse>;
+  /**
+   * Ends a request when its response stream is garbage-collected, because a framework may drop a
+   * response without cancelling the stream.
+   */
   readonly #droppedStreams = new FinalizationRegistry<AbortController>((ended) => this.#endFetch(ended));
   readonly #drain: Drain;
   readonly #local: LocalClient | undefined;
@@ -132,27 +138,28 @@ export class HttpGateway implements AsyncDisposable {
       runtime,
       log: new ThrottledLog(runtime),
     };
-    this.#buffered = unreadResponses(maxBufferedBytes, runtime.clock, this.#parts.log);
+    this.#unreadResponses = unreadResponses(maxBufferedBytes, runtime.clock, this.#parts.log);
   }
 
   /**
-   * Serves a method at a path: `POST` with the request as JSON, and for methods that are marked
-   * `@safe` also `GET` with its fields in the query. An empty body counts as `{}`, and an optional
-   * field may be `null`.
+   * Serves a method at a path. Clients send a `POST` with the request as JSON. A method that is
+   * marked `@safe` also accepts `GET`, with the request's fields in the query. An empty body counts
+   * as `{}`, and an optional field may be `null`.
    *
-   * In a query, the type of a field says how its text is read. `null` is null where the type allows
-   * that, and `+` is written `%2B`. An empty list is left out, and a list's single value that
-   * begins with `[` is JSON. A union or unknown type is read as JSON if it can be, but numbers from
-   * 2^53 up stay text there.
+   * In a query, the type of each field determines how its text is parsed. The text `null` means
+   * null if the type allows that, and a `+` must be written as `%2B`. To send an empty list, leave
+   * the field out. If a list has a single value that begins with `[`, that value is parsed as JSON.
+   * A union or an unknown type is parsed as JSON if possible, except that numbers from 2^53 up
+   * remain text.
    *
-   * A method whose last parameter is a stream of bytes takes an upload, with `POST` or `PUT`: the
-   * body is the file and the query has the other parameters, or a multipart form has the fields and
-   * then the file.
+   * A method whose last parameter is a stream of bytes accepts an upload, with `POST` or `PUT`.
+   * Either the body is the file and the query holds the other parameters, or the body is a
+   * multipart form with the fields followed by the file.
    *
    * `chooseOptions` returns the options of each call, such as `affinity`, `timeoutMs`, `metadata`
-   * and `resume`. For files, pass {@link RouteOptions} in its place.
-   * @throws RpcError `INVALID_ARGUMENT` for a wrong option, or a method without a definition or
-   * that takes a stream of anything but bytes, `ALREADY_EXISTS` when the path is taken
+   * and `resume`. To configure uploads or downloads, pass {@link RouteOptions} instead.
+   * @throws RpcError `INVALID_ARGUMENT` for a wrong option, a method without a definition, or a
+   * method that takes a stream of anything but bytes; `ALREADY_EXISTS` when the path is in use
    */
   route<TRequest, TResponse, TReceived = TRequest>(
     path: string,
@@ -180,19 +187,19 @@ export class HttpGateway implements AsyncDisposable {
   }
 
   /**
-   * Serves an OpenAPI document of the methods that have a path, now or later. The events of a
-   * stream are under `x-itemSchema`. A `number` is described as a number, although `NaN`,
-   * `Infinity` and `-Infinity` are sent as text.
-   * @param document what `rpcnet-gen --openapi` wrote, parsed. Of the services in it, only what
-   * this gateway serves is shown. Do not change it afterwards.
-   * @throws RpcError `INVALID_ARGUMENT` for another document, `ALREADY_EXISTS` when the path is
-   * taken
+   * Serves an OpenAPI document that describes the gateway's routes, including routes that are added
+   * later. The events of a stream are described under `x-itemSchema`. A `number` is described as a
+   * number, although `NaN`, `Infinity` and `-Infinity` are sent as text.
+   * @param document the parsed output of `rpcnet-gen --openapi`. Only the methods that this gateway
+   * serves are shown. Do not modify the object afterwards.
+   * @throws RpcError `INVALID_ARGUMENT` for any other document, `ALREADY_EXISTS` when the path is
+   * in use
    */
   openapi(path: string, document: object): this {
     expectDocument(document);
-    // Cached: building the document takes milliseconds, and the route is public. Routes are only
-    // ever added.
-    let made: { readonly routes: number; readonly response: HttpResponse } | undefined;
+    // The response is cached, because building the document takes milliseconds and any client can
+    // request it. Routes are never removed, so their number shows whether the cache is current.
+    let cached: { readonly routes: number; readonly response: HttpResponse } | undefined;
     const respond = async ({ method }: HttpRequest): Promise<HttpResponse> => {
       if (method !== 'GET' && method !== 'HEAD')
         return jsonResponse(
@@ -201,9 +208,9 @@ export class HttpGateway implements AsyncDisposable {
           { allow: 'GET, HEAD' },
         );
       const routes = this.#routes.size;
-      if (made?.routes !== routes)
-        made = { routes, response: jsonResponse(200, selectFromDocument(document, this.#routes)) };
-      return made.response;
+      if (cached?.routes !== routes)
+        cached = { routes, response: jsonResponse(200, selectFromDocument(document, this.#routes)) };
+      return cached.response;
     };
     return this.#add(path, { method: undefined, respond });
   }
@@ -217,13 +224,14 @@ export class HttpGateway implements AsyncDisposable {
   }
 
   /**
-   * Starts an HTTP server on `host:port`, and returns its address. Port 0 takes a free one, and
-   * `[::]` is every address. For a server of your own, use {@link listener} or {@link fetch}.
+   * Starts an HTTP server on `host:port`, and returns its address. Port 0 chooses a free port, and
+   * `[::]` listens on every address. To use your own server instead, see {@link listener} and
+   * {@link fetch}.
    * @throws RpcError `INVALID_ARGUMENT` for a wrong address, `ALREADY_EXISTS` when the port is in
    * use, `CANCELLED` after {@link close}
    */
   listen(address: string): Promise<string> {
-    const serve = oneAtATime((request, response) => this.#serve(request, response, bodyInvitation(response)));
+    const serve = oneAtATime((request, response) => this.#serve(request, response, createContinueSender(response)));
     return this.#drain.listen(address, (request, response) => {
       if (this.#hasUploads) this.#limitRequestTime(request, response);
       serve(request, response);
@@ -231,8 +239,9 @@ export class HttpGateway implements AsyncDisposable {
   }
 
   /**
-   * Replaces `requestTimeout` of `node:http`, which would cut off long uploads. For those, the time
-   * starts after the response.
+   * Limits the time for receiving a request. This replaces the `requestTimeout` of `node:http`,
+   * which would cut off long uploads. For an upload route, the time starts only when the response
+   * has ended.
    */
   #limitRequestTime(request: IncomingMessage, response: ServerResponse): void {
     const { socket, headers, url = '' } = request;
@@ -255,10 +264,10 @@ export class HttpGateway implements AsyncDisposable {
   }
 
   /**
-   * Shuts down gracefully: {@link listen} accepts no more connections, and requests get `graceMs`
-   * to finish. Then calls are cancelled, and streams end with an error event after which an
-   * `EventSource` reconnects. A service of this process closes as a server does; any other target
-   * stays open. Idempotent.
+   * Shuts down gracefully. The servers of {@link listen} accept no more connections, and requests
+   * get `graceMs` to finish. After that, calls are cancelled, and streams end with an error event
+   * that makes an `EventSource` reconnect. If the target is a service of this process, it is closed
+   * in the same way as a server. Any other target stays open. Idempotent.
    * @throws RpcError `INVALID_ARGUMENT` for a wrong option
    */
   close(options: AllowUndefined<CloseOptions> = {}): Promise<void> {
@@ -274,21 +283,22 @@ export class HttpGateway implements AsyncDisposable {
     return this.close();
   }
 
-  /** Handles requests of `node:http` and `node:http2`, and of frameworks that build on them. */
+  /** A request listener for `node:http` and `node:http2`, and for frameworks that build on them. */
   readonly listener: (request: IncomingMessage, response: ServerResponse) => void = oneAtATime((request, response) => {
     const { stream } = request as Partial<Pick<Http2ServerRequest, 'stream'>>;
-    // The client may have left while a middleware waited.
+    // The client may have disconnected while an asynchronous middleware was running.
     if (response.destroyed || stream?.destroyed) return;
-    // After a reset without an error, Node.js 20 keeps a stream until its unsent data is written,
-    // which never happens.
+    // When a client resets an HTTP/2 stream without an error code, Node.js 20 keeps the stream
+    // until its unsent data has been written, which never happens. Destroying the stream prevents
+    // that leak.
     stream?.once('aborted', () => queueMicrotask(() => stream.destroy()));
     if (stream !== undefined) this.#warnOfFragileHttp2();
     this.#serve(request, response);
   });
 
   /**
-   * Returns a `Response` for a `Request`, for frameworks such as Hono. On `node:http`, put
-   * {@link oneAtATime} around their listener.
+   * Handles a web-standard `Request` and returns a `Response`, for frameworks such as Hono. If the
+   * framework runs on `node:http`, wrap its request listener in {@link oneAtATime}.
    */
   readonly fetch = async (request: Request): Promise<Response> => {
     const { pathname: path, search, host } = new URL(request.url);
@@ -299,7 +309,7 @@ export class HttpGateway implements AsyncDisposable {
     };
     const { method } = request;
     const ended = this.#drain.begin();
-    this.#endWith(request.signal, ended);
+    this.#endOnDisconnect(request.signal, ended);
     const result = await this.#respond({
       path,
       host,
@@ -320,8 +330,11 @@ export class HttpGateway implements AsyncDisposable {
     return new Response(events, init);
   };
 
-  /** A method of its own, so that the listener at the signal does not keep the response alive. */
-  #endWith(disconnected: AbortSignal, ended: AbortController): void {
+  /**
+   * Ends a `fetch` request when its client disconnects. This is a separate method so that the abort
+   * listener's closure does not capture the response, which could then not be garbage-collected.
+   */
+  #endOnDisconnect(disconnected: AbortSignal, ended: AbortController): void {
     if (disconnected.aborted) this.#endFetch(ended);
     else onAbort(disconnected, () => this.#endFetch(ended));
   }
@@ -337,21 +350,21 @@ export class HttpGateway implements AsyncDisposable {
     this.#hasSeenHttp2 = true;
   }
 
-  #serve(request: IncomingMessage, response: ServerResponse, invite?: () => void): void {
+  #serve(request: IncomingMessage, response: ServerResponse, sendContinue?: () => void): void {
     const ended = this.#drain.begin(response);
-    // The response cannot tell: over HTTP/2 it counts as finished after a reset too, and a
-    // framework may have ended it.
+    // Whether the whole response was sent is tracked here, because the response object cannot tell.
+    // Over HTTP/2 it also counts as finished after a reset, and a framework may have ended it.
     let isSent = false;
     response.once('close', () => {
-      this.#buffered.hold(response, 0);
+      this.#unreadResponses.hold(response, 0);
       if (!isSent) ended.abort();
     });
     const { url = '', method = '' } = request;
     const { path, query } = splitTarget(url);
     const headers = request.headers as HttpRequest['headers'];
     const body = (): RequestBody => bodyOf(request);
-    // Over HTTP/2, each unread byte of a body can keep 64 KB of input in memory. So a body that is
-    // not needed is discarded.
+    // A body that is not needed is discarded right away, because over HTTP/2 each unread byte of a
+    // body can keep 64 KB of input in memory.
     if (method !== 'POST' && method !== 'PUT') request.resume();
     this.#respond({
       path,
@@ -361,13 +374,13 @@ export class HttpGateway implements AsyncDisposable {
       headers,
       signal: ended.signal,
       body,
-      invite,
+      sendContinue,
     })
       .then(async (result) => {
         request.resume();
         await sendResponse(response, result, {
           disconnected: ended.signal,
-          unread: this.#buffered,
+          unread: this.#unreadResponses,
           clock: this.#parts.runtime.clock,
         });
         isSent = true;
@@ -381,8 +394,9 @@ export class HttpGateway implements AsyncDisposable {
     const route = this.#routes.get(decodePath(request.path));
     if (route === undefined) return jsonResponse(404, { code: 'NOT_FOUND', message: 'There is nothing at this path' });
     const result = await route.respond(request);
-    // Not when the response closes: a client can put that off for ever, or leave while
-    // `chooseOptions` still has the request.
+    // The request's memory is released as soon as the call has ended, and not when the response
+    // closes. A client can delay the close indefinitely, or can disconnect while `chooseOptions`
+    // still holds the request.
     const { signal } = request;
     if (typeof result.body !== 'object' || signal.aborted) this.#parts.memory.release(signal);
     else onAbort(signal, () => this.#parts.memory.release(signal));
@@ -391,8 +405,10 @@ export class HttpGateway implements AsyncDisposable {
 }
 
 /**
- * Tells a node or pool by its shape, so that this entry does not load the cluster. @throws RpcError
- * `INVALID_ARGUMENT`
+ * Returns the channel or the local service that handles the gateway's calls. A node or a pool is
+ * recognized by its shape instead of with `instanceof`, so that `rpcnet/http` does not load the
+ * cluster code.
+ * @throws RpcError `INVALID_ARGUMENT`
  */
 function resolveTarget(target: ClusterNode | Pool | Channel | ServiceRegistration): Channel | ServiceRegistration {
   if ('unary' in Object(target)) return target as Channel;
@@ -405,19 +421,22 @@ function resolveTarget(target: ClusterNode | Pool | Channel | ServiceRegistratio
   return target as ServiceRegistration;
 }
 
-/** What stands behind a path. */
+/** The handler for one path: a method's route, or the OpenAPI document. */
 interface Endpoint extends DescribedRoute {
-  /** Never rejects. */
+  /** Returns the response to a request. Never rejects. */
   respond(request: HttpRequest): Promise<HttpResponse>;
 }
 
-/** A proxy may send the target with its scheme and host. */
+/**
+ * Splits a request target into path and query. The scheme and host are removed, because a proxy may
+ * send an absolute URL as the target.
+ */
 function splitTarget(url: string): { readonly path: string; readonly query: string } {
   const [path = '', query = ''] = url.replace(/^https?:\/\/[^/?]*/iu, '').split(/\?(.*)/su);
   return { path, query };
 }
 
-/** The default of `node:http`. */
+/** The default `requestTimeout` of `node:http`. */
 const REQUEST_TIMEOUT_MS = 300_000;
 
 const BODY_WAS_READ =
@@ -425,7 +444,7 @@ const BODY_WAS_READ =
 
 /**
  * Whether malformed frames can crash the HTTP/2 server of this version of Node.js
- * (nodejs/node#64113 and #64850). 24.24 and 26.15 withstood a fuzzer. @internal
+ * (nodejs/node#64113 and #64850). Versions 24.24 and 26.15 did not crash under fuzzing. @internal
  */
 export function hasFragileHttp2(version: string): boolean {
   const [major = 0, minor = 0] = version.split('.').map(Number);
@@ -436,8 +455,9 @@ const FRAGILE_HTTP2 =
   'any client can crash the HTTP/2 server of this Node.js: use the latest 24 or 26, or put a proxy in front that speaks HTTP/1.1 to this port';
 
 /**
- * A framework may have read the body, and left it as bytes, as text or parsed. Express 4 sets it to
- * `{}` also when it has not.
+ * Returns the body of a Node.js request. A framework may already have read the body and stored it
+ * in `request.body`, as bytes, as text or as parsed JSON. Express 4 sets `request.body` to `{}`
+ * even if it has not read the body.
  */
 function bodyOf(request: IncomingMessage & { readonly body?: unknown }): RequestBody {
   const { body, readable, headers } = request;
@@ -456,7 +476,10 @@ const BODY_IS_GONE =
 const BODY_IS_TEXT =
   'A middleware has called request.setEncoding(), which loses bytes of the body: remove that call for this path';
 
-/** Clients send letters outside ASCII with percent signs. */
+/**
+ * Decodes a path, because clients percent-encode non-ASCII characters. A path with a malformed
+ * escape is returned unchanged.
+ */
 function decodePath(path: string): string {
   try {
     return path.includes('%') ? decodeURI(path) : path;

@@ -11,16 +11,20 @@ import { writeAny } from '../../rpc/wire/values/any.ts';
 import { toEncodeError } from '../../rpc/wire/values/mismatch.ts';
 
 /**
- * Turns the values of a method into JSON and back, by way of the bytes that clients and servers
- * exchange: each value is checked as a server checks it.
+ * Converts a method's requests and responses between JSON and typed values. The conversion goes
+ * through the binary wire format, so that each value is validated exactly as a server would
+ * validate it.
  */
 export class JsonMethod<TRequest, TResponse> {
   readonly layout: MethodLayout;
   readonly #typed: MethodDescriptor<TRequest, TResponse>;
   readonly #json: MethodDescriptor<unknown, unknown>;
   #writer = new ByteWriter();
-  /** For the request of a method of `defineService`. */
-  readonly #fromDescribed: ((json: unknown) => unknown) | undefined;
+  /**
+   * For a method of `defineService`, converts a JSON request to the types that the method's schema
+   * describes. Undefined for a generated method.
+   */
+  readonly #readSchemaJson: ((json: unknown) => unknown) | undefined;
 
   /** @throws RpcError `INVALID_ARGUMENT` for a method without a definition. */
   constructor(method: MethodDescriptor<TRequest, TResponse>) {
@@ -30,32 +34,38 @@ export class JsonMethod<TRequest, TResponse> {
     this.layout = schema;
     this.#typed = method;
     this.#json = toDynamicMethod({ method, layout: schema });
-    this.#fromDescribed = isDefined(schema.request) ? schemaJsonReader(schema) : undefined;
+    this.#readSchemaJson = isDefineServiceType(schema.request) ? schemaJsonReader(schema) : undefined;
   }
 
-  /** @throws RpcError `INVALID_ARGUMENT` naming the field. */
+  /**
+   * Converts JSON from a client into a validated request.
+   * @throws RpcError `INVALID_ARGUMENT`, with a message that names the invalid field
+   */
   toRequest(json: unknown): CheckedRequest<TRequest> {
-    const described = this.#toDescribed(json);
+    const schemaValue = this.#toSchemaValue(json);
     const reader =
-      described === undefined ? bytesOf(this.#json.request, json) : bytesOf(this.#typed.request, described as TRequest);
+      schemaValue === undefined
+        ? bytesOf(this.#json.request, json)
+        : bytesOf(this.#typed.request, schemaValue as TRequest);
     const received = decodeRequest(this.#typed, reader);
     return {
-      request: (this.#fromDescribed ? described : received) as TRequest,
+      request: (this.#readSchemaJson ? schemaValue : received) as TRequest,
       received,
       memoryBytes: reader.memoryTaken,
     };
   }
 
-  #toDescribed(json: unknown): unknown {
+  #toSchemaValue(json: unknown): unknown {
     try {
-      return this.#fromDescribed?.(json);
+      return this.#readSchemaJson?.(json);
     } catch (error) {
       throw toEncodeError(this.#typed.name, 'request', error);
     }
   }
 
   /**
-   * What the handler will get for a request that was made in this process, or a promise of that.
+   * Returns the value that the handler will receive for a request that was built in this process.
+   * The result is a promise if the method's schema is asynchronous.
    * @throws RpcError `INVALID_ARGUMENT`
    */
   toReceived(request: TRequest): unknown {
@@ -63,8 +73,9 @@ export class JsonMethod<TRequest, TResponse> {
   }
 
   fromResponse(response: TResponse): unknown {
-    if (isDefined(this.layout.response)) return toJson(response);
-    // JSON keeps no view of the bytes, so their memory serves the next response too.
+    if (isDefineServiceType(this.layout.response)) return toJson(response);
+    // The writer's buffer can be reused for the next response, because the decoded JSON holds no
+    // references into it.
     const writer = this.#writer;
     try {
       this.#typed.response.encode(response, writer);
@@ -75,60 +86,66 @@ export class JsonMethod<TRequest, TResponse> {
     }
   }
 
-  /** A response as its server sent it. JSON would lose its types. */
+  /**
+   * Encodes a response in the binary wire format, which preserves the types that JSON would lose.
+   */
   toBytes(response: TResponse): Buffer {
     const writer = new ByteWriter(256);
-    if (!isDefined(this.layout.response)) this.#typed.response.encode(response, writer);
+    if (!isDefineServiceType(this.layout.response)) this.#typed.response.encode(response, writer);
     else if (response !== undefined) writeAny(writer, response);
     return writer.view();
   }
 
   /**
-   * The reverse of {@link toBytes}, for bytes from a stranger. @throws RpcError,
-   * MalformedBytesError
+   * Decodes the output of {@link toBytes}. The bytes come from an untrusted client.
+   * @throws RpcError, MalformedBytesError
    */
   async fromBytes(bytes: Buffer): Promise<TResponse> {
     return this.#typed.response.decode(new ByteReader(unshared(bytes)));
   }
 
-  /** The service's own error; undefined when there is none. */
+  /**
+   * Returns the error's details as JSON, if they are of the error type that the service declares.
+   * Otherwise returns undefined.
+   */
   async fromDetails(error: RpcError): Promise<unknown> {
     const { error: codec } = this.#typed;
     const { details, notTaken } = error;
-    // If the call reached no handler, the details are the server's own.
+    // If the call never reached a handler, the details come from the RPC server and not from the
+    // service.
     if (codec === undefined || details === undefined || notTaken) return undefined;
     try {
       if (codec.prepare === undefined) return this.#json.error?.decode(bytesOf(codec, details));
       const prepared = await codec.prepare(details);
-      // What this process throws has passed no server, so the schema has yet to remove what it does
-      // not name.
+      // An error that was thrown in this process has not been through a server's encoding. It is
+      // encoded and decoded here, so that the fields which the schema does not declare are removed.
       return wasReceived(error, codec) ? toJson(details) : this.#json.error?.decode(bytesOf(codec, prepared));
     } catch {
-      // The details belong to another service.
+      // The details do not match this service's error type, so they must come from another service.
       return undefined;
     }
   }
 }
 
 export interface CheckedRequest<TRequest> {
-  /** What is sent to the service. */
+  /** The request that is sent to the service. */
   readonly request: TRequest;
   /**
-   * The request as the handler will get it: with the defaults and transformations of a schema. A
-   * promise if that is asynchronous.
+   * The request as the handler will receive it, with the defaults and transformations of the schema
+   * applied. This is a promise if the schema is asynchronous.
    */
   readonly received: unknown;
-  /** The memory that `received` takes, without the content of its text and bytes. */
+  /** The memory that `received` takes, excluding the contents of its strings and byte arrays. */
   readonly memoryBytes: number;
 }
 
 const MAX_KEPT_BYTES = 65_536;
 
 /**
- * Whether a type is a schema of `defineService`. The server applies it, and doing that here too
- * could change the value twice.
+ * Whether a type in a method's layout (its wire schema) stands for a schema of `defineService`. The
+ * server applies such a schema, so applying it in the gateway too could transform the value twice.
  */
-function isDefined(type: string | undefined): boolean {
+function isDefineServiceType(type: string | undefined): boolean {
   return type?.startsWith('any(') === true;
 }
 

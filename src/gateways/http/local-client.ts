@@ -12,15 +12,15 @@ interface LocalLimits {
   readonly maxBufferedBytes: number;
 }
 
-/** A client, and what closes its server. */
+/** A client for a service of this process, and a function that closes the in-process server. */
 export interface LocalClient {
   readonly client: Client;
   close(options: CloseOptions): Promise<void>;
 }
 
 /**
- * Returns a client for a service of this process. As with a remote call, values are checked, and
- * deadlines and cancellation work.
+ * Starts a server for the service on an in-memory network, and returns a client for it. Values are
+ * validated, and deadlines and cancellation work, just as in a remote call.
  */
 export function createLocalClient(service: ServiceRegistration, runtime: Runtime, limits: LocalLimits): LocalClient {
   const { maxMessageBytes, maxBufferedBytes } = limits;
@@ -38,7 +38,8 @@ export function createLocalClient(service: ServiceRegistration, runtime: Runtime
   const close = async (options: CloseOptions): Promise<void> => {
     await listening;
     await server.close(options);
-    // Calls that the server has not taken would wait for it to come back.
+    // Calls that the server has not accepted must be aborted, or they would wait for the server to
+    // come back.
     client.abort(GATEWAY_CLOSED);
   };
   return { client, close };

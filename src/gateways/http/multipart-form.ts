@@ -6,16 +6,22 @@ import { type BodyLimits, MAX_FIELDS } from './request-bodies.ts';
 import { STALL_TIMEOUT_MS } from './request-memory.ts';
 import type { UploadBody } from './upload-body.ts';
 
-/** What a client says about its file. Both are untrusted text: never use the name as a path. */
+/**
+ * The name and the media type that a client has sent for an uploaded file. Both are untrusted text,
+ * so never use the name as a path.
+ */
 export interface UploadedFile {
-  /** Without folders. Only a form has one. */
+  /**
+   * The file's name, without directories. Undefined unless the file was sent in a multipart form.
+   */
   readonly name: string | undefined;
   readonly contentType: string | undefined;
 }
 
 /**
- * A body of the type `multipart/form-data`: fields, and then one file. The parser gets a chunk only
- * when its output has been taken.
+ * Reads a `multipart/form-data` body that consists of fields followed by one file. The parser gets
+ * the next chunk only when its previous output has been consumed, which applies backpressure to the
+ * client.
  */
 export class MultipartForm {
   readonly fields: [name: string, value: string][] = [];
@@ -25,12 +31,12 @@ export class MultipartForm {
   readonly #fileChunks: Uint8Array[] = [];
   #file: UploadedFile | undefined;
   #error: RpcError | undefined;
-  /** Resolves when the parser has taken a chunk, or has finished or failed. */
+  /** Resolves when the parser has consumed the current chunk, or has finished or failed. */
   #parsed = new Deferred<void>();
   #isFinished = false;
   #isBodyOver = false;
-  /** All that was read and is not the file. */
-  #otherBytes = 0;
+  /** The number of bytes read so far that do not belong to the file. */
+  #nonFileBytes = 0;
 
   /** @throws RpcError `INVALID_ARGUMENT` for a type without a boundary */
   static async open(contentType: string, body: UploadBody, limits: BodyLimits): Promise<MultipartForm> {
@@ -66,22 +72,25 @@ export class MultipartForm {
     });
     parser.on('file', (...[, stream, name, , contentType]) => {
       if (this.#file !== undefined) this.#refuse('The form has more than one file: send one in each request');
-      // What browsers send for an input without a file.
+      // Browsers send an empty file name for a file input in which no file was chosen.
       if (name === '') this.#refuse(NO_FILE);
       this.#file ??= { name, contentType };
       stream.on('error', onError).on('data', (chunk: Buffer) => {
-        this.#otherBytes -= chunk.length;
-        // The parser reuses the buffer in which it keeps what may be the beginning of a boundary.
+        this.#nonFileBytes -= chunk.length;
+        // Short chunks are copied, because they may be views of the buffer in which the parser
+        // keeps a possible beginning of a boundary, and the parser reuses that buffer.
         this.#fileChunks.push(chunk.length <= MAX_BOUNDARY_BYTES ? Buffer.from(chunk) : chunk);
       });
-      // After a first read, a stream emits each chunk at once, before that buffer changes.
+      // After a first read, a stream emits each chunk synchronously. The listener above can then
+      // copy the chunk before the parser overwrites its buffer.
       stream.read(0);
     });
   }
 
   /**
-   * Reads up to the beginning of the file. The fields count as memory of `request`. @throws
-   * RpcError
+   * Reads the form up to the beginning of the file. The bytes that are read count against the
+   * memory limit, for the request that the signal `request` identifies.
+   * @throws RpcError
    */
   async readFields(request: AbortSignal): Promise<UploadedFile> {
     while (this.#file === undefined) {
@@ -92,20 +101,21 @@ export class MultipartForm {
   }
 
   /**
-   * Returns the next chunk of the file, and undefined once the whole form has proved to be
-   * complete. @throws RpcError
+   * Returns the next chunk of the file. Returns undefined only when the whole form has been read
+   * and found to be complete.
+   * @throws RpcError
    */
   async read(): Promise<Uint8Array | undefined> {
     while (this.#fileChunks.length === 0 && !this.#isBodyOver) await this.#parseChunk();
     return this.#fileChunks.shift();
   }
 
-  /** Returns the size of the chunk. */
+  /** Passes the body's next chunk to the parser, and returns the chunk's size. */
   async #parseChunk(): Promise<number> {
     const { maxBodyBytes, runtime } = this.#limits;
     const chunk = await this.#body.read();
     this.#isBodyOver = chunk === undefined;
-    this.#otherBytes += chunk?.length ?? 0;
+    this.#nonFileBytes += chunk?.length ?? 0;
     if (!this.#isFinished && this.#error === undefined) {
       const parsed = new Deferred<void>();
       this.#parsed = parsed;
@@ -117,12 +127,12 @@ export class MultipartForm {
         signal: this.#body.signal,
       });
       if (outcome !== 'done') this.#refuse('The form could not be read to its end');
-      // The parser's streams emit their events in later ticks, which all run before this promise
-      // continues.
+      // The parser's streams emit their events through `process.nextTick`. All of those callbacks
+      // run before the code after this `await` does.
       await new Promise((resolve) => process.nextTick(resolve));
     }
     if (this.#error !== undefined) throw this.#error;
-    if (this.#otherBytes > maxBodyBytes)
+    if (this.#nonFileBytes > maxBodyBytes)
       throw new HttpError(413, 'RESOURCE_EXHAUSTED', {
         message: `The form has more than ${maxBodyBytes} bytes besides its file`,
       });
@@ -139,7 +149,7 @@ function invalid(message: string): RpcError {
   return new RpcError('INVALID_ARGUMENT', message);
 }
 
-/** The parser refuses a longer one. */
+/** The maximum length of a multipart boundary. The parser refuses a longer boundary. */
 const MAX_BOUNDARY_BYTES = 256;
 
 const NO_FILE = 'The form has no file: choose one, and send it after the other fields';

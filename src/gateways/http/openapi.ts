@@ -13,19 +13,21 @@ interface Operation {
   readonly responses?: Readonly<Record<string, object>>;
 }
 
-/** What a document says about a route. */
+/** The properties of a route that affect its description in the OpenAPI document. */
 export interface DescribedRoute {
-  /** The name of its method, if it is one. */
+  /**
+   * The name of the RPC method that the route serves. Undefined if the route serves something else.
+   */
   readonly method: string | undefined;
-  /** Set for an upload. */
+  /** The maximum file size. Set only for an upload route. */
   readonly maxFileBytes?: number | undefined;
   /** The media type of a download. */
   readonly downloadType?: string | undefined;
 }
 
 /**
- * Returns the part of a document of `rpcnet-gen --openapi` that describes some methods, with their
- * paths. Types that only others use are left out.
+ * Reduces a document from `rpcnet-gen --openapi` to the methods that have routes, and lists each
+ * method under its route's path. Schemas that only other methods use are left out.
  */
 export function selectFromDocument(
   document: object,
@@ -55,7 +57,11 @@ export function selectFromDocument(
   return { ...document, paths: selected, components: { schemas } };
 }
 
-/** Each `operationId` must be unique, so a method gets a number from its second path on. */
+/**
+ * Adapts a method's operations to one route, by adding the download type and the upload limit.
+ * `count` is the route's number among the routes of this method. From the second route on, the
+ * number is appended to the `operationId`, which must be unique.
+ */
 function forRoute(item: PathItem, { maxFileBytes, downloadType }: DescribedRoute, count: number): PathItem {
   const operations = (['get', 'post'] as const).flatMap((verb) => {
     const operation = item[verb];
@@ -84,7 +90,10 @@ function downloadOf(mediaType: string): object {
   };
 }
 
-/** @throws RpcError `INVALID_ARGUMENT` for anything but such a document */
+/**
+ * Checks that a value looks like an OpenAPI document.
+ * @throws RpcError `INVALID_ARGUMENT` if it does not
+ */
 export function expectDocument(document: unknown): asserts document is object {
   const { openapi, paths } = (document ?? {}) as Partial<Record<string, unknown>>;
   if (typeof openapi !== 'string' || typeof paths !== 'object')

@@ -8,21 +8,21 @@ import type { UploadBody } from './upload-body.ts';
 type Result = IteratorResult<EncodedEvent, void>;
 
 /**
- * The streamed response to an upload. A browser reads nothing before it has sent the whole file,
- * and a handler that waits to send reads no more of that file. So during the upload, a limited part
- * of the response is kept for the client. If that is full and stays unread, both sides would wait
- * for ever, and the call fails.
+ * Buffers the streamed response to an upload, to avoid a deadlock. A browser reads nothing until it
+ * has sent the whole file, and a handler that is blocked on sending reads no more of the file. So
+ * during the upload, a limited part of the response is read ahead and kept for the client. If that
+ * buffer fills up and stays unread, both sides would wait forever, so the call fails.
  */
 export class ReadAhead implements Events {
   readonly #source: Events;
   readonly #upload: UploadBody;
   readonly #clock: Clock;
-  /** Only the last promise can be pending. */
+  /** The results that have been read ahead. Only the last promise can be pending. */
   readonly #queue: Promise<Result>[] = [];
   readonly #full = new Deferred<void>();
   #bytes = 0;
   #state: 'idle' | 'reading' | 'ended' = 'idle';
-  #deadlock: ScheduledTask | undefined;
+  #deadlockTimer: ScheduledTask | undefined;
 
   constructor(source: Events, upload: UploadBody, clock: Clock) {
     this.#source = source;
@@ -32,12 +32,15 @@ export class ReadAhead implements Events {
   }
 
   /**
-   * Waits until the response may begin: the upload is over, or no more can be kept. Proxies stop
-   * sending a body once its response has begun. Returns the length of a response that is already
-   * complete, by which they see its end while the gateway waits for the rest of that body.
+   * Waits until the response may start, which is when the upload has ended or the buffer is full.
+   * The wait is needed because proxies stop sending a request's body once the response has started.
+   *
+   * If the response is already complete, returns its length. With a `Content-Length`, a proxy sees
+   * the end of the response even while the gateway is still waiting for the rest of the request's
+   * body.
    * @throws RpcError if the upload or a download has failed by then
    */
-  async hold(): Promise<number | undefined> {
+  async waitForStart(): Promise<number | undefined> {
     const { over, signal } = this.#upload;
     await waitFor(Promise.race([over, this.#full.promise]), { clock: this.#clock, signal });
     if (signal.aborted) {
@@ -66,11 +69,11 @@ export class ReadAhead implements Events {
   }
 
   #fill(): void {
-    this.#deadlock?.cancel();
+    this.#deadlockTimer?.cancel();
     if (this.#state !== 'idle' || this.#upload.isOver || this.#upload.signal.aborted) return;
     if (this.#bytes < READ_AHEAD_BYTES) return void this.#queue.push(this.#read());
     this.#full.resolve();
-    this.#deadlock = this.#clock.schedule(STALL_TIMEOUT_MS, () => this.#onDeadlock());
+    this.#deadlockTimer = this.#clock.schedule(STALL_TIMEOUT_MS, () => this.#onDeadlock());
   }
 
   #read(): Promise<Result> {
@@ -94,7 +97,7 @@ export class ReadAhead implements Events {
 
   #end(): void {
     this.#state = 'ended';
-    this.#deadlock?.cancel();
+    this.#deadlockTimer?.cancel();
     this.#upload.close();
   }
 }
@@ -105,7 +108,7 @@ function sizeOf({ value }: Result): number {
 
 const READ_AHEAD_BYTES = 4 * 1024 * 1024;
 
-/** What a promise and its result take. */
+/** The estimated memory of one queue entry (a promise and its result), without the data. */
 const ENTRY_BYTES = 100;
 
 const DEADLOCK = `The client read no response for ${STALL_TIMEOUT_MS} ms during its upload, as browsers do: let the handler read the whole file before it sends more than ${READ_AHEAD_BYTES} bytes`;

@@ -13,22 +13,22 @@ import { disconnectedError, type RequestMemory, STALL_TIMEOUT_MS } from './reque
 import { iterateBody } from './shared-body.ts';
 
 /**
- * The body of a request as it arrives, or as a framework has parsed it. `isAltered`: it may not be
- * all the bytes that were sent.
+ * The body of a request, either as it arrives or as a framework has already read or parsed it.
+ * `isAltered` means that the body may differ from the bytes that the client sent.
  */
 export type RequestBody =
   | { readonly kind: 'chunks'; readonly chunks: AsyncIterable<Uint8Array> | undefined; readonly isAltered?: boolean }
   | { readonly kind: 'bytes'; readonly bytes: Buffer; readonly isAltered?: boolean }
   | { readonly kind: 'parsed'; readonly json: unknown };
 
-/** The parameters of a request before they are checked. */
+/** A request's parameters as parsed JSON, before they are validated. */
 export interface ParsedJson {
   readonly json: unknown;
   /** Estimated size in the heap. */
   readonly memoryBytes: number;
 }
 
-/** What limits the bodies of a gateway. */
+/** The limits on a gateway's request bodies, and the memory budget that the bodies share. */
 export interface BodyLimits {
   readonly maxBodyBytes: number;
   readonly memory: RequestMemory;
@@ -36,10 +36,10 @@ export interface BodyLimits {
 }
 
 /**
- * Reads a body no faster than `memory` allows. It counts there until the request is activated or
- * released. `length` is what the client has announced.
+ * Reads a whole body, pausing whenever `memory` is full. The body counts against `memory` until the
+ * request is activated or released. `length` is the size that the client has announced.
  * @throws RpcError with status 413 above `maxBodyBytes`, 408 when the client stalls, 429 when no
- * memory comes free, 500 when another reader has taken a part of the body
+ * memory becomes free, 500 when another reader has consumed a part of the body
  */
 export async function readBody(
   body: AsyncIterable<Uint8Array>,
@@ -50,17 +50,20 @@ export async function readBody(
   },
 ): Promise<Buffer> {
   const { maxBodyBytes, memory, runtime, length = 0 } = limits;
-  // A body that flows to a middleware's listener would be gone after any wait.
-  // Without a length, nothing would show that another reader has taken a chunk during the wait.
+  // The fast path waits briefly for the body, which is safe only under two conditions. The stream
+  // must not be flowing, or a middleware's listener would consume the body during the wait. And the
+  // body must have a `Content-Length`, or nothing would show that another reader has taken a chunk
+  // during the wait.
   const mayWait =
     body instanceof IncomingMessage && body.readableFlowing === null && body.headers['content-length'] !== undefined;
-  const whole = mayWait ? await takeArrived(body, maxBodyBytes) : undefined;
+  const whole = mayWait ? await takeBufferedBody(body, maxBodyBytes) : undefined;
   if (whole !== undefined) {
     await memory.addPending(disconnected, whole.length);
     return whole;
   }
   const chunks = iterateBody(body);
-  // Chunks are copied: each may have one byte and keep a whole network buffer alive.
+  // The chunks are copied into one buffer, because even a chunk of one byte can keep a whole
+  // network buffer alive.
   const writer = new ByteWriter(256);
   try {
     for (;;) {
@@ -71,8 +74,8 @@ export async function readBody(
       if (done) break;
       const received = writer.position + value.length;
       if (received > maxBodyBytes) throw tooLargeError(maxBodyBytes);
-      // Growing to the full length saves copies. A client must send a quarter first, so that a
-      // header alone reserves nothing.
+      // Allocating the announced length at once saves copies. The client must send a quarter of the
+      // body first, so that a header alone cannot make the gateway allocate memory.
       if (4 * received >= length) writer.ensure(length - writer.position);
       writer.writeRaw(value);
       await memory.addPending(disconnected, value.length);
@@ -80,7 +83,8 @@ export async function readBody(
   } catch (error) {
     writer.moveTo(NO_BYTES, 0);
     memory.release(disconnected);
-    // A client that is still sending would not read the response.
+    // The rest of the body is discarded first, because a client that is still sending would not
+    // read the error response.
     await waitFor(discard(chunks), { clock: runtime.clock, ms: DISCARD_MS, signal: disconnected });
     throw error;
   }
@@ -88,15 +92,19 @@ export async function readBody(
   return writer.view();
 }
 
-/** Returns a small body that has come with its headers. That needs no iterator or timer. */
-async function takeArrived(request: IncomingMessage, maxBodyBytes: number): Promise<Buffer | undefined> {
-  // Node.js parses the body right after it has announced the request. A later `request` listener
-  // may call `on('data')`, `pipe()` or `resume()` meanwhile, and the body would flow past the
-  // gateway. A stream does not flow while it has a `readable` listener.
-  const hold = (): void => undefined;
-  request.on('readable', hold);
+/**
+ * Returns the body if it is small and arrived together with the headers, and otherwise undefined.
+ * This fast path needs no iterator or timer.
+ */
+async function takeBufferedBody(request: IncomingMessage, maxBodyBytes: number): Promise<Buffer | undefined> {
+  // Node.js parses the body right after it has emitted the request, so this function waits for
+  // that. Meanwhile, a later `request` listener may call `on('data')`, `pipe()` or `resume()`, and
+  // the body would flow past the gateway. The temporary `readable` listener prevents this, because
+  // a stream does not flow while it has one.
+  const preventFlowing = (): void => undefined;
+  request.on('readable', preventFlowing);
   await undefined;
-  request.off('readable', hold);
+  request.off('readable', preventFlowing);
   const { readableLength: bytes, headers } = request;
   if (bytes === 0 || bytes > Math.min(maxBodyBytes, YIELD_ABOVE_BYTES)) return undefined;
   if (bytes !== Number(headers['content-length'])) return undefined;
@@ -105,7 +113,10 @@ async function takeArrived(request: IncomingMessage, maxBodyBytes: number): Prom
   return whole ?? undefined;
 }
 
-/** Parses a body if its values fit the decode budget of a message. @throws RpcError */
+/**
+ * Parses a JSON body, after checking that its values fit the memory limit for one decoded message.
+ * @throws RpcError
+ */
 export function parseBody(bytes: Buffer): ParsedJson {
   const { containers, separators, keys, keyBytes } = measureJson(bytes);
   if (keyBytes > MAX_KEY_LENGTH) throw new RpcError('INVALID_ARGUMENT', `In the body, ${keyTooLong(keyBytes).message}`);
@@ -119,7 +130,8 @@ export function parseBody(bytes: Buffer): ParsedJson {
   if (text === undefined)
     throw new RpcError('INVALID_ARGUMENT', 'The body has bytes that are not UTF-8: send JSON in that encoding');
   try {
-    // One character outside Latin-1 doubles the memory of a string.
+    // The text is counted at two bytes per byte, because a single character outside Latin-1 doubles
+    // the memory of a string.
     return {
       json: JSON.parse(text.startsWith('\uFEFF') ? text.slice(1) : text),
       memoryBytes: 2 * bytes.length + valueBytes,
@@ -129,7 +141,10 @@ export function parseBody(bytes: Buffer): ParsedJson {
   }
 }
 
-/** Undoes the `Content-Encoding` of a body. @throws RpcError */
+/**
+ * Decompresses a body according to its `Content-Encoding`.
+ * @throws RpcError
+ */
 export function decompress(bytes: Buffer, encoding: string | undefined, maxBodyBytes: number): Buffer {
   const name = encoding?.trim().toLowerCase() || 'identity';
   if (name === 'identity') return bytes;
@@ -165,7 +180,7 @@ async function discard(chunks: AsyncIterator<Uint8Array>): Promise<void> {
   try {
     while (!(await chunks.next()).done);
   } catch {
-    // The request has failed already.
+    // The request has already failed, so a further error changes nothing.
   }
 }
 
@@ -174,7 +189,10 @@ export const DEFAULT_MAX_BODY_BYTES: number = 4 * 1024 * 1024;
 /** The most fields that a query or a form may have. */
 export const MAX_FIELDS = 256;
 
-/** What V8 takes for an object or array, for each item or field in it, and for a key. */
+/**
+ * These three constants estimate the bytes that V8 uses for an object or array, for each item or
+ * field in it, and for a key.
+ */
 const CONTAINER_BYTES = 64;
 const SLOT_BYTES = 8;
 const KEY_BYTES = 32;
@@ -183,7 +201,9 @@ const KEY_BYTES = 32;
 const DISCARD_MS = 5_000;
 
 /**
- * Many large bodies can end in one event-loop iteration, so they are parsed through the scheduler.
+ * After a body above this size, the reader yields to the scheduler before the body is parsed. Many
+ * large bodies can end in the same event-loop iteration, and parsing them all at once would block
+ * the event loop.
  */
 const YIELD_ABOVE_BYTES = 65_536;
 

@@ -3,18 +3,19 @@ import type { Clock } from '../../base/interfaces/environment.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 
 /**
- * Bytes that a gateway holds for requests, limited by `maxBufferedBytes`. A request is identified
- * by the signal that aborts when its client disconnects. It is *pending* while its body is
- * buffered, and *active* from being decoded until its call ends.
+ * Limits the memory that a gateway holds for requests to `maxBufferedBytes`, by applying
+ * backpressure. A request is identified by the signal that aborts when its client disconnects. A
+ * request is *pending* while its body is being buffered, and *active* from when it is decoded until
+ * its call ends.
  *
- * - While all requests together reach the limit, large bodies are not read any further. The oldest
- *   one is, so that one always completes.
- * - While the active requests alone reach the limit, no request is decoded.
+ * - While pending and active requests together reach the limit, reading of large bodies pauses. The
+ *   oldest body is still read, so that at least one request can always complete.
+ * - While the active requests alone reach the limit, no further request is decoded.
  */
 export class RequestMemory {
   readonly #limitBytes: number;
   readonly #clock: Clock;
-  /** Oldest first. */
+  /** The bytes that each pending request has buffered, with the oldest request first. */
   readonly #pending = new Map<AbortSignal, number>();
   readonly #active = new Map<AbortSignal, number>();
   #pendingBytes = 0;
@@ -28,8 +29,8 @@ export class RequestMemory {
   }
 
   /**
-   * Counts a chunk of a body, and resolves when the next one may be read. @throws RpcError when the
-   * wait ends in vain
+   * Counts a chunk of a request's body, and resolves when the next chunk may be read.
+   * @throws RpcError if the wait times out or the client disconnects
    */
   async addPending(request: AbortSignal, bytes: number): Promise<void> {
     const bodyBytes = (this.#pending.get(request) ?? 0) + bytes;
@@ -40,10 +41,10 @@ export class RequestMemory {
   }
 
   /**
-   * Waits for capacity, then calls `decode` and counts the request as active until {@link release}.
-   * Both happen in one synchronous step, because a small body can take megabytes once it is
-   * decoded.
-   * @throws RpcError when the wait ends in vain, or what `decode` throws
+   * Waits for free memory, then calls `decode` and counts the request as active until
+   * {@link release}. Decoding and counting happen in one synchronous step, because a small body can
+   * take megabytes once it is decoded.
+   * @throws RpcError if the wait times out or the client disconnects, or whatever `decode` throws
    */
   async activate<T extends { readonly memoryBytes: number }>(request: AbortSignal, decode: () => T): Promise<T> {
     try {
@@ -54,16 +55,16 @@ export class RequestMemory {
       this.#activeBytes += decoded.memoryBytes;
       return decoded;
     } finally {
-      this.#pendingBytes -= take(this.#pending, request);
-      this.#wake();
+      this.#pendingBytes -= removeCount(this.#pending, request);
+      this.#resumeWaiters();
     }
   }
 
-  /** The request was refused, or its call has ended. Idempotent. */
+  /** Frees the memory of a request that was refused or whose call has ended. Idempotent. */
   release(request: AbortSignal): void {
-    this.#pendingBytes -= take(this.#pending, request);
-    this.#activeBytes -= take(this.#active, request);
-    this.#wake();
+    this.#pendingBytes -= removeCount(this.#pending, request);
+    this.#activeBytes -= removeCount(this.#active, request);
+    this.#resumeWaiters();
   }
 
   get #isFull(): boolean {
@@ -74,17 +75,21 @@ export class RequestMemory {
     return this.#pending.keys().next().value;
   }
 
-  /** Wakes only one request to be decoded. That one wakes the next. */
-  #wake(): void {
-    if (this.#activeBytes < this.#limitBytes) wake(this.#waitingToDecode, this.#waitingToDecode.keys().next().value);
-    if (this.#isFull) wake(this.#waitingToRead, this.#oldest);
-    else for (const request of this.#waitingToRead.keys()) wake(this.#waitingToRead, request);
+  /**
+   * Resumes the waiting requests that can now continue. Of the requests that wait to be decoded,
+   * only the first is resumed, and it resumes the next one after its own memory has been counted.
+   */
+  #resumeWaiters(): void {
+    if (this.#activeBytes < this.#limitBytes)
+      resumeWaiter(this.#waitingToDecode, this.#waitingToDecode.keys().next().value);
+    if (this.#isFull) resumeWaiter(this.#waitingToRead, this.#oldest);
+    else for (const request of this.#waitingToRead.keys()) resumeWaiter(this.#waitingToRead, request);
   }
 
   async #wait(waiters: Waiters, request: AbortSignal): Promise<void> {
-    const woken = new Deferred<void>();
-    waiters.set(request, woken);
-    const outcome = await waitFor(woken.promise, { clock: this.#clock, ms: STALL_TIMEOUT_MS, signal: request });
+    const resumed = new Deferred<void>();
+    waiters.set(request, resumed);
+    const outcome = await waitFor(resumed.promise, { clock: this.#clock, ms: STALL_TIMEOUT_MS, signal: request });
     waiters.delete(request);
     if (outcome === 'done') return;
     if (outcome === 'aborted') throw disconnectedError();
@@ -95,20 +100,20 @@ export class RequestMemory {
 
 type Waiters = Map<AbortSignal, Deferred<void>>;
 
-function wake(waiters: Waiters, request: AbortSignal | undefined): void {
+function resumeWaiter(waiters: Waiters, request: AbortSignal | undefined): void {
   if (request === undefined) return;
   waiters.get(request)?.resolve();
   waiters.delete(request);
 }
 
 /** Removes a request and returns its bytes. */
-function take(counts: Map<AbortSignal, number>, request: AbortSignal): number {
+function removeCount(counts: Map<AbortSignal, number>, request: AbortSignal): number {
   const bytes = counts.get(request) ?? 0;
   counts.delete(request);
   return bytes;
 }
 
-/** Ends the work for a client that is gone. */
+/** Returns the error that ends a request whose client has disconnected. */
 export function disconnectedError(): RpcError {
   return new RpcError('CANCELLED', 'The client disconnected before its request was decoded');
 }
@@ -119,7 +124,7 @@ export function disconnectedError(): RpcError {
 export const STALL_TIMEOUT_MS = 60_000;
 
 /**
- * Node.js buffers about this much of a paused request anyway. So stalled uploads never hold up
- * small requests.
+ * Bodies up to this size are never paused, so that stalled uploads cannot block small requests.
+ * Node.js would buffer about this much of a paused request anyway.
  */
 const UNPAUSED_BYTES = 65_536;

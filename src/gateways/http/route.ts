@@ -32,20 +32,23 @@ import { DEFAULT_MAX_FILE_BYTES, expectUpload, openUpload, type UploadLimits } f
 import { UploadBody } from './upload-body.ts';
 import { returnsBytes, UploadMethod } from './upload-method.ts';
 
-/** A request over HTTP, before it is passed on. */
+/** An HTTP request as the callbacks of a route see it, before the gateway makes the call. */
 export interface HttpCall<TRequest> {
   /**
-   * The parameters of the method by their names, as its handler gets them: checked, and with the
-   * defaults and transformations of a schema.
+   * The method's parameters by name, as the handler will receive them: validated, and with the
+   * defaults and transformations of the schema applied.
    */
   readonly request: Readonly<TRequest>;
-  /** By lower-case name. */
+  /** The request's headers, by lower-case name. */
   readonly headers: Readonly<Record<string, string | undefined>>;
   /** The uploaded file, if the request is an upload. */
   readonly file?: UploadedFile;
 }
 
-/** The options of a call. The signal is not among them: the call ends when the client leaves. */
+/**
+ * The options that a route can set for a call. There is no `signal`, because the gateway itself
+ * cancels the call when the client disconnects.
+ */
 export type HttpCallOptions<TRequest, TResponse> = {
   readonly [K in Exclude<keyof StreamOptions<TRequest, TResponse>, 'signal'>]?:
     | StreamOptions<TRequest, TResponse>[K]
@@ -53,29 +56,32 @@ export type HttpCallOptions<TRequest, TResponse> = {
 };
 
 /**
- * Returns the options of the call that a request becomes. To refuse the request, it throws an
+ * A callback that returns the call options for an HTTP request. To refuse the request, throw an
  * `RpcError`.
  */
 export type ChooseOptions<TRequest, TResponse, TReceived = TRequest> = (
   call: HttpCall<ParametersOf<TReceived>>,
 ) => HttpCallOptions<TRequest, TResponse> | Promise<HttpCallOptions<TRequest, TResponse>>;
 
-/** For an upload, the parameters before the stream. */
+/** The parameters of a method. For an upload, these are the parameters that precede the stream. */
 type ParametersOf<T> = string extends keyof T
   ? T
   : '$parameters' extends keyof T
     ? Exclude<T['$parameters' & keyof T], undefined>
     : T;
 
-/** Settings of a route; every one optional. */
+/** The options of a route. All of them are optional. */
 export interface RouteOptions<TRequest, TResponse, TReceived = TRequest> {
   /** Returns the options of each call. */
   readonly options?: ChooseOptions<TRequest, TResponse, TReceived> | undefined;
-  /** The largest file of an upload, in bytes; 413 above it. Default 1 GiB. */
+  /**
+   * The maximum size of an uploaded file, in bytes. A larger file gets the status 413. Default 1
+   * GiB.
+   */
   readonly maxFileBytes?: number | undefined;
   /**
-   * Sends the bytes that the method returns as a file. A function is called for each request, after
-   * `options`. Default: JSON or events.
+   * Sends the bytes that the method returns as a file download. If this is a function, it is called
+   * for each request, after `options`. Default: JSON or events.
    */
   readonly download?:
     | DownloadOptions
@@ -83,27 +89,35 @@ export interface RouteOptions<TRequest, TResponse, TReceived = TRequest> {
     | undefined;
 }
 
-/** A request, whatever it came with. */
+/** An HTTP request, in the same form whether it came from `node:http`, `node:http2` or `fetch`. */
 export interface HttpRequest {
   readonly method: string;
   readonly path: string;
-  /** With its port, as the client has named it. */
+  /** The host that the client addressed, including the port. */
   readonly host: string | undefined;
-  /** What follows the `?`. */
+  /** The query string, without the `?`. */
   readonly query: string;
-  /** By lower-case name. */
+  /** The request's headers, by lower-case name. */
   readonly headers: Readonly<Record<string, string | undefined>>;
-  /** Aborts when the client has left, or with `GATEWAY_CLOSED`. */
+  /**
+   * Aborts when the client disconnects. When the gateway shuts down, it aborts with
+   * `GATEWAY_CLOSED`.
+   */
   readonly signal: AbortSignal;
-  /** @throws RpcError when a framework has consumed it */
+  /**
+   * Returns the request's body.
+   * @throws RpcError when a framework has already consumed the body
+   */
   body(): RequestBody;
-  /** Set if the client sends its body only when it is asked to. Idempotent. */
-  readonly invite?: (() => void) | undefined;
+  /**
+   * Sends `100 Continue`. Set if the client waits for that before it sends the body. Idempotent.
+   */
+  readonly sendContinue?: (() => void) | undefined;
 }
 
 /**
- * What is sent back: a text, or a stream of events or bytes. A stream that rejects must not look
- * complete to the client.
+ * An HTTP response, whose body is a text or a stream of events or bytes. If the stream rejects, the
+ * sender must cut the connection, so that the response does not look complete to the client.
  */
 export interface HttpResponse {
   readonly status: number;
@@ -116,14 +130,16 @@ export interface RouteParts<TRequest, TResponse> extends BodyLimits {
   readonly settings: RouteOptions<TRequest, TResponse, unknown>;
   readonly forwardHeaders: readonly string[];
   readonly channel: Channel;
-  /** False if the gateway runs the service itself. */
+  /** False if the service runs in the gateway's own process. */
   readonly isRemote: boolean;
-  /** Shared by all routes of the gateway. */
+  /**
+   * Makes streams yield to the event loop regularly. All routes of the gateway share the counter.
+   */
   readonly eventCounter: YieldCounter;
   readonly log: ThrottledLog;
 }
 
-/** A method at its path: makes a call of each request. */
+/** Serves one RPC method at one path, by translating each HTTP request into a call. */
 export class Route<TRequest, TResponse> {
   readonly #parts: RouteParts<TRequest, TResponse>;
   readonly #json: JsonMethod<TRequest, TResponse>;
@@ -152,12 +168,12 @@ export class Route<TRequest, TResponse> {
     if (download !== undefined && typeof download !== 'function') downloadHeaders(download);
   }
 
-  /** Undefined unless the route takes uploads. */
+  /** The maximum size of an uploaded file. Undefined unless the route accepts uploads. */
   get maxFileBytes(): number | undefined {
     return this.#upload && this.#limits.maxFileBytes;
   }
 
-  /** Undefined unless the response is a download. */
+  /** The media type of the response. Undefined unless the response is a download. */
   get downloadType(): string | undefined {
     const { download } = this.#parts.settings;
     return typeof download === 'function' ? '*/*' : download && downloadHeaders(download)['content-type'];
@@ -167,7 +183,10 @@ export class Route<TRequest, TResponse> {
     return this.#parts.method.name;
   }
 
-  /** Never rejects. */
+  /**
+   * Makes the call for a request, and returns the response. An error becomes an error response, so
+   * this method never rejects.
+   */
   async respond(http: HttpRequest): Promise<HttpResponse> {
     try {
       const isOver = this.#parts.method.kind === 'serverStreaming' && http.headers['last-event-id'] === END_ID;
@@ -175,8 +194,8 @@ export class Route<TRequest, TResponse> {
     } catch (thrown) {
       const error = await this.#toPublicError(thrown, http);
       const { status, body } = error;
-      // An EventSource gives up for good at any other status than 200, so it gets an error that may
-      // pass as an event.
+      // An `EventSource` stops reconnecting after any status other than 200. So a temporary error
+      // is sent as an error event in a 200 response.
       if (error.mayPass && http.method === 'GET' && http.headers.accept === 'text/event-stream')
         return { status: 200, headers: EVENT_STREAM, body: errorEvent(error) };
       const retryAfter =
@@ -213,12 +232,12 @@ export class Route<TRequest, TResponse> {
       const requests = (method.upload ? withParameters(request, chunks) : chunks) as AsyncIterable<TRequest>;
       const response = await this.#send({ ...http, upload: body }, requests, call);
       if (typeof response.body === 'object') {
-        const held = new ReadAhead(response.body, body, runtime.clock);
-        const length = await held.hold();
+        const readAhead = new ReadAhead(response.body, body, runtime.clock);
+        const length = await readAhead.waitForStart();
         return {
           ...response,
           headers: { ...response.headers, ...(length !== undefined && { 'content-length': `${length}` }) },
-          body: held,
+          body: readAhead,
         };
       }
       body.close();
@@ -229,60 +248,71 @@ export class Route<TRequest, TResponse> {
     }
   }
 
-  async #send(http: Exchange, request: RequestOrStream<TRequest>, call: HttpCall<unknown>): Promise<HttpResponse> {
+  async #send(
+    http: RequestWithUpload,
+    request: RequestOrStream<TRequest>,
+    call: HttpCall<unknown>,
+  ): Promise<HttpResponse> {
     const { method, channel, settings } = this.#parts;
     const options = await this.#callOptions(http, call);
-    http.invite?.();
+    http.sendContinue?.();
     const { download } = settings;
     if (download !== undefined) {
       const headers = {
-        ...NOT_STORED,
+        ...NO_STORE_HEADERS,
         ...(typeof download === 'function' ? await chosenHeaders(download, call) : downloadHeaders(download)),
       };
       const body = await this.#download(http, request, options);
       if (http.method === 'HEAD') await body.return();
       return { status: 200, headers, body: http.method === 'HEAD' ? undefined : body };
     }
-    if (this.#hasItems) return this.#stream(http, request as TRequest, options);
-    // The calls of all requests that have arrived together start in one tick, and so share packets.
+    if (this.#hasStreamedResponse) return this.#stream(http, request as TRequest, options);
+    // This wait makes the calls of requests that arrived together start in the same tick, so that
+    // they share network packets.
     if (this.#parts.isRemote && this.#upload === undefined) await this.#parts.eventCounter.wait();
     const json = this.#json.fromResponse(await channel.unary(method, request, options));
     return json === undefined ? NO_CONTENT : jsonResponse(200, json);
   }
 
-  get #hasItems(): boolean {
+  get #hasStreamedResponse(): boolean {
     const { kind } = this.#parts.method;
     return kind === 'serverStreaming' || kind === 'bidirectional';
   }
 
   async #download(
-    http: Exchange,
+    http: RequestWithUpload,
     request: RequestOrStream<TRequest>,
     options: StreamOptions<TRequest, TResponse>,
   ): Promise<Events> {
     const { method, channel } = this.#parts;
-    const items = this.#hasItems
+    const items = this.#hasStreamedResponse
       ? channel.stream(method, request, options)
       : oneItem(channel.unary(method, request, options));
     return openDownload(items, async (thrown) => {
-      // The client gets no message, so the log has it, whatever its code.
+      // The client sees only a broken connection, so the error is logged whatever its code.
       if (!http.signal.aborted) this.#logFailure(http.upload?.failure ?? thrown, http);
       const { code, message } = (await this.#toPublicError(thrown, http, false)).body;
       return new RpcError(code, message);
     });
   }
 
-  async #stream(http: Exchange, request: TRequest, options: StreamOptions<TRequest, TResponse>): Promise<HttpResponse> {
+  async #stream(
+    http: RequestWithUpload,
+    request: TRequest,
+    options: StreamOptions<TRequest, TResponse>,
+  ): Promise<HttpResponse> {
     const { method, runtime, channel, eventCounter } = this.#parts;
     if (http.method === 'HEAD') return { status: 200, headers: EVENT_STREAM, body: undefined };
     const isResumable = http.method === 'GET' && options.resume !== undefined;
     const cursor = isResumable ? await this.#readCursor(http.headers['last-event-id']) : undefined;
-    const call = cursor?.count ? await this.#resumed(http, { request, options }, cursor) : { request, options };
-    // The client may have made it up, and the cursor lasts as long as the stream.
-    if (cursor) cursor.last = undefined;
+    const call = cursor?.count ? await this.#resumedCall(http, { request, options }, cursor) : { request, options };
+    // The decoded item is released now. The client controls its size and may have forged it, and
+    // the cursor stays in memory as long as the stream.
+    if (cursor) cursor.lastItem = undefined;
     const items = channel.stream(method, call.request, call.options);
     const first = items.next();
-    // An error that comes soon gets a status of its own.
+    // The headers wait a while for the first item, so that an early error can still be reported
+    // with an HTTP error status.
     const outcome = await waitFor(first, {
       clock: runtime.clock,
       ms: http.method === 'GET' ? SUBSCRIPTION_HEADERS_MS : KEEP_ALIVE_MS,
@@ -300,7 +330,10 @@ export class Route<TRequest, TResponse> {
     return { status: 200, headers: EVENT_STREAM, body };
   }
 
-  /** The id is all that `resume` needs for the rest of the stream, at any gateway. */
+  /**
+   * Returns an event's id, which encodes the number of items so far and the item itself. That is
+   * all that `resume` needs, so the client can resume the stream at any gateway.
+   */
   #eventId(count: number, item: TResponse): string {
     const id = `${count}.${this.#json.toBytes(item).toString('base64url')}`;
     if (id.length > LONG_ID_BYTES) {
@@ -317,31 +350,42 @@ export class Route<TRequest, TResponse> {
   }
 
   /**
-   * The call for the rest of a stream. The client may have forged the cursor, so `chooseOptions`
-   * sees that request too.
+   * Builds the call that requests the rest of a stream after a reconnect. The client may have
+   * forged the cursor, so the new request is also passed through `chooseOptions`, which can refuse
+   * it.
    */
-  async #resumed(
+  async #resumedCall(
     http: HttpRequest,
     { request, options }: StreamCall<TRequest, TResponse>,
-    { last, count }: Cursor<TResponse>,
+    { lastItem, count }: Cursor<TResponse>,
   ): Promise<StreamCall<TRequest, TResponse>> {
-    const after = async (item: TResponse, more: number): Promise<TRequest> =>
-      (await options.resume?.(request, item, count + more)) ?? request;
-    const rest = await after(last as TResponse, 0);
-    const received = { request: (await this.#json.toReceived(rest)) as Readonly<unknown>, headers: http.headers };
+    const requestAfter = async (item: TResponse, furtherItems: number): Promise<TRequest> =>
+      (await options.resume?.(request, item, count + furtherItems)) ?? request;
+    const resumeRequest = await requestAfter(lastItem as TResponse, 0);
+    const received = {
+      request: (await this.#json.toReceived(resumeRequest)) as Readonly<unknown>,
+      headers: http.headers,
+    };
     return {
-      request: rest,
-      options: { ...(await this.#callOptions(http, received)), resume: (_, item, more) => after(item, more) },
+      request: resumeRequest,
+      options: {
+        ...(await this.#callOptions(http, received)),
+        resume: (_, item, furtherItems) => requestAfter(item, furtherItems),
+      },
     };
   }
 
-  /** Where an `EventSource` was when it lost its connection. @throws RpcError `INVALID_ARGUMENT` */
+  /**
+   * Decodes the `Last-Event-ID` header, which says how far an `EventSource` had read when it lost
+   * its connection.
+   * @throws RpcError `INVALID_ARGUMENT`
+   */
   async #readCursor(id: string | undefined): Promise<Cursor<TResponse>> {
-    if (id === undefined) return { count: 0, last: undefined };
+    if (id === undefined) return { count: 0, lastItem: undefined };
     try {
-      const [, count, last] = /^([1-9]\d{0,14})\.([\w-]*)$/.exec(id) ?? [];
-      if (last === undefined) throw new RangeError('not a count and an item');
-      return { count: Number(count), last: await this.#json.fromBytes(Buffer.from(last, 'base64url')) };
+      const [, count, lastItem] = /^([1-9]\d{0,14})\.([\w-]*)$/.exec(id) ?? [];
+      if (lastItem === undefined) throw new RangeError('not a count and an item');
+      return { count: Number(count), lastItem: await this.#json.fromBytes(Buffer.from(lastItem, 'base64url')) };
     } catch {
       throw new RpcError('INVALID_ARGUMENT', `There was no event with the id ${id}`);
     }
@@ -365,19 +409,20 @@ export class Route<TRequest, TResponse> {
     const body = http.body();
     const announcedBytes = Number(headers['content-length']) || 0;
     if (body.kind === 'parsed') return () => ({ json: body.json, memoryBytes: 2 * announcedBytes });
-    // The middleware that has read it has decompressed it too.
+    // A middleware that has read the body into bytes has also decompressed it.
     if (body.kind === 'bytes') return () => parseRequest(body.bytes);
     if (announcedBytes > this.#parts.maxBodyBytes) throw tooLargeError(this.#parts.maxBodyBytes);
-    http.invite?.();
+    http.sendContinue?.();
     const bytes = body.chunks === undefined ? Buffer.alloc(0) : await readBody(body.chunks, signal, this.#parts);
-    // A framework may have made its `Request` from a stream that another reader had emptied.
+    // The body is empty although the client announced one. A framework may have built its `Request`
+    // from a stream that another reader had already consumed.
     if (bytes.length === 0 && announcedBytes > 0) throw bodyTakenError();
     return () => parseRequest(decompress(bytes, headers['content-encoding'], this.#parts.maxBodyBytes));
   }
 
   /**
-   * A request that changes something must declare JSON: browsers then send a CORS preflight for
-   * pages of other origins.
+   * Checks that the request is a `POST` with a JSON content type. This prevents cross-site request
+   * forgery, because browsers send such a request from another origin only after a CORS preflight.
    */
   #expectJsonPost({ method, headers }: HttpRequest): void {
     const { safe = false } = this.#parts.method;
@@ -394,7 +439,7 @@ export class Route<TRequest, TResponse> {
     throw new HttpError(415, 'INVALID_ARGUMENT', { message });
   }
 
-  async #callOptions(http: Exchange, call: HttpCall<unknown>): Promise<StreamOptions<TRequest, TResponse>> {
+  async #callOptions(http: RequestWithUpload, call: HttpCall<unknown>): Promise<StreamOptions<TRequest, TResponse>> {
     const { settings, forwardHeaders } = this.#parts;
     const { headers } = http;
     const { signal } = http.upload ?? http;
@@ -410,12 +455,12 @@ export class Route<TRequest, TResponse> {
     }
   }
 
-  async #toPublicError(cause: unknown, http: Exchange, logsHidden = true): Promise<PublicError> {
+  async #toPublicError(cause: unknown, http: RequestWithUpload, logsHidden = true): Promise<PublicError> {
     const thrown = http.upload?.failure ?? cause;
     const error = http.signal.reason === GATEWAY_CLOSED ? GATEWAY_CLOSED : RpcError.from(thrown);
-    const { isHidden, ...shown } = toPublicError(error, await this.#json.fromDetails(error));
+    const { isHidden, ...publicError } = toPublicError(error, await this.#json.fromDetails(error));
     if (isHidden && logsHidden && !http.signal.aborted) this.#logFailure(thrown, http);
-    return shown;
+    return publicError;
   }
 
   #logFailure(thrown: unknown, { headers }: HttpRequest): void {
@@ -424,7 +469,8 @@ export class Route<TRequest, TResponse> {
     const worker = failedWorkerOf(thrown);
     this.#parts.log.note('warn', 'a call over HTTP failed', {
       key: `${method} ${code} ${worker}`,
-      // An error that is none of a call comes from `chooseOptions`: its stack says where.
+      // An error that is not an `RpcError` was thrown by `chooseOptions`, so its stack trace is
+      // logged to show where.
       fields: () => ({
         method,
         code,
@@ -436,15 +482,18 @@ export class Route<TRequest, TResponse> {
   }
 }
 
-/** A request whose call has begun. */
-interface Exchange extends HttpRequest {
+/** An HTTP request together with its upload, if it has one. */
+interface RequestWithUpload extends HttpRequest {
   readonly upload?: UploadBody;
 }
 
-/** How far a stream has come. */
+/**
+ * The position in a resumable stream: the number of items so far, and the last item before a
+ * reconnect.
+ */
 interface Cursor<TResponse> {
   count: number;
-  last: TResponse | undefined;
+  lastItem: TResponse | undefined;
 }
 
 interface StreamCall<TRequest, TResponse> {
@@ -463,7 +512,11 @@ async function chosenHeaders(
   }
 }
 
-/** As in a handler: the error of another call is not meant for this client. */
+/**
+ * Converts an error that a route's callback has thrown. If the error is the result of another call
+ * that the callback made, it is wrapped as it would be in a handler, because it is not meant for
+ * this client.
+ */
 function fromCallback(thrown: unknown, name: string): unknown {
   if (!(thrown instanceof RpcError && isCallOutcome(thrown))) return thrown;
   return new RpcError(codeForCaller(thrown), `A call that ${name} made failed with ${thrown.code}: ${thrown.message}`);
@@ -473,7 +526,10 @@ async function* oneItem<T>(item: Promise<T>): AsyncGenerator<T> {
   yield await item;
 }
 
-/** Clients send no body to a method without parameters. */
+/**
+ * Parses a request body. An empty body counts as `{}`, because clients send no body to a method
+ * without parameters.
+ */
 function parseRequest(bytes: Buffer): ParsedJson {
   return bytes.length === 0 ? { json: {}, memoryBytes: 0 } : parseBody(bytes);
 }
@@ -482,8 +538,9 @@ function fieldsOf(query: string): URLSearchParams {
   if (query.split('&', MAX_FIELDS + 1).length > MAX_FIELDS)
     throw new RpcError('INVALID_ARGUMENT', `The query has more than ${MAX_FIELDS} fields: send them as JSON with POST`);
   try {
-    // URLSearchParams would replace such bytes without a word. It takes a `%` without digits as it
-    // is.
+    // `decodeURIComponent` throws for bytes that are not UTF-8, which `URLSearchParams` would
+    // silently replace. A `%` without two hex digits is masked first, because `URLSearchParams`
+    // keeps it as a literal character.
     decodeURIComponent(query.replace(/%(?![0-9a-f]{2})/gi, '_'));
   } catch {
     throw new RpcError(
@@ -498,7 +555,7 @@ function pick(headers: HttpRequest['headers'], names: readonly string[]): Record
   return Object.fromEntries(names.flatMap((name) => (headers[name] === undefined ? [] : [[name, headers[name]]])));
 }
 
-/** A response with JSON. */
+/** Returns a response with a JSON body. */
 export function jsonResponse(
   status: number,
   value: unknown,
@@ -506,23 +563,29 @@ export function jsonResponse(
 ): HttpResponse {
   const body = JSON.stringify(value);
   const own = { 'content-type': 'application/json', 'content-length': String(Buffer.byteLength(body)) };
-  // A literal that begins with a spread would give each response a hidden class of its own in
-  // Node.js 20.
-  return { status, headers: Object.assign({}, NOT_STORED, own, headers), body };
+  // `Object.assign` is used because, in Node.js 20, an object literal that begins with a spread
+  // would give each response its own V8 hidden class.
+  return { status, headers: Object.assign({}, NO_STORE_HEADERS, own, headers), body };
 }
 
-/** nginx refuses a header above 8 KiB, and Node.js headers above 16 KiB together. */
+/**
+ * An event id above this size causes a warning, because the client sends the id back in a header.
+ * nginx refuses a header above 8 KiB, and Node.js refuses more than 16 KiB of headers in total.
+ */
 const LONG_ID_BYTES = 8_000;
 
 /** How long a `GET` waits for its first item before its headers are sent. */
 const SUBSCRIPTION_HEADERS_MS = 1_000;
 
-const NOT_STORED = { 'cache-control': 'no-store', 'x-content-type-options': 'nosniff' };
-const NO_CONTENT: HttpResponse = { status: 204, headers: NOT_STORED, body: undefined };
+const NO_STORE_HEADERS = { 'cache-control': 'no-store', 'x-content-type-options': 'nosniff' };
+const NO_CONTENT: HttpResponse = { status: 204, headers: NO_STORE_HEADERS, body: undefined };
 
-/** Nothing on the way may hold events back: to compress them, or to fill a buffer as nginx does. */
+/**
+ * The headers of an event stream. They tell proxies not to delay events by compressing them, or by
+ * buffering them as nginx does.
+ */
 const EVENT_STREAM = {
-  ...NOT_STORED,
+  ...NO_STORE_HEADERS,
   'content-type': 'text/event-stream',
   'cache-control': 'no-store, no-transform',
   'x-accel-buffering': 'no',

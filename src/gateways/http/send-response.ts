@@ -8,14 +8,17 @@ import { BufferedResponses } from './buffered-responses.ts';
 import { cutOff, endResponse } from './client-connection.ts';
 import type { EncodedEvent, Events } from './event-stream.ts';
 
-/** A text, bytes in one piece or several, or a stream. */
+/** A response to be sent. The body is a text, one or several buffers, or a stream. */
 export interface SentResponse {
   readonly status: number;
   readonly headers: Readonly<OutgoingHttpHeaders>;
   readonly body: string | Buffer | Uint8Array[] | undefined | Pick<Events, 'next' | 'return'>;
 }
 
-/** Counts what the clients of a gateway have yet to read, and disconnects those that it drops. */
+/**
+ * Creates the tracker for the responses that a gateway's clients have not read yet. When the
+ * tracker drops a response, a warning is logged and the client is disconnected.
+ */
 export function unreadResponses(
   maxBufferedBytes: number,
   clock: Clock,
@@ -35,8 +38,8 @@ export function unreadResponses(
 }
 
 /**
- * Sends no faster than the client reads. The headers of a stream go out at once. Rejects when the
- * client disconnects.
+ * Sends a response no faster than the client reads it (backpressure). The headers of a stream are
+ * sent immediately. Rejects when the client disconnects.
  */
 export function sendResponse(
   response: ServerResponse,
@@ -44,8 +47,9 @@ export function sendResponse(
   reader: Reader,
 ): Promise<void> {
   if (typeof body === 'object' && 'next' in body) return sendStream(response, { status, headers, body }, reader);
-  // A socket would keep a text as well as its bytes. With a text, Node.js also writes the headers
-  // as UTF-8.
+  // A text is converted to bytes in two cases. For a large text, the socket would keep both the
+  // string and its bytes in memory. And with a text body, Node.js writes the headers as UTF-8,
+  // which would corrupt headers that are relayed from another server.
   const bytes = typeof body === 'string' && (reader.ownsServer || body.length > LARGE_BODY) ? Buffer.from(body) : body;
   return sendWhole(response, { status, headers, body: bytes instanceof Uint8Array ? [bytes] : bytes }, reader);
 }
@@ -72,7 +76,8 @@ async function sendWhole(
     );
   }
   response.writeHead(status, withLengthLast({ ...headers, 'content-length': length }));
-  // In slices, so that a client which reads can be told from one that does not.
+  // A large body is written in slices, so that each `drain` event shows that the client is still
+  // reading.
   const slices = body.flatMap(toSlices);
   const last = slices.pop();
   let queuedBytes = 0;
@@ -106,11 +111,13 @@ async function sendStream(
   if (ownsServer) flushAsLatin1(response);
   else response.flushHeaders();
   const socket = ownsServer && isChunked(response, headers) ? response.socket : null;
-  // `for await` would keep each event in memory until the next one.
+  // A callback is used because `for await` would keep each event in memory until the next event
+  // arrives.
   const write = ({ done, value }: IteratorResult<EncodedEvent, void>): 'done' | 'sent' | 'full' => {
     if (done) return 'done';
-    // An event must not overtake earlier ones. Newer versions of Node.js keep those in the response
-    // until the next tick, where the socket does not count them.
+    // The socket is written directly only while the response has nothing buffered, so that an event
+    // cannot overtake earlier events. Newer versions of Node.js buffer writes in the response until
+    // the next tick, where the socket does not count them.
     if (socket !== null && response.writableLength === 0 && writeChunk(socket, value)) return 'sent';
     return response.write(value) ? 'sent' : 'full';
   };
@@ -129,7 +136,10 @@ async function sendStream(
   endResponse(response, undefined, clock);
 }
 
-/** Node.js changes the bytes of a `Content-Disposition` that comes after a `Content-Length`. */
+/**
+ * Moves `Content-Length` to the end of the headers, because Node.js re-encodes a
+ * `Content-Disposition` header that comes after it.
+ */
 function withLengthLast(headers: SentResponse['headers']): SentResponse['headers'] {
   if (headers['content-disposition'] === undefined || headers['content-length'] === undefined) return headers;
   const { 'content-length': length, ...others } = headers;
@@ -137,17 +147,18 @@ function withLengthLast(headers: SentResponse['headers']): SentResponse['headers
 }
 
 /**
- * Each character of a relayed header stands for one byte, and `flushHeaders` would encode it as
- * UTF-8.
+ * Sends the headers in Latin-1. In a header that is relayed from another server, each character
+ * stands for one byte, and `flushHeaders` would encode the characters as UTF-8.
  */
 function flushAsLatin1(response: ServerResponse): void {
-  // Otherwise `write` corks the socket until the next tick.
+  // Corking and uncorking here sends the headers now. Otherwise `write` would cork the socket until
+  // the next tick.
   response.socket?.cork();
   response.write('', 'latin1');
   response.socket?.uncork();
 }
 
-/** Whether the body is sent in chunks (RFC 9112, 6.3). */
+/** Whether the body is sent with chunked transfer encoding (RFC 9112, section 6.3). */
 function isChunked({ req, statusCode }: ServerResponse, headers: SentResponse['headers']): boolean {
   return (
     statusCode === 200 && req.httpVersion === '1.1' && req.method !== 'HEAD' && headers['content-length'] === undefined
@@ -155,8 +166,9 @@ function isChunked({ req, statusCode }: ServerResponse, headers: SentResponse['h
 }
 
 /**
- * Writes a short text as one chunk, where `response.write` would queue four pieces. Returns false
- * if the text is left to `response.write`, which also handles a slow client.
+ * Writes a short text directly to the socket as one HTTP chunk, for which `response.write` would
+ * queue four separate writes. Returns false without writing if the value must go through
+ * `response.write`, which also handles a slow client.
  */
 function writeChunk(socket: Socket, value: EncodedEvent): boolean {
   if (typeof value !== 'string' || value === '' || value.length > LARGE_BODY || !socket.writable) return false;
@@ -166,11 +178,11 @@ function writeChunk(socket: Socket, value: EncodedEvent): boolean {
 
 interface Reader {
   /**
-   * Set if no middleware can have wrapped the response, and the names of its headers are in lower
-   * case. Events then go to its socket.
+   * Set if the gateway owns the HTTP server, so that no middleware can have wrapped the response,
+   * and all header names are in lower case. Events can then be written directly to the socket.
    */
   readonly ownsServer?: boolean;
-  /** Aborts when the client has left. */
+  /** Aborts when the client has disconnected. */
   readonly disconnected: AbortSignal;
   readonly unread: BufferedResponses<ServerResponse>;
   readonly clock: Clock;

@@ -1,13 +1,15 @@
-// Detects a lost body. The program's own listeners and middleware can read a request of Node.js
-// too, and each `read()` takes its chunk away from the gateway.
+// Detects that a part of a request's body was lost to another reader. The application's own
+// listeners and middleware can also read a Node.js request, and each chunk that they take with
+// `read()` never reaches the gateway.
 import type { IncomingMessage } from 'node:http';
 import { Readable } from 'node:stream';
 import { HttpError } from './http-error.ts';
 
 /**
- * Iterates over a body, and fails if another reader has taken a part of it. Otherwise a handler
- * would run with an empty request, or save a file with gaps. Listeners for `data` do no harm,
- * because they see each chunk that the gateway reads. Nor does a reader that puts its bytes back.
+ * Iterates over a body, and fails if another reader has taken a part of it. Without this check, a
+ * handler would run with an empty request, or save a file with gaps. Listeners for `data` do not
+ * cause a failure, because they only observe the chunks that the gateway reads. Neither does a
+ * reader that puts its bytes back.
  *
  * Call `next()` in the same tick, because the stream flows until then. After the error, further
  * calls return the remaining chunks, so that the caller can discard them.
@@ -16,7 +18,8 @@ import { HttpError } from './http-error.ts';
 export function iterateBody(body: AsyncIterable<Uint8Array>): AsyncIterator<Uint8Array> {
   const chunks = body[Symbol.asyncIterator]();
   if (!(body instanceof Readable)) return chunks;
-  // An earlier reader may have put its bytes back with `unshift()`. Only the total can show that.
+  // If the stream has already been read from, the earlier reader may have put its bytes back with
+  // `unshift()`. The only way to find out is to compare the total with `Content-Length` at the end.
   const minBytes = body.readableDidRead
     ? Number((body as Partial<IncomingMessage>).headers?.['content-length'] ?? 1)
     : 0;
@@ -27,8 +30,9 @@ export function iterateBody(body: AsyncIterable<Uint8Array>): AsyncIterator<Uint
   body.on('data', (chunk: Uint8Array) => {
     emittedBytes += chunk.length;
   });
-  // Bytes that a reader puts back are emitted twice. No event reports `unshift()`, and a later look
-  // at the buffer cannot tell those bytes from new ones, so the call itself has to be counted.
+  // Bytes that a reader puts back are emitted twice, so they must be subtracted. `unshift()` is
+  // wrapped for this because no event reports it, and the returned bytes cannot later be told apart
+  // from new ones.
   const { unshift } = body;
   body.unshift = (...args) => {
     const bufferedBytes = body.readableLength;

@@ -9,17 +9,20 @@ import { STALL_TIMEOUT_MS } from './request-memory.ts';
 import { iterateBody } from './shared-body.ts';
 
 /**
- * The body of an upload, read as fast as its call takes it.
+ * The body of an upload, which is read only as fast as the call consumes it. The states are:
  *
- * - *open* until the last chunk was read, or until {@link close} or {@link fail}.
- * - *over*: what the client still sends is discarded, because a browser reads no response before it
- *   has sent everything.
+ * - *open*: until the last chunk has been read, or until {@link close} or {@link fail} is called.
+ * - *over*: anything that the client still sends is read and discarded, because a browser does not
+ *   read the response until it has sent everything.
  */
 export class UploadBody {
   readonly #chunks: AsyncIterator<Uint8Array> | Iterator<Uint8Array>;
   readonly #runtime: Runtime;
   readonly #ended = new AbortController();
-  /** A read that has begun, or the rest of a large chunk. */
+  /**
+   * The result for the next `read()`: a read that has already started, or the remainder of a large
+   * chunk.
+   */
   #next: Promise<IteratorResult<Uint8Array>> | undefined;
   readonly #over = new Deferred<void>();
   #isOver = false;
@@ -30,15 +33,17 @@ export class UploadBody {
     if (body.kind === 'parsed' || body.isAltered) throw new RpcError('INTERNAL', BODY_IS_ALTERED);
     this.#runtime = runtime;
     this.#chunks = body.kind === 'bytes' ? [body.bytes].values() : body.chunks ? iterateBody(body.chunks) : [].values();
-    // At once: a middleware that listens for `data` has made the stream flow, and chunks would pass
-    // unread.
+    // The first read starts immediately. A middleware that listens for `data` has put the stream
+    // into flowing mode, so chunks would otherwise be lost.
     this.#next = this.#pull();
     this.#next.catch(() => undefined);
     if (disconnected.aborted) this.#ended.abort(disconnected.reason);
     else onAbort(disconnected, () => this.#ended.abort(disconnected.reason));
   }
 
-  /** Cancels the call: aborts when the client has left, or the upload has failed. */
+  /**
+   * The signal that cancels the call. It aborts when the client disconnects or the upload fails.
+   */
   get signal(): AbortSignal {
     return this.#ended.signal;
   }
@@ -52,12 +57,18 @@ export class UploadBody {
     return this.#over.promise;
   }
 
-  /** What the client is told, in place of the error of the cancelled call. */
+  /**
+   * The error with which the upload failed. The client gets this error instead of the `CANCELLED`
+   * error of the call.
+   */
   get failure(): RpcError | undefined {
     return this.#failure;
   }
 
-  /** Returns the next chunk, and undefined at the end of a complete body. @throws RpcError */
+  /**
+   * Returns the next chunk, or undefined at the end of a complete body.
+   * @throws RpcError
+   */
   async read(): Promise<Uint8Array | undefined> {
     if (this.#isOver) throw endedError();
     const next = this.#next ?? this.#pull();
@@ -75,19 +86,22 @@ export class UploadBody {
     return value.subarray(0, MAX_CHUNK_BYTES);
   }
 
-  /** Cancels the call, so that its handler gets an error and not the end of the file. */
+  /**
+   * Fails the upload and cancels the call, so that the handler sees an error instead of the end of
+   * the file.
+   */
   fail(error: RpcError): void {
     if (!this.signal.aborted) this.#failure = error;
     this.#ended.abort(error);
     this.close();
   }
 
-  /** The call needs no more of the body. Idempotent. */
+  /** Discards the rest of the body, which the call no longer needs. Idempotent. */
   close(): void {
     if (this.#isOver) return;
     this.#isOver = true;
     this.#over.resolve();
-    // The response is decided, so a body that breaks off changes nothing.
+    // The response has already been decided, so an error in the rest of the body can be ignored.
     this.#discard().catch(() => undefined);
   }
 
@@ -119,7 +133,10 @@ function endedError(): RpcError {
   return new RpcError('CANCELLED', 'The request ended before its file was complete');
 }
 
-/** Each chunk becomes a message, and the body of a `Request` can be a single chunk of any size. */
+/**
+ * Larger chunks are split, because each chunk becomes one RPC message, and the body of a `Request`
+ * can be a single chunk of any size.
+ */
 const MAX_CHUNK_BYTES = 65_536;
 
 const BODY_IS_ALTERED =

@@ -16,7 +16,8 @@ import type { CheckedRequest, JsonMethod } from './json-method.ts';
 type Field = readonly [name: string, value: string];
 
 /**
- * Reads the parameters that stand before a stream of bytes. A method with only the stream has none.
+ * Parses the parameters that precede the stream of bytes in an upload method, from the query and
+ * the form's fields. A method that takes only the stream has no such parameters.
  */
 export class UploadMethod<TRequest, TResponse> {
   readonly #json: JsonMethod<TRequest, TResponse>;
@@ -26,7 +27,7 @@ export class UploadMethod<TRequest, TResponse> {
   constructor({ name, upload }: AnyMethod, json: JsonMethod<TRequest, TResponse>) {
     this.#json = json;
     const types = layoutTypes(json.layout);
-    const message = bareType(readLayoutType(json.layout.request), types);
+    const message = unwrapType(readLayoutType(json.layout.request), types);
     this.#parameters = upload && fieldOf(message, '$parameters', types);
     if (!mayBeBytes(upload ? fieldOf(message, '$item', types) : message))
       throw new RpcError(
@@ -35,7 +36,11 @@ export class UploadMethod<TRequest, TResponse> {
       );
   }
 
-  /** @throws RpcError `INVALID_ARGUMENT` naming the field, with which `received` can reject too */
+  /**
+   * Converts the query and the form's fields into validated parameters.
+   * @throws RpcError `INVALID_ARGUMENT`, with a message that names the invalid field. The promise
+   * `received` in the result can reject with the same kind of error.
+   */
   toParameters(query: Iterable<Field>, form: readonly Field[] | undefined): CheckedRequest<unknown> {
     const layout: MethodLayout = {
       ...this.#json.layout,
@@ -46,7 +51,8 @@ export class UploadMethod<TRequest, TResponse> {
     try {
       const { request, received, memoryBytes } = this.#json.toRequest({ $parameters: json });
       const checked = Promise.resolve(received).then(parametersIn, (error) => refuse(error, form));
-      // The request may be refused for another reason before anything awaits it.
+      // This prevents an unhandled rejection if the request is refused for another reason before
+      // the promise is awaited.
       checked.catch(() => undefined);
       return { request: parametersIn(request), received: checked, memoryBytes };
     } catch (error) {
@@ -55,23 +61,32 @@ export class UploadMethod<TRequest, TResponse> {
   }
 }
 
-/** Whether the response of a method, or each item of it, can be part of a file. */
+/**
+ * Whether a method's response, or each item of its stream, can be bytes, so that the method can
+ * serve a download.
+ */
 export function returnsBytes(layout: MethodLayout): boolean {
-  return layout.response !== undefined && mayBeBytes(bareType(readLayoutType(layout.response), layoutTypes(layout)));
+  return layout.response !== undefined && mayBeBytes(unwrapType(readLayoutType(layout.response), layoutTypes(layout)));
 }
 
-/** A schema such as `z.instanceof(Uint8Array)` has no description, and counts as `any`. */
+/**
+ * Whether a type can hold bytes. `any` is accepted because a schema such as
+ * `z.instanceof(Uint8Array)` cannot describe its type, and so appears as `any`.
+ */
 function mayBeBytes(type: LayoutType | undefined): boolean {
   return type?.kind === 'scalar' && (type.name === 'bytes' || type.name === 'any');
 }
 
 function fieldOf(type: LayoutType | undefined, name: string, types: LayoutTypes): LayoutType | undefined {
   const field = type?.kind === 'struct' ? type.fields.find((one) => one.name === name) : undefined;
-  return field && bareType(field.type, types);
+  return field && unwrapType(field.type, types);
 }
 
-/** The layout of a `defineService` method is `any`, with a description in it. */
-function bareType(type: LayoutType, types: LayoutTypes): LayoutType | undefined {
+/**
+ * Resolves references, and unwraps the types of a `defineService` method. The layout (wire schema)
+ * of such a method is `any`, with the description of the actual type nested inside.
+ */
+function unwrapType(type: LayoutType, types: LayoutTypes): LayoutType | undefined {
   return resolveReference(type.kind === 'composite' && type.name === 'any' ? (type.parts[0] ?? type) : type, types);
 }
 
@@ -79,11 +94,15 @@ function parametersIn(message: unknown): unknown {
   return (message as UploadMessage<unknown, unknown>).$parameters;
 }
 
-/** Clients over HTTP know nothing of the message around the parameters. */
+/**
+ * Rethrows a validation error without `$parameters` in the field's path. That name belongs to the
+ * internal message which wraps the parameters, and means nothing to HTTP clients.
+ */
 function refuse(thrown: unknown, form: readonly Field[] | undefined): never {
   const { code, message } = RpcError.from(thrown);
-  // What follows the file has not been read yet. Each schema library has its own word for an absent
-  // field.
+  // A field that seems to be missing may come after the file, where the form has not been read yet,
+  // so the message gets a hint. The pattern has several words because each schema library describes
+  // a missing field differently.
   const advice =
     form !== undefined && /undefined|missing|required/iu.test(message) ? '. In a form, fields go before the file' : '';
   throw new RpcError(code, message.replace(/\.\$parameters|\["\$parameters"\]/gu, '') + advice);

@@ -5,16 +5,22 @@ import type { BodyLimits } from './request-bodies.ts';
 import { bodyTakenError } from './shared-body.ts';
 import { fileTooLargeError, type UploadBody } from './upload-body.ts';
 
-/** A file that is about to arrive, as the body of a request or in its form. */
+/**
+ * A file that is about to be received, either as the request's whole body or as part of a multipart
+ * form.
+ */
 export interface Upload {
   readonly file: UploadedFile;
   /** The other fields, if the file comes in a form. */
   readonly fields: readonly (readonly [name: string, value: string])[] | undefined;
-  /** Ends only if the file is complete. */
+  /**
+   * The file's content. The iteration ends normally only if the file is complete, and throws
+   * otherwise.
+   */
   readonly chunks: AsyncIterable<Uint8Array>;
 }
 
-/** What limits the uploads of a route. */
+/** The limits on the uploads of a route. */
 export interface UploadLimits extends BodyLimits {
   readonly maxFileBytes: number;
 }
@@ -24,10 +30,14 @@ interface RequestHead {
   readonly headers: Readonly<Record<string, string | undefined>>;
   readonly host: string | undefined;
   readonly signal: AbortSignal;
-  readonly invite?: (() => void) | undefined;
+  readonly sendContinue?: (() => void) | undefined;
 }
 
-/** Refuses what the headers alone rule out. @throws RpcError */
+/**
+ * Refuses an upload whose method or headers already show that it cannot be accepted, before the
+ * body is read.
+ * @throws RpcError
+ */
 export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: UploadLimits): void {
   const { method, headers } = http;
   if (method !== 'POST' && method !== 'PUT')
@@ -35,8 +45,8 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
       message: `Expected POST or PUT, got ${method}`,
       headers: { allow: 'POST, PUT' },
     });
-  // Any page can POST a form or a file with the user's cookies. Before a PUT, browsers send a CORS
-  // preflight.
+  // This prevents cross-site request forgery. Any web page can POST a form or a file with the
+  // user's cookies, whereas browsers send a CORS preflight before a PUT.
   if (method === 'POST' && isCrossOrigin(http))
     throw new HttpError(403, 'PERMISSION_DENIED', {
       message: `A page of another origin (${headers.origin ?? 'unknown'}) cannot upload with POST: use PUT, and allow it with CORS. If the page is your own, let your proxy pass its host and port in X-Forwarded-Host`,
@@ -48,7 +58,7 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
       headers: { 'accept-encoding': 'identity' },
     });
   const range = headers['content-range'];
-  // RFC 9110, 14.5.
+  // A server that does not support partial uploads must refuse them (RFC 9110, section 14.5).
   if (range !== undefined && !isWholeFile(range))
     throw new RpcError(
       'INVALID_ARGUMENT',
@@ -58,7 +68,8 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
     if (Number(headers['content-length']) > maxFileBytes + maxBodyBytes) throw fileTooLargeError(maxFileBytes);
     return;
   }
-  // A browser's form that is not multipart sends the name of its file in place of the content.
+  // A browser submitted an HTML form that is not multipart. Such a form sends the file's name
+  // instead of its content.
   if (headers['sec-fetch-mode'] === 'navigate')
     throw new HttpError(415, 'INVALID_ARGUMENT', {
       message: 'The form has sent no file: give it enctype="multipart/form-data"',
@@ -66,11 +77,14 @@ export function expectUpload(http: RequestHead, { maxFileBytes, maxBodyBytes }: 
   if (Number(headers['content-length']) > maxFileBytes) throw fileTooLargeError(maxFileBytes);
 }
 
-/** Reads what comes before the file. @throws RpcError */
+/**
+ * Starts to read an upload. For a form, reads the fields that precede the file.
+ * @throws RpcError
+ */
 export async function openUpload(http: RequestHead, body: UploadBody, limits: UploadLimits): Promise<Upload> {
   const contentType = http.headers['content-type'];
   const form = isForm(http) ? await MultipartForm.open(contentType ?? '', body, limits) : undefined;
-  if (form !== undefined) http.invite?.();
+  if (form !== undefined) http.sendContinue?.();
   const file = (await form?.readFields(http.signal)) ?? { name: undefined, contentType };
   const mayBeEmpty = form !== undefined || !(Number(http.headers['content-length']) > 0);
   return {
@@ -92,12 +106,14 @@ async function* readFile(
       if (bytes > maxFileBytes) throw fileTooLargeError(maxFileBytes);
       if (chunk.length > 0) yield chunk;
     }
-    // A framework may have made its `Request` from a stream that another reader had emptied. A file
-    // that is merely short proves nothing: a middleware may have decoded it and kept the header.
+    // An empty file despite a `Content-Length` means that a framework built its `Request` from a
+    // stream that another reader had already consumed. A file that is merely shorter than announced
+    // is accepted, because a middleware may have decoded the body and kept the header.
     if (bytes === 0 && !mayBeEmpty) throw bodyTakenError();
   } catch (thrown) {
     const error = RpcError.from(thrown);
-    // `CANCELLED`: the call has ended for a reason of its own.
+    // `CANCELLED` means that the call has already ended for another reason, so the upload is not at
+    // fault.
     if (error.code !== 'CANCELLED') body.fail(error);
     throw error;
   }
@@ -113,8 +129,8 @@ function isForm({ headers }: RequestHead): boolean {
 }
 
 /**
- * Browsers send `Sec-Fetch-Site` only to HTTPS and localhost, and `Origin` with every POST. Other
- * clients send neither.
+ * Whether a web page of another origin sent the request. Browsers send `Sec-Fetch-Site` only to
+ * HTTPS hosts and localhost, and send `Origin` with every POST. Other clients send neither header.
  */
 function isCrossOrigin({ headers, host }: RequestHead): boolean {
   const { origin, 'sec-fetch-site': site } = headers;
@@ -122,7 +138,8 @@ function isCrossOrigin({ headers, host }: RequestHead): boolean {
   if (origin === undefined) return false;
   if (!URL.canParse(origin)) return true;
   const page = new URL(origin);
-  // Each proxy of a chain appends a host, and may spell out the default port.
+  // Each proxy in a chain appends a host, so the first entry is the one that the browser used. The
+  // hosts are compared as URLs, because a proxy may include the default port.
   const forwarded = headers['x-forwarded-host']?.split(',', 1)[0]?.trim();
   return ![host, forwarded].some((own) => {
     const url = `${page.protocol}//${own}`;

@@ -4,14 +4,17 @@ import { invalidSecret } from '../../base/errors/expect.ts';
 import { RequestError } from './relay/openai-error.ts';
 
 /**
- * A key that clients may use. The log and the metrics show its `name`, and for a plain string its
- * position, such as `key-2`.
+ * An API key that clients may use. The log and the metrics identify the key by its `name`. A key
+ * that is given as a plain string is named after its position in the list, such as `key-2`.
  */
 export type ApiKey = string | { readonly key: string; readonly name: string };
 
-/** The keys of a gateway. */
+/** The API keys that a gateway accepts from its clients. */
 export class ApiKeys {
-  /** By hash, so that the time of a lookup says nothing about a key. */
+  /**
+   * Maps the hash of each key to the key's name. Looking up a hash instead of the key itself
+   * prevents timing attacks.
+   */
   readonly #names = new Map<string, string>();
 
   /** @throws RpcError `INVALID_ARGUMENT` */
@@ -23,20 +26,22 @@ export class ApiKeys {
         typeof entry === 'object' && entry !== null ? entry : { key: entry, name: `key-${index + 1}` };
       if (!isKey(key) || typeof name !== 'string') throw invalidSecret('apiKeys', expected);
       this.#names.set(hashOf(key), name);
-      // A client that reads the same file or variable may send the quotes too.
+      // A key may have been configured with quotes around it. Both forms are accepted, because a
+      // client that reads the same file or environment variable may or may not strip the quotes.
       const bare = hashOf(withoutQuotes(key));
       if (!this.#names.has(bare)) this.#names.set(bare, name);
     }
   }
 
-  /** Whether clients need no key. */
+  /** Whether no key is configured, in which case clients need none. */
   get isEmpty(): boolean {
     return this.#names.size === 0;
   }
 
   /**
-   * Returns the name of a request's key; undefined if none is needed. @throws RequestError with
-   * status 401
+   * Checks the API key in a request's headers, and returns the key's name. Returns undefined if the
+   * gateway requires no key.
+   * @throws RequestError with status 401 if the key is missing or wrong
    */
   expect({ authorization = '', 'x-api-key': plain }: IncomingHttpHeaders): string | undefined {
     if (this.isEmpty) return undefined;

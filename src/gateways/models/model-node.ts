@@ -10,18 +10,19 @@ import { resolveRuntime } from '../../rpc/runtime.ts';
 import { DEFAULT_PATHS } from './dialects/routes.ts';
 import { adviceFor, isPathPattern } from './relay/path-patterns.ts';
 
-/** What gateways and workers of models have in common. */
+/** The options that model gateways and model workers have in common. */
 export interface ModelNodeOptions extends JoinOptions {
   /**
-   * The largest body of a request, in bytes. Raise it at the gateway and at its workers. Default 32
-   * MiB.
+   * The maximum size of a request body, in bytes. If you raise it, do so both at the gateway and at
+   * its workers. Default 32 MiB.
    */
   readonly maxBodyBytes?: number;
 }
 
 /**
- * Returns the options of the node: its messages fit the largest body, and its calls get two minutes
- * at a signal.
+ * Returns the `joinCluster` options for a gateway or a model worker. By default, the message size
+ * limit fits the largest request body, and running calls get two minutes to finish after a shutdown
+ * signal.
  * @param own the names of the caller's own options, which are left out
  * @throws RpcError `INVALID_ARGUMENT`
  */
@@ -36,7 +37,7 @@ export function nodeOptions(
   warnOfWrongTypes(resolveRuntime({ runtime: join.runtime, logger: join.server?.logger }).logger, 'object', {
     tags: join.tags,
   });
-  const maxMessageBytes = maxBodyBytes + BEYOND_BODY_BYTES;
+  const maxMessageBytes = maxBodyBytes + MESSAGE_OVERHEAD_BYTES;
   return {
     closeOnSignal: { graceMs: GRACE_MS },
     ...join,
@@ -47,8 +48,9 @@ export function nodeOptions(
 }
 
 /**
- * Gives each model of a worker a row for operators. Models of one server share its slots, so each
- * row shows all of them.
+ * Reports the slot usage (running requests and capacity) of each of a worker's models in the node's
+ * statistics. The models of a server share its slots, so every model reports the totals of the
+ * whole server.
  */
 export function showModels({ server, cluster }: ClusterNode): void {
   server.serviceMeters.slots.add(() => {
@@ -81,6 +83,9 @@ export function expectPaths(name: string, paths: readonly string[]): void {
 }
 
 export const DEFAULT_MAX_BODY_BYTES: number = 32 * 1024 * 1024;
-/** For the headers, and for the text that a request has when it is continued. */
-const BEYOND_BODY_BYTES = 4 * 1024 * 1024;
+/**
+ * The space that a message needs in addition to the client's body: for the headers, and for the
+ * generated text that is appended when a stream is resumed.
+ */
+const MESSAGE_OVERHEAD_BYTES = 4 * 1024 * 1024;
 const GRACE_MS = 120_000;

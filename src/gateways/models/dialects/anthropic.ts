@@ -1,22 +1,22 @@
 import { isObject, type JsonObject, type OpenAiError } from '../relay/openai-error.ts';
 import type { StreamFormat } from '../responses/passed-stream.ts';
 import { isFailureStatus } from '../responses/server-failure.ts';
-import { type Dialect, readPassed } from './dialect.ts';
+import { type Dialect, readNonResumable } from './dialect.ts';
 
 /** Anthropic's Messages API. */
 export const ANTHROPIC: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages'] },
-  prepare: () => readPassed(STREAM),
+  prepare: () => readNonResumable(STREAM),
   errorBody,
 };
 
 const STREAM: StreamFormat = {
   contentType: 'text/event-stream',
-  openingTypes: ['message_start', 'content_block_start'],
+  preambleTypes: ['message_start', 'content_block_start'],
   isChunk: ({ type }) => type === 'content_block_delta',
   isLast: ({ type }) => type === 'message_stop',
   failureEvent,
-  errorEvent: (error) => toEvent(isFailureStatus(error.status) ? invitingRetry(errorBody(error)) : errorBody(error)),
+  errorEvent: (error) => toEvent(isFailureStatus(error.status) ? withRetryHint(errorBody(error)) : errorBody(error)),
 };
 
 function errorBody({ status, body }: OpenAiError): JsonObject {
@@ -24,17 +24,21 @@ function errorBody({ status, body }: OpenAiError): JsonObject {
   return { type: 'error', error: { type, message: body.error.message } };
 }
 
-/** llama.cpp sends the fields of its error without Anthropic's envelope. */
+/**
+ * Converts the event in which a server reports its failure into an error event that Anthropic's
+ * clients retry. Returns undefined if the event can be passed on unchanged. llama.cpp sends the
+ * fields of its error without Anthropic's envelope, so the envelope is added here.
+ */
 function failureEvent(sent: JsonObject): string | undefined {
   const event = sent.error === undefined ? { type: 'error', error: sent } : sent;
-  return isObject(event.error) && event.error.type !== 'overloaded_error' ? toEvent(invitingRetry(event)) : undefined;
+  return isObject(event.error) && event.error.type !== 'overloaded_error' ? toEvent(withRetryHint(event)) : undefined;
 }
 
 /**
- * An event has no status, so agents such as opencode decide by its words whether to repeat the
- * request.
+ * Appends "Try again later" to the message of an error event. An event has no HTTP status, so
+ * coding agents such as opencode decide from the wording whether to retry the request.
  */
-function invitingRetry(event: JsonObject): JsonObject {
+function withRetryHint(event: JsonObject): JsonObject {
   const error = event.error as JsonObject;
   return {
     ...event,

@@ -2,55 +2,59 @@ import { isObject, type JsonObject } from '../relay/openai-error.ts';
 import type { JsonBody } from './json-body.ts';
 
 /**
- * What a gateway needs to know of a request for a streamed chat or completion. Of the messages it
- * keeps only the bytes.
+ * The parts of a request for a streamed chat or completion that the gateway needs in order to
+ * resume the stream on another server. The messages are kept only as raw bytes.
  */
 export class CompletionRequest {
-  /** How many choices a complete response finishes. */
+  /** The number of choices that must have a `finish_reason` before the response is complete. */
   readonly choices: number;
   readonly wantsUsage: boolean;
-  /** Why no response to this request can be continued. */
-  readonly obstacle: string | undefined;
+  /**
+   * The reason why a response to this request can never be resumed on another server. Undefined if
+   * the request allows resuming.
+   */
+  readonly whyNotResumable: string | undefined;
   readonly #body: JsonBody;
   readonly #isChat: boolean;
-  readonly #limits: readonly Limit[];
-  readonly #minimums: readonly Limit[];
+  readonly #maxTokenFields: readonly TokenLimit[];
+  readonly #minTokenFields: readonly TokenLimit[];
 
   constructor(body: JsonBody, json: JsonObject) {
     const { n, prompt, messages, stream_options: options } = json;
-    const positive = (names: readonly string[]): Limit[] =>
+    const positiveFields = (names: readonly string[]): TokenLimit[] =>
       names.flatMap((name) => (typeof json[name] === 'number' && json[name] > 0 ? [[name, json[name]] as const] : []));
     this.choices = Math.max(
       1,
       Number(n ?? 1) * (Array.isArray(prompt) && typeof prompt[0] !== 'number' ? prompt.length : 1) || 1,
     );
     this.wantsUsage = isObject(options) && Boolean(options.include_usage);
-    this.obstacle = obstacleOf(json);
+    this.whyNotResumable = findWhyNotResumable(json);
     this.#body = body;
     this.#isChat = Array.isArray(messages);
-    this.#limits = positive(LIMITS);
-    this.#minimums = positive(MINIMUMS);
+    this.#maxTokenFields = positiveFields(MAX_TOKEN_FIELDS);
+    this.#minTokenFields = positiveFields(MIN_TOKEN_FIELDS);
   }
 
-  /** Whether this many tokens reach the client's `max_tokens`. */
-  isSpentBy(tokens: number): boolean {
-    return this.#limits.some(([, limit]) => limit <= tokens);
+  /** Whether this number of generated tokens reaches the client's `max_tokens`. */
+  reachesMaxTokens(tokens: number): boolean {
+    return this.#maxTokenFields.some(([, limit]) => limit <= tokens);
   }
 
   /**
-   * The body that asks a server to go on from an answer. Without text, that is the original one.
+   * Returns a request body that asks a server to continue a partial completion. If no text has been
+   * generated yet, returns the original body.
    */
-  continued({ text, reasoning, tokens }: PartialAnswer): Buffer {
+  continuationBody({ text, reasoning, tokens }: PartialCompletion): Buffer {
     if (text === '') return this.#body.bytes;
     const counts = Object.fromEntries([
-      ...this.#limits.map(([name, limit]) => [name, String(Math.max(1, limit - tokens))]),
-      ...this.#minimums.map(([name, minimum]) => [name, String(Math.max(0, minimum - tokens))]),
+      ...this.#maxTokenFields.map(([name, limit]) => [name, String(Math.max(1, limit - tokens))]),
+      ...this.#minTokenFields.map(([name, minimum]) => [name, String(Math.max(0, minimum - tokens))]),
     ]);
     const appended = (name: string, end: string): Buffer =>
-      Buffer.concat([this.#body.opening(name) as Buffer, Buffer.from(end)]);
+      Buffer.concat([this.#body.unclosedValue(name) as Buffer, Buffer.from(end)]);
     if (!this.#isChat) return this.#body.with({ ...counts, prompt: appended('prompt', JSON.stringify(text).slice(1)) });
-    // vLLM reads `reasoning`, and llama.cpp reads `reasoning_content`. SGLang drops the reasoning
-    // of a continued message.
+    // The reasoning is sent under two names, because vLLM reads `reasoning` and llama.cpp reads
+    // `reasoning_content`. SGLang drops the reasoning of a continued message.
     const message = {
       role: 'assistant',
       content: text,
@@ -61,29 +65,33 @@ export class CompletionRequest {
   }
 }
 
-/** The part of an answer that earlier servers have written. */
-export interface PartialAnswer {
+/** The part of a completion that earlier servers generated before they failed. */
+export interface PartialCompletion {
   readonly text: string;
   readonly reasoning: string;
-  /** Of both together. */
+  /** The number of tokens in the text and the reasoning together. */
   readonly tokens: number;
 }
 
-type Limit = readonly [name: string, tokens: number];
+type TokenLimit = readonly [name: string, tokens: number];
 
-/** A grammar, for one, would begin anew in the middle of the text. */
-function obstacleOf(request: JsonObject): string | undefined {
+/**
+ * Returns the reason why a response to this request cannot be resumed, or undefined if it can be.
+ * For example, if a grammar constrains the output, the next server would start the grammar again in
+ * the middle of the text.
+ */
+function findWhyNotResumable(request: JsonObject): string | undefined {
   const { n, messages, prompt, response_format: format, tool_choice: toolChoice } = request;
   if ((n ?? 1) !== 1) return 'n is above 1';
-  const hasGrammar = Object.entries(request).some(([name, value]) => value && CONSTRAINTS.test(name));
-  const isForced = isObject(toolChoice) || toolChoice === 'required';
-  if (hasGrammar || isForced || (isObject(format) && format.type !== 'text')) return 'its output is constrained';
+  const hasGrammar = Object.entries(request).some(([name, value]) => value && GRAMMAR_FIELDS.test(name));
+  const isToolForced = isObject(toolChoice) || toolChoice === 'required';
+  if (hasGrammar || isToolForced || (isObject(format) && format.type !== 'text')) return 'its output is constrained';
   if (request.echo || request.suffix) return 'it has echo or a suffix';
   if (!Array.isArray(messages)) return typeof prompt === 'string' ? undefined : 'its prompt is not one text';
   if (messages.length === 0) return 'it has no messages';
   return messages.at(-1)?.role === 'assistant' ? 'it continues a message of the client' : undefined;
 }
 
-const LIMITS = ['max_tokens', 'max_completion_tokens', 'n_predict'];
-const MINIMUMS = ['min_tokens'];
-const CONSTRAINTS = /^(?:grammar|json_schema|regex|ebnf|structured_outputs|guided_.*)$/u;
+const MAX_TOKEN_FIELDS = ['max_tokens', 'max_completion_tokens', 'n_predict'];
+const MIN_TOKEN_FIELDS = ['min_tokens'];
+const GRAMMAR_FIELDS = /^(?:grammar|json_schema|regex|ebnf|structured_outputs|guided_.*)$/u;

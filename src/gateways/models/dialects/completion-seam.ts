@@ -1,55 +1,68 @@
-// The bookkeeping of a resumed completion: what its client has, what the next server is told, and
-// how the token counts add up.
+// When a server fails in the middle of a streamed completion, another server can resume the stream.
+// This file tracks what the client has received, decides which text the next server continues, and
+// adds up the token counts of the servers.
 import { isObject, type JsonObject } from '../relay/openai-error.ts';
-import type { PartialAnswer } from './completion-request.ts';
+import type { PartialCompletion } from './completion-request.ts';
 
-/** What the client has, from all servers. */
-export interface Sent {
-  /** The `id` and `created` of the first chunk. */
-  identity: JsonObject | undefined;
+/** The content of one response that the client has received so far, from all servers together. */
+export interface SentContent {
+  /**
+   * The `id` and `created` fields of the first chunk. The chunks of later servers are given the
+   * same values.
+   */
+  idFields: JsonObject | undefined;
   text: string;
-  /** The reasoning that leads to the text. */
+  /** The reasoning (the model's thinking output) that precedes the text. */
   reasoning: string;
-  /** Chunks with content, with those of `reasoning`. */
+  /**
+   * The number of chunks with content, including those of `reasoning`. Each chunk counts as one
+   * token.
+   */
   tokens: number;
   reasoningTokens: number;
   /**
-   * Chunks of reasoning that another server has begun again. They count neither in `usage` nor
-   * against `max_tokens`.
+   * The number of reasoning chunks that were abandoned because the next server started its
+   * reasoning from the beginning. These chunks count neither in `usage` nor against `max_tokens`.
    */
   abandonedTokens: number;
-  /** The tokens at the end of the text that are only whitespace. */
-  blankTokens: number;
-  /** Why the text cannot be continued. */
-  obstacle: string | undefined;
+  /** The number of tokens at the end of the text that consist only of whitespace. */
+  trailingBlankTokens: number;
+  /**
+   * The reason why no other server can continue the text. Undefined if the text can be continued.
+   */
+  whyNotResumable: string | undefined;
 }
 
-export const NOTHING_SENT: Sent = {
-  identity: undefined,
+export const NOTHING_SENT: SentContent = {
+  idFields: undefined,
   text: '',
   reasoning: '',
   tokens: 0,
   reasoningTokens: 0,
   abandonedTokens: 0,
-  blankTokens: 0,
-  obstacle: undefined,
+  trailingBlankTokens: 0,
+  whyNotResumable: undefined,
 };
 
 /**
- * What the next server is told of the text. Many templates trim a message, and its last space
- * usually belongs to the next token.
+ * Returns the partial completion that the next server is asked to continue. Trailing whitespace is
+ * removed, because many chat templates trim a message, and a final space usually belongs to the
+ * next token.
  */
-export function keptOf({ text, reasoning, tokens, blankTokens }: Sent): PartialAnswer {
-  return { text: text.trimEnd(), reasoning, tokens: tokens - blankTokens };
+export function partialCompletionOf({ text, reasoning, tokens, trailingBlankTokens }: SentContent): PartialCompletion {
+  return { text: text.trimEnd(), reasoning, tokens: tokens - trailingBlankTokens };
 }
 
-/** Whether the client has reasoning, and no word of the answer. */
-export function isOnlyReasoning({ text, reasoning, abandonedTokens }: Sent): boolean {
+/** Whether the client has received reasoning, but no text of the reply yet. */
+export function isOnlyReasoning({ text, reasoning, abandonedTokens }: SentContent): boolean {
   return (reasoning !== '' || abandonedTokens > 0) && text.trim() === '';
 }
 
-/** The state in which the reasoning begins again. */
-export function withoutReasoning(sent: Sent): Sent {
+/**
+ * Returns a copy of the state in which all reasoning so far counts as abandoned, for a server that
+ * starts the reasoning from the beginning.
+ */
+export function withAbandonedReasoning(sent: SentContent): SentContent {
   const { tokens, reasoningTokens, abandonedTokens } = sent;
   return {
     ...sent,
@@ -60,43 +73,56 @@ export function withoutReasoning(sent: Sent): Sent {
   };
 }
 
-/** Where a server goes on from the text of earlier ones. */
-export interface Seam {
-  /** Whitespace that the client has, and that this server may send again. */
-  repeated: string;
-  /** The tokens that this server got as a part of its prompt. */
+/** The point in a response at which a server continues the text of servers that have failed. */
+export interface ResumePoint {
+  /**
+   * Trailing whitespace that the client has already received, but that was left out of the new
+   * server's prompt. The server may generate this whitespace again.
+   */
+  sentWhitespace: string;
+  /** The number of already generated tokens that the new server received as part of its prompt. */
   readonly tokens: number;
   /** How many of the `tokens` are reasoning. */
   readonly reasoningTokens: number;
-  /** The stream has reached the client's `max_tokens`. */
-  readonly isSpent: boolean;
+  /**
+   * Whether the stream had already reached the client's `max_tokens` when the new server took over.
+   */
+  readonly hasReachedMaxTokens: boolean;
 }
 
-/** Turns the last server's `usage` into that of the whole response. */
-export function joinUsage(usage: JsonObject, seam: Seam): JsonObject {
-  const prompt = clientsPromptTokens(Number(usage.prompt_tokens ?? 0), seam);
-  const completion = seam.tokens + (seam.isSpent ? 0 : Number(usage.completion_tokens ?? 0));
+/**
+ * Converts the `usage` that the last server reported into the usage of the whole response. That
+ * server counted the text of earlier servers as part of its prompt, whereas for the client this
+ * text is output.
+ */
+export function joinUsage(usage: JsonObject, resumePoint: ResumePoint): JsonObject {
+  const prompt = clientsPromptTokens(Number(usage.prompt_tokens ?? 0), resumePoint);
+  const completion = resumePoint.tokens + (resumePoint.hasReachedMaxTokens ? 0 : Number(usage.completion_tokens ?? 0));
   const joined: JsonObject = {
     ...usage,
     prompt_tokens: prompt,
     completion_tokens: completion,
     total_tokens: prompt + completion,
   };
-  const { prompt_tokens_details: read, completion_tokens_details: written } = usage;
-  // The server's cache may also have held the text so far, which is no part of the client's prompt.
-  if (isObject(read) && Number(read.cached_tokens) > prompt)
-    joined.prompt_tokens_details = { ...read, cached_tokens: prompt };
-  if (seam.reasoningTokens === 0) return joined;
-  if (isObject(written)) joined.completion_tokens_details = { ...written, reasoning_tokens: seam.reasoningTokens };
-  // SGLang has the count here.
-  if (typeof usage.reasoning_tokens === 'number') joined.reasoning_tokens = seam.reasoningTokens;
+  const { prompt_tokens_details: promptDetails, completion_tokens_details: completionDetails } = usage;
+  // The server's cache may also have held the text that was generated earlier. That text is not
+  // part of the client's prompt, so the count is capped at the prompt's length.
+  if (isObject(promptDetails) && Number(promptDetails.cached_tokens) > prompt)
+    joined.prompt_tokens_details = { ...promptDetails, cached_tokens: prompt };
+  if (resumePoint.reasoningTokens === 0) return joined;
+  if (isObject(completionDetails))
+    joined.completion_tokens_details = { ...completionDetails, reasoning_tokens: resumePoint.reasoningTokens };
+  // SGLang reports the reasoning tokens at the top level of `usage`.
+  if (typeof usage.reasoning_tokens === 'number') joined.reasoning_tokens = resumePoint.reasoningTokens;
   return joined;
 }
 
 /**
- * A prompt that is shorter than the answer so far shows that the server's template has dropped the
- * reasoning.
+ * Returns the length of the client's own prompt, given the prompt length that a resuming server has
+ * reported, which includes the output of earlier servers. If the reported length does not exceed
+ * that output, the server's chat template must have dropped the reasoning, so only the text is
+ * subtracted.
  */
-export function clientsPromptTokens(reported: number, { tokens, reasoningTokens }: Seam): number {
+export function clientsPromptTokens(reported: number, { tokens, reasoningTokens }: ResumePoint): number {
   return reported > tokens ? reported - tokens : Math.max(0, reported - tokens + reasoningTokens);
 }

@@ -6,43 +6,51 @@ import { dataOf, EventSplitter, isPing } from '../responses/server-events.ts';
 import {
   abortIn,
   failureInEvent,
-  type ServerAnswer,
-  type SkipsRefusal,
+  type ShouldWithholdRefusal,
   serverFailed,
+  type UpstreamResponse,
 } from '../responses/server-failure.ts';
 import type { CompletionRequest } from './completion-request.ts';
 import {
   clientsPromptTokens,
   isOnlyReasoning,
   joinUsage,
-  keptOf,
   NOTHING_SENT,
-  type Seam,
-  type Sent,
-  withoutReasoning,
+  partialCompletionOf,
+  type ResumePoint,
+  type SentContent,
+  withAbandonedReasoning,
 } from './completion-seam.ts';
 import { EventTemplate } from './event-template.ts';
 
 export interface CompletionOptions {
   /** Whether another server may continue the text. */
   readonly resumes: boolean;
-  /** The most that is kept of an event, of a tool call and of the text, in characters. */
+  /**
+   * The maximum number of characters that is buffered for one event, for a tool call, and for the
+   * text so far.
+   */
   readonly maxLength: number;
-  /** Default: the client gets each refusal. */
-  readonly skips?: SkipsRefusal;
+  /**
+   * Decides whether a 4xx error event is withheld from the client so that another server can be
+   * tried. By default, the client receives every such error.
+   */
+  readonly skips?: ShouldWithholdRefusal;
 }
 
 /**
- * A streamed chat or completion from one server, on its way to the client, which gets whole events
- * only. The stream remembers what the client has, so that another server can write the rest: that
- * server's stream begins from this one.
+ * Reads a streamed chat or completion (server-sent events) from one server, and passes only whole
+ * events on to the client. The reader remembers what the client has received, so that another
+ * server can generate the rest after a failure (mid-stream failover). The reader for the next
+ * server is constructed from this one.
  *
- * Servers differ in what they do with unfinished reasoning, so a response without any text yet
- * begins again.
+ * Servers differ in how they handle unfinished reasoning, so a response that has no text yet is
+ * started again from the beginning.
  *
- * Two kinds of events are held back, because another server can begin them again: those before the
- * first content, and an unfinished tool call if a resume is possible. The progress of a prefill is
- * no content, but is passed on at once.
+ * Two kinds of events are held back, so that another server can generate them again: the events
+ * before the first content, and an unfinished tool call if the stream can be resumed. Events that
+ * report the progress of prompt processing (prefill) are not content, but are passed on
+ * immediately.
  */
 export class CompletionStream implements StreamReader {
   readonly kind = 'events';
@@ -51,35 +59,38 @@ export class CompletionStream implements StreamReader {
   readonly #request: CompletionRequest;
   readonly #options: CompletionOptions;
   readonly #splitter = new EventSplitter();
-  readonly #sent: Sent;
-  /** Set if an earlier server has begun the response. */
-  readonly #seam: Seam | undefined;
-  /** From a recent event that had only text. */
+  readonly #sent: SentContent;
+  /** Set if this server continues a response that an earlier server started. */
+  readonly #resumePoint: ResumePoint | undefined;
+  /**
+   * A template made from a recent event that contained only text. Later events that match the
+   * template need not be parsed.
+   */
   #template: EventTemplate | undefined;
   #held: Event[] = [];
   #heldLength = 0;
   #holdsToolCall = false;
   #finishedChoices = 0;
   #hasUsage = false;
-  /** Whether the client has content from this server. */
+  /** Whether the client has received content from this server. */
   #hasContent = false;
   #counts: Partial<TokenCounts> = {};
-  /** `[DONE]` or an error event was passed on. */
+  /** Whether `[DONE]` or an error event has been passed on to the client. */
   #isEnded = false;
 
   constructor(request: CompletionRequest, options: CompletionOptions, previous?: CompletionStream) {
     this.#request = request;
     this.#options = options;
     this.#sent = { ...(previous ? previous.#sent : NOTHING_SENT) };
-    if (this.#sent.identity === undefined) return;
-    if (isOnlyReasoning(this.#sent)) this.#sent = withoutReasoning(this.#sent);
-    const { text, tokens } = keptOf(this.#sent);
+    if (this.#sent.idFields === undefined) return;
+    if (isOnlyReasoning(this.#sent)) this.#sent = withAbandonedReasoning(this.#sent);
+    const { text, tokens } = partialCompletionOf(this.#sent);
     const { reasoningTokens } = this.#sent;
-    this.#seam = {
-      repeated: this.#sent.text.slice(text.length),
+    this.#resumePoint = {
+      sentWhitespace: this.#sent.text.slice(text.length),
       tokens,
       reasoningTokens,
-      isSpent: request.isSpentBy(tokens),
+      hasReachedMaxTokens: request.reachesMaxTokens(tokens),
     };
   }
 
@@ -87,7 +98,7 @@ export class CompletionStream implements StreamReader {
     return this.#held.length > 0;
   }
 
-  /** Whether the client has all that it asked for, except perhaps `[DONE]`. */
+  /** Whether the client has received everything that it asked for, except perhaps `[DONE]`. */
   get isComplete(): boolean {
     return (
       this.#isEnded || (this.#finishedChoices >= this.#request.choices && (this.#hasUsage || !this.#request.wantsUsage))
@@ -95,8 +106,8 @@ export class CompletionStream implements StreamReader {
   }
 
   /**
-   * Without the server's own count, each chunk with content is a token, which is too few if a
-   * server merges them.
+   * The token counts of the response. If the server reports no count, each chunk with content
+   * counts as one token, which is too low if the server puts several tokens into a chunk.
    */
   get tokens(): Partial<TokenCounts> {
     return { output: this.#sent.tokens, ...this.#counts };
@@ -106,21 +117,22 @@ export class CompletionStream implements StreamReader {
     return this.#sent.tokens + this.#sent.abandonedTokens;
   }
 
-  get obstacle(): string | undefined {
-    const { obstacle, text } = this.#sent;
+  get whyNotResumable(): string | undefined {
+    const { whyNotResumable, text } = this.#sent;
     if (this.#finishedChoices > 0) return 'its end is missing';
     if (this.chunks === 0) return undefined;
     if (!this.#options.resumes) return 'the gateway runs without --resume';
-    if (obstacle !== undefined || (isOnlyReasoning(this.#sent) && this.#request.choices === 1)) return obstacle;
-    return text.trimStart().startsWith('<think>') ? 'it has reasoning in its text' : this.#request.obstacle;
+    if (whyNotResumable !== undefined || (isOnlyReasoning(this.#sent) && this.#request.choices === 1))
+      return whyNotResumable;
+    return text.trimStart().startsWith('<think>') ? 'it has reasoning in its text' : this.#request.whyNotResumable;
   }
 
-  rest(): Buffer {
-    return this.#request.continued(keptOf(this.#sent));
+  resumeBody(): Buffer {
+    return this.#request.continuationBody(partialCompletionOf(this.#sent));
   }
 
-  errorEvent(error: OpenAiError, answer: ServerAnswer | undefined): string {
-    return toErrorEvent(answer?.body.toString() ?? JSON.stringify(error.body));
+  errorEvent(error: OpenAiError, response: UpstreamResponse | undefined): string {
+    return toErrorEvent(response?.body.toString() ?? JSON.stringify(error.body));
   }
 
   pass(bytes: Uint8Array): string {
@@ -128,12 +140,12 @@ export class CompletionStream implements StreamReader {
     for (const event of this.#splitter.split(bytes))
       if (!this.#isEnded && !this.failure) passed += this.#passEvent(event);
     if (this.#splitter.unfinished.length + this.#heldLength > this.#options.maxLength)
-      this.#invalid('sent an event without an end');
+      this.#failAsInvalid('sent an event without an end');
     return passed;
   }
 
   end(): string {
-    // The last event may lack its empty line.
+    // The last event may lack the empty line that ends an event.
     const data = dataOf(this.#splitter.unfinished)?.trim();
     const last = data === '[DONE]' || parseJson(data ?? '') !== undefined ? this.pass(Buffer.from('\n\n')) : '';
     if (this.#isEnded || this.failure) return last;
@@ -147,7 +159,7 @@ export class CompletionStream implements StreamReader {
     if (content === undefined) return this.#parseEvent(text);
     this.progress++;
     this.#sent.tokens++;
-    this.#noteText(content, content);
+    this.#recordText(content, content);
     return text;
   }
 
@@ -157,23 +169,23 @@ export class CompletionStream implements StreamReader {
     this.progress++;
     if (data.trimEnd() === '[DONE]') {
       this.#isEnded = true;
-      return this.#release() + DONE;
+      return this.#releaseHeld() + DONE;
     }
     const chunk = parseJson(data);
-    if (!isObject(chunk)) return this.#invalid('sent an event that is not a JSON object');
+    if (!isObject(chunk)) return this.#failAsInvalid('sent an event that is not a JSON object');
     if (chunk.error || chunk.object === 'error') return this.#passError(data);
     this.failure = abortIn(chunk);
     if (this.failure) return '';
-    return this.#isHeld(chunk) ? this.#hold({ text, chunk }) : this.#release() + this.#send({ text, chunk });
+    return this.#isHeld(chunk) ? this.#hold({ text, chunk }) : this.#releaseHeld() + this.#send({ text, chunk });
   }
 
   #isHeld(chunk: JsonObject): boolean {
     const choice = firstChoice(chunk);
     if (choice.finish_reason || chunk.prompt_progress) return false;
     const delta = deltaOf(choice);
-    this.#holdsToolCall ||= hasItems(delta.tool_calls) && this.#options.resumes && this.obstacle === undefined;
+    this.#holdsToolCall ||= hasItems(delta.tool_calls) && this.#options.resumes && this.whyNotResumable === undefined;
     if (this.#holdsToolCall) return true;
-    if (this.#sent.identity !== undefined) return false;
+    if (this.#sent.idFields !== undefined) return false;
     return (
       contentOf(choice) === '' && reasoningOf(delta) === '' && !OTHER_CONTENT.some(([name]) => hasItems(delta[name]))
     );
@@ -186,13 +198,14 @@ export class CompletionStream implements StreamReader {
   }
 
   /**
-   * Comments keep a connection open. Older builds of llama.cpp send errors in a field of their own.
+   * Handles a ping, or an event without a `data` field. Comments are passed on because they keep
+   * the connection open. Older builds of llama.cpp send errors in a field named `error`.
    */
   #passOther(text: string): string {
     if (text.startsWith('error:')) return this.#passError(text.slice('error:'.length).trim());
     if (!/^\s*(?::|event:|id:|retry:|$)/u.test(text) && !isPing(text))
-      return this.#invalid('sent something that is not a server-sent event');
-    return this.#sent.identity === undefined ? this.#hold({ text, chunk: undefined }) : text;
+      return this.#failAsInvalid('sent something that is not a server-sent event');
+    return this.#sent.idFields === undefined ? this.#hold({ text, chunk: undefined }) : text;
   }
 
   #passError(data: string): string {
@@ -204,12 +217,12 @@ export class CompletionStream implements StreamReader {
     return toErrorEvent(data);
   }
 
-  #invalid(what: string): string {
+  #failAsInvalid(what: string): string {
     this.failure ??= serverFailed('invalid', what);
     return '';
   }
 
-  #release(): string {
+  #releaseHeld(): string {
     if (this.#held.length === 0) return '';
     const held = this.#held;
     this.#held = [];
@@ -218,7 +231,7 @@ export class CompletionStream implements StreamReader {
     return held.map((event) => this.#send(event)).join('');
   }
 
-  /** The client gets the event. */
+  /** Records that the client receives this event, and returns the text to send. */
   #send({ text, chunk }: Event): string {
     if (chunk === undefined) return text;
     const sent = this.#sent;
@@ -226,81 +239,96 @@ export class CompletionStream implements StreamReader {
     const delta = deltaOf(choice);
     const content = contentOf(choice);
     const reasoning = reasoningOf(delta);
-    if (this.#seam && this.#seam.tokens > 0 && reasoning !== '')
-      return this.#invalid('continued the text as reasoning');
-    if (this.#seam) this.#join(chunk, this.#seam);
-    sent.identity ??= { id: chunk.id, created: chunk.created };
+    if (this.#resumePoint && this.#resumePoint.tokens > 0 && reasoning !== '')
+      return this.#failAsInvalid('continued the text as reasoning');
+    if (this.#resumePoint) this.#rewriteResumedChunk(chunk, this.#resumePoint);
+    sent.idFields ??= { id: chunk.id, created: chunk.created };
     const shown = contentOf(choice);
-    const other = OTHER_CONTENT.find(([name]) => hasItems(delta[name]));
-    if (other) sent.obstacle ??= other[1];
-    const isContent = shown !== '' || reasoning !== '' || other !== undefined;
+    const otherContent = OTHER_CONTENT.find(([name]) => hasItems(delta[name]));
+    if (otherContent) sent.whyNotResumable ??= otherContent[1];
+    const isContent = shown !== '' || reasoning !== '' || otherContent !== undefined;
     if (isContent) sent.tokens++;
     this.#hasContent ||= isContent;
-    if (reasoning !== '') this.#noteReasoning(reasoning, shown === '' ? 1 : 0);
-    this.#noteText(shown, content);
+    if (reasoning !== '') this.#recordReasoning(reasoning, shown === '' ? 1 : 0);
+    this.#recordText(shown, content);
     if (Array.isArray(chunk.choices))
       for (const each of chunk.choices) if (each?.finish_reason) this.#finishedChoices++;
-    if (this.#finishedChoices > 0) this.#noteCounts(chunk);
-    if (this.#seam) return `data: ${JSON.stringify(chunk)}\n\n`;
-    if (shown !== '' && reasoning === '' && !other && sent.tokens % TEMPLATE_INTERVAL === 2)
+    if (this.#finishedChoices > 0) this.#recordCounts(chunk);
+    if (this.#resumePoint) return `data: ${JSON.stringify(chunk)}\n\n`;
+    if (shown !== '' && reasoning === '' && !otherContent && sent.tokens % TEMPLATE_INTERVAL === 2)
       this.#template = EventTemplate.from(text, shown, contentIn);
     return text;
   }
 
-  /** `shown` is what the client gets of a server's `content`. */
-  #noteText(shown: string, content: string): void {
+  /**
+   * Records text that the client receives. `content` is the text as the server sent it, and `shown`
+   * is the part of it that is passed on.
+   */
+  #recordText(shown: string, content: string): void {
     const sent = this.#sent;
-    if (shown !== '') sent.blankTokens = content.trim() === '' ? sent.blankTokens + 1 : 0;
-    if (sent.text.length > this.#options.maxLength) sent.obstacle ??= 'it is too long';
+    if (shown !== '') sent.trailingBlankTokens = content.trim() === '' ? sent.trailingBlankTokens + 1 : 0;
+    if (sent.text.length > this.#options.maxLength) sent.whyNotResumable ??= 'it is too long';
     else if (this.#options.resumes) sent.text += shown;
   }
 
-  #noteReasoning(reasoning: string, tokens: number): void {
+  #recordReasoning(reasoning: string, tokens: number): void {
     const sent = this.#sent;
     sent.reasoningTokens += tokens;
-    // A message has its reasoning before its text.
-    if (/\S/u.test(sent.text)) sent.obstacle ??= 'it has reasoning after its text';
-    else if (sent.reasoning.length > this.#options.maxLength) sent.obstacle ??= 'it is too long';
+    // A chat message can only express reasoning that precedes its text, so reasoning that follows
+    // text cannot be handed to another server.
+    if (/\S/u.test(sent.text)) sent.whyNotResumable ??= 'it has reasoning after its text';
+    else if (sent.reasoning.length > this.#options.maxLength) sent.whyNotResumable ??= 'it is too long';
     else if (this.#options.resumes) sent.reasoning += reasoning;
   }
 
-  #noteCounts(chunk: JsonObject): void {
+  #recordCounts(chunk: JsonObject): void {
     const hasUsage = isObject(chunk.usage);
     if (this.#hasUsage && !hasUsage) return;
     this.#hasUsage = hasUsage;
     const { input, output } = tokensIn(chunk);
-    // Only `usage` was corrected for the text that this server got as a part of its prompt.
-    const seam = hasUsage ? undefined : this.#seam;
-    if (input !== undefined) this.#counts.input = seam ? clientsPromptTokens(input, seam) : input;
-    if (output !== undefined) this.#counts.output = output + (seam?.tokens ?? 0);
+    // A resuming server counts the earlier text as part of its prompt. `usage` has already been
+    // corrected for that, but counts from other fields, such as `timings`, still need the
+    // correction.
+    const resumePoint = hasUsage ? undefined : this.#resumePoint;
+    if (input !== undefined) this.#counts.input = resumePoint ? clientsPromptTokens(input, resumePoint) : input;
+    if (output !== undefined) this.#counts.output = output + (resumePoint?.tokens ?? 0);
   }
 
-  /** Changes a chunk of a later server so that it follows those of the first. */
-  #join(chunk: JsonObject, seam: Seam): void {
+  /** Rewrites a chunk from a resuming server so that the client sees one continuous response. */
+  #rewriteResumedChunk(chunk: JsonObject, resumePoint: ResumePoint): void {
     const choice = firstChoice(chunk);
     const delta = deltaOf(choice);
-    Object.assign(chunk, this.#sent.identity);
+    Object.assign(chunk, this.#sent.idFields);
     delete delta.role;
-    const beginsAgain = this.#sent.abandonedTokens > 0 && this.#sent.reasoning === '';
-    for (const name of beginsAgain ? REASONING_FIELDS : []) if (delta[name]) delta[name] = `\n\n${delta[name]}`;
+    const restartsReasoning = this.#sent.abandonedTokens > 0 && this.#sent.reasoning === '';
+    for (const name of restartsReasoning ? REASONING_FIELDS : []) if (delta[name]) delta[name] = `\n\n${delta[name]}`;
     const content = contentOf(choice);
     if (content !== '') {
-      let same = 0;
-      while (same < seam.repeated.length && seam.repeated[same] === content[same]) same++;
-      seam.repeated = same === content.length ? seam.repeated.slice(same) : '';
-      // A request cannot ask for no token, and only its response has the usage.
+      let overlapLength = 0;
+      while (
+        overlapLength < resumePoint.sentWhitespace.length &&
+        resumePoint.sentWhitespace[overlapLength] === content[overlapLength]
+      )
+        overlapLength++;
+      resumePoint.sentWhitespace =
+        overlapLength === content.length ? resumePoint.sentWhitespace.slice(overlapLength) : '';
+      // If `max_tokens` was already reached, the new server's text is dropped. The server was asked
+      // anyway because only its response contains the usage, and a request cannot ask for zero
+      // tokens.
       Object.assign(isObject(choice.delta) ? delta : choice, {
-        [isObject(choice.delta) ? 'content' : 'text']: seam.isSpent ? '' : content.slice(same),
+        [isObject(choice.delta) ? 'content' : 'text']: resumePoint.hasReachedMaxTokens
+          ? ''
+          : content.slice(overlapLength),
       });
     }
-    if (seam.isSpent && choice.finish_reason) choice.finish_reason = 'length';
-    if (isObject(chunk.usage)) chunk.usage = joinUsage(chunk.usage, seam);
+    if (resumePoint.hasReachedMaxTokens && choice.finish_reason) choice.finish_reason = 'length';
+    if (isObject(chunk.usage)) chunk.usage = joinUsage(chunk.usage, resumePoint);
   }
 }
 
 /**
- * The event that ends a stream with an error. `data` is the error as a server or the gateway has
- * written it.
+ * Returns the event that ends a stream with an error. `data` is the error's text, as written by a
+ * server or by the gateway.
  */
 function toErrorEvent(data: string): string {
   return `data: ${toErrorBody(500, data).replace(/[\r\n]+/gu, ' ')}\n\n`;
@@ -340,15 +368,17 @@ function hasItems(value: unknown): boolean {
 
 export const DONE = 'data: [DONE]\n\n';
 /**
- * Tokens between two attempts to make a template, which is wasted if all events differ. The first
- * token often has the role as well.
+ * The number of tokens between two attempts to build an `EventTemplate`. The interval limits the
+ * wasted work if no two events of a server have the same form. The first attempt is made at the
+ * second token, because the first token's event often also contains the role.
  */
 const TEMPLATE_INTERVAL = 16;
 const REASONING_FIELDS = ['reasoning_content', 'reasoning'];
 /**
- * Fields of a delta besides text and reasoning, and why they keep a response from being continued.
+ * The fields of a delta other than text and reasoning. A response that contains such a field cannot
+ * be resumed, for the reason given beside the field.
  */
-const OTHER_CONTENT: readonly (readonly [name: string, obstacle: string])[] = [
+const OTHER_CONTENT: readonly (readonly [name: string, whyNotResumable: string])[] = [
   ['tool_calls', 'it has a tool call'],
   ['function_call', 'it has a tool call'],
   ['refusal', 'it is a refusal'],

@@ -1,32 +1,39 @@
 /**
  * This folder has a file for each LLM API that clients speak. To add one, write a {@link Dialect}
  * and list its paths in `routes.ts`. To make its streams resumable, return a `StreamReader` with
- * `rest()`, as `completions.ts` does.
+ * `resumeBody()`, as `completions.ts` does.
  */
 import type { OpenAiError } from '../relay/openai-error.ts';
 import { headerOf, type ResponseHead } from '../relay/relay-method.ts';
 import { PassedStream, type StreamFormat } from '../responses/passed-stream.ts';
 import { PassedResponse, type ResponseReader, type StreamReader, WholeResponse } from '../responses/response-reader.ts';
-import type { ServerAnswer, SkipsRefusal } from '../responses/server-failure.ts';
+import type { ShouldWithholdRefusal, UpstreamResponse } from '../responses/server-failure.ts';
 import type { ModelBody } from './model-body.ts';
 import type { PromptFormat } from './prompt.ts';
 
-/** What differs between LLM APIs. */
+/**
+ * Describes how one LLM API differs from the others: in its prompts, its responses and its errors.
+ */
 export interface Dialect {
-  /** Absent if no request of the API leaves a prefix cache. */
+  /**
+   * Which members of a request body form the prompt. Absent if no request of this API fills a
+   * server's prefix cache.
+   */
   readonly prompt?: PromptFormat;
   /**
-   * Called once for each request. `streamed` is its JSON body, if the client has asked for a
-   * stream.
+   * Returns the function that creates the readers for a request's responses. Called once for each
+   * request. `streamed` is the request's JSON body if the client has asked for a stream, and
+   * undefined otherwise.
    */
   prepare(streamed: ModelBody['json']): ReadResponse;
   /** Returns one of the gateway's own errors in the shape that this API's clients parse. */
   errorBody(error: OpenAiError): object;
   /**
-   * Returns a server's error response as JSON. With this, all whole responses are labelled as JSON.
-   * Default: they pass unchanged.
+   * Converts a server's error response to JSON. If a dialect has this method, all of its
+   * non-streamed responses are sent with a JSON content type. By default, responses are passed on
+   * unchanged.
    */
-  errorToJson?(answer: ServerAnswer): string;
+  errorToJson?(response: UpstreamResponse): string;
 }
 
 /** Returns the reader for one server's response. */
@@ -34,15 +41,18 @@ export type ReadResponse = (head: ResponseHead, options: ReadOptions) => Respons
 
 export interface ReadOptions {
   readonly maxBytes: number;
-  readonly skips: SkipsRefusal;
+  readonly skips: ShouldWithholdRefusal;
   /** Whether another server may continue this response. */
   readonly resumes: boolean;
-  /** The reader of the server that has failed in the middle of the stream. */
+  /** The reader of the previous server, if that server failed in the middle of the stream. */
   readonly previous: StreamReader | undefined;
 }
 
-/** For an API whose streams are passed on unchanged, and cannot be resumed. */
-export function readPassed(format: StreamFormat): ReadResponse {
+/**
+ * Returns the `ReadResponse` for an API whose streams are passed on unchanged and cannot be
+ * resumed.
+ */
+export function readNonResumable(format: StreamFormat): ReadResponse {
   return (head, { maxBytes, skips }) => {
     if (head.status === 200 && hasType(head, format.contentType)) return new PassedStream(format, maxBytes, skips);
     if (head.status >= 300) return new WholeResponse(head, { maxBytes, skips, expects: 'anything' });
@@ -52,8 +62,11 @@ export function readPassed(format: StreamFormat): ReadResponse {
   };
 }
 
-/** For a path that is no inference route. */
-export const readOpaque: ReadResponse = (head, { maxBytes, skips }) =>
+/**
+ * Chooses the reader for a path that is not an inference route. An error response is buffered so
+ * that another server can be tried, and any other response is passed on as it arrives.
+ */
+export const readPassthrough: ReadResponse = (head, { maxBytes, skips }) =>
   head.status >= 400 ? new WholeResponse(head, { maxBytes, skips, expects: 'anything' }) : new PassedResponse();
 
 export function hasType({ headers }: ResponseHead, type: string): boolean {

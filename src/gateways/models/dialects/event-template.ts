@@ -1,6 +1,7 @@
 /**
- * An event with a gap in place of its text. Most events of a completion differ only in that text,
- * and comparing the rest costs a fraction of parsing it.
+ * The text of a server-sent event with a gap where the generated content goes. Most events of a
+ * completion differ only in that content, and comparing the text around the gap is much cheaper
+ * than parsing the JSON.
  */
 export class EventTemplate {
   readonly #before: string;
@@ -12,8 +13,8 @@ export class EventTemplate {
   }
 
   /**
-   * Returns undefined if the place of `content` in the event is not certain. `parse` returns the
-   * content of an event.
+   * Builds a template from an event. Returns undefined if the position of `content` in the event is
+   * uncertain. `parse` must return the content of an event.
    */
   static from(event: string, content: string, parse: (event: string) => string): EventTemplate | undefined {
     const quoted = JSON.stringify(content);
@@ -21,7 +22,8 @@ export class EventTemplate {
     if (at < 0) return undefined;
     const before = event.slice(0, at + 1);
     const after = event.slice(at + quoted.length - 1);
-    // Another field may have the same value.
+    // Another field may have the same value as the content. To check that the gap is in the right
+    // field, insert a different text and parse the result.
     const probe = content === 'a' ? 'b' : 'a';
     return parse(before + probe + after) === probe ? new EventTemplate(before, after) : undefined;
   }
@@ -36,5 +38,5 @@ export class EventTemplate {
   }
 }
 
-/** The characters that stand for themselves in a JSON string (RFC 8259, 7). */
+/** Matches text whose characters need no escaping in a JSON string (RFC 8259, section 7). */
 const UNESCAPED = /^[ !#-[\]-\u{10ffff}]+$/u;

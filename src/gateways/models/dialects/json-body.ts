@@ -1,6 +1,6 @@
-// The JSON body of a request stays bytes on its way through a gateway. Its images can have
-// megabytes, which as text would fill the heap, and parsing and writing it again would round large
-// numbers such as a seed.
+// The gateway keeps the JSON body of a request as bytes, and edits those bytes directly. A body can
+// contain megabytes of images, which would fill the heap as strings. Parsing and serializing the
+// body would also round large numbers, such as a seed.
 import { isUtf8 } from 'node:buffer';
 import { RpcError } from '../../../base/errors/rpc-error.ts';
 import { MAX_DEPTH } from '../../../rpc/wire/values/containers.ts';
@@ -8,17 +8,17 @@ import { HttpError } from '../../http/http-error.ts';
 import { parseBody } from '../../http/request-bodies.ts';
 import { closingQuote } from '../responses/json-outline.ts';
 
-/** The bytes of a JSON object, with the places of its members. */
+/** The bytes of a JSON object, with the byte offsets of its top-level members. */
 export class JsonBody {
   readonly bytes: Buffer;
-  /** Where the value of each member is, with the whitespace around it. */
+  /** The byte range of each member's value, including the whitespace around the value. */
   readonly #members = new Map<string, Range>();
-  /** What replaces the long strings, and the long lists of token ids. */
+  /** The edits that replace long strings and long lists of token ids with short placeholders. */
   readonly #shortenings: Edit[] = [];
-  /** The places of the commas between the items of members. */
-  readonly #commas: number[] = [];
-  /** The place of the closing brace. */
-  #end = 0;
+  /** The offsets of the commas that separate the items within the values of top-level members. */
+  readonly #commaOffsets: number[] = [];
+  /** The offset of the object's closing brace. */
+  #closingBraceOffset = 0;
 
   /** @throws RpcError `INVALID_ARGUMENT` for nesting past the limit */
   constructor(bytes: Buffer) {
@@ -27,11 +27,12 @@ export class JsonBody {
   }
 
   /**
-   * Returns the value. In a large body, each long string becomes `"-"` and each long list of token
-   * ids `[0]`. Only the server checks those.
-   * @throws RpcError `INVALID_ARGUMENT`, or with status 413 if the rest has more than `maxBytes`
+   * Parses the body. In a large body, each long string is replaced with `"-"` and each long list of
+   * token ids with `[0]`, so only the model server validates those values.
+   * @throws RpcError `INVALID_ARGUMENT`, or with status 413 if the shortened body has more than
+   * `maxBytes`
    */
-  skim(maxBytes: number): unknown {
+  parseShortened(maxBytes: number): unknown {
     const { bytes } = this;
     const isShortened = bytes.length > PARSED_WHOLE_BYTES && isUtf8(bytes);
     const rest = isShortened ? splice(bytes, this.#shortenings) : bytes;
@@ -41,40 +42,44 @@ export class JsonBody {
   }
 
   /**
-   * The bytes of a list or a string without its last character, so that more can follow. Undefined
-   * without such a member.
+   * Returns the bytes of a member that is a list or a string, without the closing bracket or quote,
+   * so that the caller can append to the value. Returns undefined if the member is missing or has
+   * another type.
    */
-  opening(name: string): Buffer | undefined {
+  unclosedValue(name: string): Buffer | undefined {
     const range = this.#members.get(name);
     if (range === undefined) return undefined;
     let { start, end } = range;
     while (isSpace(this.bytes[start])) start++;
     if (this.bytes[start] !== OPEN_BRACKET && this.bytes[start] !== QUOTE) return undefined;
     for (end--; isSpace(this.bytes[end]); ) end--;
-    // The whitespace before the end of a list would differ when the list goes on.
+    // Whitespace before the closing bracket is dropped, so that the result is a prefix of the same
+    // list with further items.
     while (this.bytes[start] === OPEN_BRACKET && isSpace(this.bytes[end - 1])) end--;
     return this.bytes.subarray(start, end);
   }
 
-  /** The bytes of each item of a member that is a list. A string is one item. */
+  /**
+   * Returns the bytes of each item of a member that is a list. A string counts as a single item.
+   */
   items(name: string): Buffer[] {
-    const opening = this.opening(name);
-    if (opening === undefined) return [];
-    const start = opening.byteOffset - this.bytes.byteOffset;
-    const end = start + opening.length;
-    const cuts = [start, ...this.#commas.filter((at) => at > start && at < end)];
-    return cuts.map((at, index) => this.bytes.subarray(at + 1, cuts[index + 1] ?? end));
+    const unclosedValue = this.unclosedValue(name);
+    if (unclosedValue === undefined) return [];
+    const start = unclosedValue.byteOffset - this.bytes.byteOffset;
+    const end = start + unclosedValue.length;
+    const boundaries = [start, ...this.#commaOffsets.filter((at) => at > start && at < end)];
+    return boundaries.map((at, index) => this.bytes.subarray(at + 1, boundaries[index + 1] ?? end));
   }
 
   /**
-   * Returns the body with other JSON for some members, which are added if they are missing. All
-   * other bytes stay as they are.
+   * Returns a copy of the body in which the given members have new values, which must be JSON text.
+   * Missing members are added. All other bytes stay unchanged.
    */
   with(values: Readonly<Record<string, string | Buffer>>): Buffer {
     const edits = Object.entries(values).flatMap(([name, value]): Edit[] => {
       const range = this.#members.get(name);
       if (range !== undefined) return [[range, value]];
-      const end = { start: this.#end, end: this.#end };
+      const end = { start: this.#closingBraceOffset, end: this.#closingBraceOffset };
       return [
         [end, `,${JSON.stringify(name)}:`],
         [end, value],
@@ -86,7 +91,10 @@ export class JsonBody {
     );
   }
 
-  /** Finds places, and checks nothing but the depth. */
+  /**
+   * Finds the offsets of members, items and long values. Validates only the nesting depth and the
+   * number of members, not the syntax.
+   */
   #scan(): void {
     const { bytes } = this;
     let depth = 0;
@@ -103,20 +111,20 @@ export class JsonBody {
       } else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) {
         if (++depth > MAX_DEPTH)
           throw new RpcError('INVALID_ARGUMENT', `The body is nested more than ${MAX_DEPTH} levels deep`);
-        if (byte === OPEN_BRACKET) this.#noteList(at);
+        if (byte === OPEN_BRACKET) this.#shortenTokenList(at);
       } else if (depth > 1) {
         if (byte === CLOSE_BRACE || byte === CLOSE_BRACKET) depth--;
-        else if (byte === COMMA && depth === 2 && this.#commas.length < MAX_ITEMS) this.#commas.push(at);
+        else if (byte === COMMA && depth === 2 && this.#commaOffsets.length < MAX_ITEMS) this.#commaOffsets.push(at);
       } else if (byte === COLON) valueStart = at + 1;
       else if (byte === COMMA || byte === CLOSE_BRACE) {
-        if (key !== undefined) this.#noteMember(key, { start: valueStart, end: at });
+        if (key !== undefined) this.#recordMember(key, { start: valueStart, end: at });
         key = undefined;
-        this.#end = at;
+        this.#closingBraceOffset = at;
       }
     }
   }
 
-  #noteList(start: number): void {
+  #shortenTokenList(start: number): void {
     const { bytes } = this;
     let at = start + 1;
     while (isSpace(bytes[at])) at++;
@@ -126,8 +134,11 @@ export class JsonBody {
       this.#shortenings.push([{ start, end: at + 1 }, SHORT_LIST]);
   }
 
-  /** As in a parser, the last member of a name counts. */
-  #noteMember(key: Range, value: Range): void {
+  /**
+   * Records the range of a member's value. If a name occurs twice, the last member wins, as in
+   * `JSON.parse`.
+   */
+  #recordMember(key: Range, value: Range): void {
     if (key.end - key.start > MAX_NAME_BYTES) return;
     const text = this.bytes.toString('latin1', key.start + 1, key.end - 1);
     const name = text.replace(/\\u([\da-f]{4})/giu, (_, code: string) =>
@@ -145,7 +156,7 @@ interface Range {
 
 type Edit = readonly [range: Range, replacement: string | Buffer];
 
-/** `edits` are in the order of their places. */
+/** Returns a copy of the bytes with the edits applied. `edits` must be sorted by offset. */
 function splice(bytes: Buffer, edits: readonly Edit[]): Buffer {
   const parts: Buffer[] = [];
   let at = 0;
@@ -168,9 +179,14 @@ const PARSED_WHOLE_BYTES = 16_384;
 const LONG_BYTES = 1_024;
 const SHORT_LIST = Buffer.from('[0]');
 const SHORT_STRING = Buffer.from('"-"');
-/** Longer names are of no member that a gateway reads or changes. */
+/**
+ * Members with longer names are ignored, because the gateway never reads or changes such a member.
+ */
 const MAX_NAME_BYTES = 256;
-/** Further items of lists count as one. */
+/**
+ * The maximum number of item boundaries that are recorded for a body. The remaining items of a list
+ * are treated as a single item.
+ */
 const MAX_ITEMS = 10_000;
 const MAX_MEMBERS = 1_000;
 const [QUOTE, COMMA, COLON, OPEN_BRACE, CLOSE_BRACE, OPEN_BRACKET, CLOSE_BRACKET] = Buffer.from('",:{}[]');

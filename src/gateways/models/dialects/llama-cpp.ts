@@ -1,14 +1,17 @@
 import type { StreamFormat } from '../responses/passed-stream.ts';
-import { type Dialect, readPassed } from './dialect.ts';
+import { type Dialect, readNonResumable } from './dialect.ts';
 
-/** llama.cpp's own `/completion` and `/infill`, which editors use. */
+/** llama.cpp's native `/completion` and `/infill` routes, which code editors use. */
 export const LLAMA_CPP: Dialect = {
   prompt: { context: ['input_extra'], conversation: ['input_prefix', 'prompt'] },
-  prepare: () => readPassed(STREAM),
+  prepare: () => readNonResumable(STREAM),
   errorBody: ({ body }) => body,
 };
 
-/** `stop` does not mark the last event: a request with several prompts has one for each. */
+/**
+ * This format has no `isLast`, because `stop: true` does not mark the last event: a request with
+ * several prompts gets such an event for each prompt.
+ */
 const STREAM: StreamFormat = {
   contentType: 'text/event-stream',
   isChunk: ({ stop }) => stop === false,

@@ -5,15 +5,19 @@ import { JsonBody } from './json-body.ts';
 export interface ModelBody {
   /** The body's field `model`. */
   readonly model: unknown;
-  /** Whether the body has `stream` set to true or to false. */
+  /** The body's field `stream`. Undefined if the body does not set it. */
   readonly stream: boolean | undefined;
-  /** Absent for a form. `value` lacks the long strings and token ids of a large body. */
+  /**
+   * The JSON body and its parsed value. Absent for a form. In a large body, `value` has
+   * placeholders for long strings and long lists of token ids.
+   */
   readonly json?: { readonly body: JsonBody; readonly value: JsonObject };
 }
 
 /**
- * Reads a body, and at most `maxParsedBytes` of it into the heap. @throws RpcError if it is neither
- * a JSON object nor a form
+ * Extracts the fields that the gateway needs from a request body. At most `maxParsedBytes` of JSON
+ * are parsed into the heap.
+ * @throws RpcError if the body is neither a JSON object nor a form
  */
 export function readModelBody(bytes: Buffer, contentType: string | undefined, maxParsedBytes: number): ModelBody {
   const form = formOf(bytes, contentType);
@@ -22,7 +26,7 @@ export function readModelBody(bytes: Buffer, contentType: string | undefined, ma
     return { model: form.read('model'), stream: stream === undefined ? undefined : stream === 'true' };
   }
   const body = new JsonBody(bytes);
-  const value = body.skim(maxParsedBytes);
+  const value = body.parseShortened(maxParsedBytes);
   if (!isObject(value)) throw new RequestError(400, 'invalid_body', { message: 'The body must be a JSON object' });
   return {
     model: value.model,
@@ -31,7 +35,7 @@ export function readModelBody(bytes: Buffer, contentType: string | undefined, ma
   };
 }
 
-/** Returns a body with another `model`. All its other bytes stay as they are. */
+/** Returns a copy of the body with a different `model`. All other bytes stay unchanged. */
 export function withModel(bytes: Buffer, contentType: string | undefined, model: string): Buffer {
   return formOf(bytes, contentType)?.withModel(model) ?? new JsonBody(bytes).with({ model: JSON.stringify(model) });
 }
@@ -40,7 +44,8 @@ function formOf(bytes: Buffer, contentType = ''): Form | undefined {
   const [, quoted, boundary = quoted] =
     /^multipart\/form-data\s*;.*?\bboundary=(?:"([^"]+)"|([^\s;]+))/iu.exec(contentType) ?? [];
   if (boundary !== undefined) return new Form(bytes, (name) => findPart(bytes, boundary, name), false);
-  // curl calls a body a form unless it is told otherwise.
+  // By default, curl labels every body as a URL-encoded form, even JSON. So the body must also
+  // start like a form to be treated as one.
   const isForm =
     /^application\/x-www-form-urlencoded/iu.test(contentType) &&
     /^[\w.%[\]-]+=/u.test(bytes.toString('latin1', 0, 200));
@@ -48,14 +53,15 @@ function formOf(bytes: Buffer, contentType = ''): Form | undefined {
 }
 
 /**
- * The short fields of a form. A parser would not tell where they are, which replacing one needs.
+ * Reads and replaces the short fields of a form. A regular form parser is not used because it does
+ * not report a field's byte offsets, which are needed to replace the field.
  */
 class Form {
   readonly #bytes: Buffer;
-  readonly #find: (name: string) => Place | undefined;
+  readonly #find: (name: string) => ByteRange | undefined;
   readonly #isEncoded: boolean;
 
-  constructor(bytes: Buffer, find: (name: string) => Place | undefined, isEncoded: boolean) {
+  constructor(bytes: Buffer, find: (name: string) => ByteRange | undefined, isEncoded: boolean) {
     this.#bytes = bytes;
     this.#find = find;
     this.#isEncoded = isEncoded;
@@ -76,10 +82,13 @@ class Form {
   }
 }
 
-type Place = readonly [start: number, end: number];
+type ByteRange = readonly [start: number, end: number];
 
-/** RFC 7578. A field may come after the file. */
-function findPart(bytes: Buffer, boundary: string, name: string): Place | undefined {
+/**
+ * Returns the byte range of a field's value in a multipart form (RFC 7578). The search continues
+ * past files, because a field may come after a file.
+ */
+function findPart(bytes: Buffer, boundary: string, name: string): ByteRange | undefined {
   const disposition = new RegExp(`^content-disposition: *form-data *; *name=(?:"${name}"|${name}) *$`, 'imu');
   for (let at = bytes.indexOf(`--${boundary}`), parts = 0; at >= 0 && parts < MAX_PARTS; parts++) {
     const end = bytes.indexOf(`\r\n--${boundary}`, at + 1);
@@ -92,7 +101,7 @@ function findPart(bytes: Buffer, boundary: string, name: string): Place | undefi
   return undefined;
 }
 
-function findPair(bytes: Buffer, name: string): Place | undefined {
+function findPair(bytes: Buffer, name: string): ByteRange | undefined {
   const isFirst = bytes.toString('latin1', 0, name.length + 1) === `${name}=`;
   const at = isFirst ? 0 : bytes.indexOf(`&${name}=`) + 1;
   if (at === 0 && !isFirst) return undefined;

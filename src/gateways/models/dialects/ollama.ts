@@ -2,18 +2,19 @@ import { createHash } from 'node:crypto';
 import type { ListedModel } from '../relay/model-list.ts';
 import type { JsonObject } from '../relay/openai-error.ts';
 import type { StreamFormat } from '../responses/passed-stream.ts';
-import { type Dialect, readPassed } from './dialect.ts';
+import { type Dialect, readNonResumable } from './dialect.ts';
 
-/** Ollama's own API, under `/api`. */
+/** Ollama's native API, under `/api`. */
 export const OLLAMA: Dialect = {
   prompt: { context: ['tools', 'system'], conversation: ['messages', 'prompt'] },
-  prepare: () => readPassed(STREAM),
+  prepare: () => readNonResumable(STREAM),
   errorBody: ({ body }) => ({ error: body.error.message }),
 };
 
 /**
- * A model as Ollama's `/api/tags` has it. `/v1/models` has neither size nor digest, and
- * `ollama list` crashes without a digest.
+ * Returns a model's entry in the format of Ollama's `/api/tags`. The source, `/v1/models`, has
+ * neither a size nor a digest. The digest is made up from the name, because `ollama list` crashes
+ * without one.
  */
 export function toOllamaModel({ name, details: { created } }: ListedModel): JsonObject {
   const seconds = typeof created === 'number' && created > 0 && created < 1e11 ? created : 0;
@@ -37,7 +38,8 @@ export function toOllamaModel({ name, details: { created } }: ListedModel): Json
 
 const STREAM: StreamFormat = {
   contentType: 'application/x-ndjson',
-  // Ollama gives an error no code, and reports those of the request by its status.
+  // Ollama's error events have no code. Ollama reports a bad request through the HTTP status, so an
+  // error event always means that the server has failed.
   errorCode: 500,
   isChunk: ({ done }) => done === false,
   isLast: ({ done }) => done === true,

@@ -1,23 +1,29 @@
 import type { ListedModel } from '../relay/model-list.ts';
 import { isObject, type JsonObject } from '../relay/openai-error.ts';
 import type { StreamFormat } from '../responses/passed-stream.ts';
-import { type Dialect, readPassed } from './dialect.ts';
+import { type Dialect, readNonResumable } from './dialect.ts';
 
-/** OpenAI's routes for audio and images, and those that servers add in the same style. */
-export const OPENAI: Dialect = { prepare: () => readPassed(STREAM), errorBody: ({ body }) => body };
+/**
+ * OpenAI's routes for audio and images, and routes in the same style that model servers add, such
+ * as reranking.
+ */
+export const OPENAI: Dialect = { prepare: () => readNonResumable(STREAM), errorBody: ({ body }) => body };
 
 /** OpenAI's Responses API. */
 export const RESPONSES: Dialect = {
   prompt: {
     context: ['tools', 'instructions'],
     conversation: ['input'],
-    isAnswer: ({ type }) => typeof type === 'string' && /^reasoning$|_call$/u.test(type),
+    isReply: ({ type }) => typeof type === 'string' && /^reasoning$|_call$/u.test(type),
   },
-  prepare: () => readPassed(RESPONSES_STREAM),
+  prepare: () => readNonResumable(RESPONSES_STREAM),
   errorBody: ({ body }) => body,
 };
 
-/** A model as `/v1/models` has it, with all that its servers say of it. */
+/**
+ * Returns a model's entry in the format of `/v1/models`, with all the details that its servers
+ * report.
+ */
 export function toOpenAiModel({ name, details }: ListedModel): JsonObject {
   return { object: 'model', created: 0, owned_by: 'rpcnet', ...details, id: name };
 }
@@ -30,7 +36,7 @@ const STREAM: StreamFormat = {
 
 const RESPONSES_STREAM: StreamFormat = {
   ...STREAM,
-  openingTypes: [
+  preambleTypes: [
     'response.created',
     'response.queued',
     'response.in_progress',
@@ -39,7 +45,8 @@ const RESPONSES_STREAM: StreamFormat = {
   ],
   isLast: ({ type }) => type === 'response.completed' || type === 'response.incomplete',
   nestedError: ({ type, response }) => (type === 'response.failed' && isObject(response) ? response : undefined),
-  // The API describes the flat fields, and the official client throws only at `error`.
+  // The error is written twice: the API's documentation specifies top-level fields, but the
+  // official client throws only if the event has an `error` member.
   errorEvent: ({ body }, sequence) =>
     `event: error\ndata: ${JSON.stringify({ ...body.error, ...body, type: 'error', sequence_number: sequence })}\n\n`,
 };

@@ -3,19 +3,27 @@ import { hashPrompt, type Prompt } from '../../../cluster/pool/routing/sent-prom
 import { isObject, type JsonObject, parseJson } from '../relay/openai-error.ts';
 import type { ModelBody } from './model-body.ts';
 
-/** Which members of a body are its prompt, in the order in which a server reads them. */
+/**
+ * Names the members of a request body that form the prompt, in the order in which a server reads
+ * them.
+ */
 export interface PromptFormat {
-  /** Those before the conversation, such as the tools. */
+  /** The members that precede the conversation, such as the tool definitions. */
   readonly context: readonly string[];
-  /** The conversation, as a list of messages or a text. The first member that is there counts. */
+  /**
+   * The members that can hold the conversation, as a list of messages or as a text. The first of
+   * these members that the body contains is used.
+   */
   readonly conversation: readonly string[];
-  /** Whether a message without the role `assistant` is a part of an answer all the same. */
-  isAnswer?(message: JsonObject): boolean;
+  /** Whether a message is part of the model's reply even though it lacks the role `assistant`. */
+  isReply?(message: JsonObject): boolean;
 }
 
 /**
- * Hashes the prompt whose conversation is in `member`. Its key is the last message before the first
- * answer.
+ * Hashes a request's prompt for prefix-aware routing, which sends the request to a server that has
+ * the prompt's beginning in its cache. `member` names the member of the body that holds the
+ * conversation. The returned `key` identifies the conversation across its turns: it is the hash of
+ * the last message before the model's first reply.
  */
 export function readPrompt(
   { body, value }: NonNullable<ModelBody['json']>,
@@ -24,22 +32,30 @@ export function readPrompt(
 ): Prompt {
   const context = format.context.flatMap((name) => body.items(name)).map(withoutCacheControl);
   const messages: readonly unknown[] = Array.isArray(value[member]) ? value[member] : [];
-  // A text, or a list of token ids.
+  // The prompt is a plain text or a list of token ids, so it has no messages.
   if (!isObject(messages[0]))
-    return { ...hashPrompt([...context, body.opening(member) as Buffer], [], crc32), minCacheLength: MIN_CACHE_BYTES };
+    return {
+      ...hashPrompt([...context, body.unclosedValue(member) as Buffer], [], crc32),
+      minCacheLength: MIN_CACHE_BYTES,
+    };
   const items = body.items(member).map(withoutCacheControl);
-  const ends = [context.reduce((sum, { length }) => sum + length, 0)];
-  for (const { length } of items) ends.push((ends.at(-1) as number) + length);
-  const prompt = hashPrompt([...context, ...items], [...new Set(ends.slice(-TAIL_MESSAGES))].filter(Boolean), crc32);
-  const answers = messages
+  const endOffsets = [context.reduce((sum, { length }) => sum + length, 0)];
+  for (const { length } of items) endOffsets.push((endOffsets.at(-1) as number) + length);
+  const prompt = hashPrompt(
+    [...context, ...items],
+    [...new Set(endOffsets.slice(-TAIL_MESSAGES))].filter(Boolean),
+    crc32,
+  );
+  const replyFlags = messages
     .slice(0, items.length)
-    .map((each) => isObject(each) && (each.role === 'assistant' || format.isAnswer?.(each)));
+    .map((each) => isObject(each) && (each.role === 'assistant' || format.isReply?.(each)));
   const isQuestion = (_: unknown, at: number): boolean =>
-    !answers[at] && answers[at + 1] === true && (messages[at] as JsonObject)?.role !== 'system';
-  const [first, last] = [answers.findIndex(isQuestion), answers.findLastIndex(isQuestion)];
-  // Clients change a question once it is not the last: they take their search results out of it,
-  // for example.
-  const [start = 0, end = 0] = last < 0 ? [] : ends.slice(last);
+    !replyFlags[at] && replyFlags[at + 1] === true && (messages[at] as JsonObject)?.role !== 'system';
+  const [first, last] = [replyFlags.findIndex(isQuestion), replyFlags.findLastIndex(isQuestion)];
+  // The previous turn's server is not expected to have the whole of that turn's question in its
+  // cache, because clients edit a question once it is no longer the newest. For example, they
+  // remove the search results that they had inserted.
+  const [start = 0, end = 0] = last < 0 ? [] : endOffsets.slice(last);
   const earlierLength = first === last ? (start + end) / 2 : start;
   const minCacheLength = last < 0 ? MIN_CACHE_BYTES : 0;
   return {
@@ -47,18 +63,24 @@ export function readPrompt(
     earlierLength,
     minCacheLength,
     key: crc32(textOf(items.at(first) as Buffer)),
-    keyEnd: ends[first + 1] as number,
+    keyEnd: endOffsets[first + 1] as number,
   };
 }
 
-/** Clients move this mark to their newest messages with each turn. */
+/**
+ * Removes the `cache_control` marker from a message. Clients move the marker to their newest
+ * messages on each turn, which would change the hashes of the earlier messages.
+ */
 function withoutCacheControl(item: Buffer): Buffer {
   return item.includes('cache_control"')
     ? Buffer.from(item.toString('latin1').replace(CACHE_CONTROL, ''), 'latin1')
     : item;
 }
 
-/** The same for a `content` that is a string, and for a list with that text. */
+/**
+ * Returns a message's content in a normalized form, which is the same whether `content` is a string
+ * or a list with one text part.
+ */
 function textOf(item: Buffer): string | Buffer {
   const message = item.length < MAX_PARSED_BYTES ? parseJson(item.toString()) : undefined;
   return isObject(message)
@@ -68,8 +90,9 @@ function textOf(item: Buffer): string | Buffer {
 
 const CACHE_CONTROL = /,\s{0,80}"cache_control": ?\{[^{}]*\}|"cache_control": ?\{[^{}]*\},\s*/gu;
 /**
- * New conversations begin alike, with a role and some usual words. Such a match saves no time, and
- * would draw all of them to one server.
+ * For a new conversation, a cached prefix shorter than this is ignored. New conversations all start
+ * alike, with a role and some common words. Such a short match saves no time, and would send all
+ * new conversations to one server.
  */
 const MIN_CACHE_BYTES = 1_024;
 const TAIL_MESSAGES = 48;

@@ -1,5 +1,6 @@
-// The inference routes: those that a request reaches by its `model`. Routes that manage a server
-// are not among them, such as vLLM's `/v1/load_lora_adapter` or Ollama's `/api/pull`.
+// The table of inference routes, for which the request's `model` selects the server. Routes that
+// administer a server, such as vLLM's `/v1/load_lora_adapter` or Ollama's `/api/pull`, are not
+// included.
 import { ANTHROPIC } from './anthropic.ts';
 import { COMPLETIONS } from './completions.ts';
 import type { Dialect } from './dialect.ts';
@@ -8,57 +9,63 @@ import { OLLAMA } from './ollama.ts';
 import { OPENAI, RESPONSES } from './openai.ts';
 
 /** What a gateway needs to know of an inference route. */
-export interface Route {
+export interface InferenceRoute {
   readonly dialect: Dialect;
   /** Whether the response is a stream unless the request says otherwise. */
   readonly streamsByDefault?: true;
-  /** Whether a server reads the request's prompt into its prefix cache. */
-  readonly generates?: true;
-  /** Whether a server answers without running the model, so that the request needs no slot. */
+  /** Whether a server stores the request's prompt in its prefix cache. */
+  readonly fillsPrefixCache?: true;
+  /**
+   * Whether a server responds without running the model, so that the request does not count against
+   * the server's concurrency limit (its slots).
+   */
   readonly isSlotless?: true;
-  /** The member of the body that names the model if `model` does not. */
+  /** The member of the body that names the model if `model` is missing. */
   readonly modelAlias?: string;
 }
 
 export const CHAT_PATH = '/v1/chat/completions';
 
-export const ROUTES: ReadonlyMap<string, Route> = new Map<string, Route>([
-  [CHAT_PATH, { dialect: COMPLETIONS, generates: true }],
-  ['/v1/completions', { dialect: COMPLETIONS, generates: true }],
+export const ROUTES: ReadonlyMap<string, InferenceRoute> = new Map<string, InferenceRoute>([
+  [CHAT_PATH, { dialect: COMPLETIONS, fillsPrefixCache: true }],
+  ['/v1/completions', { dialect: COMPLETIONS, fillsPrefixCache: true }],
   ['/v1/embeddings', { dialect: COMPLETIONS }],
-  ['/v1/responses', { dialect: RESPONSES, generates: true }],
-  ['/v1/messages', { dialect: ANTHROPIC, generates: true }],
+  ['/v1/responses', { dialect: RESPONSES, fillsPrefixCache: true }],
+  ['/v1/messages', { dialect: ANTHROPIC, fillsPrefixCache: true }],
   ['/v1/messages/count_tokens', { dialect: ANTHROPIC, isSlotless: true }],
   ...['/v1/rerank', '/v1/reranking', '/v2/rerank', '/rerank'].map((path) => [path, { dialect: OPENAI }] as const),
   ['/tokenize', { dialect: OPENAI, isSlotless: true }],
   ['/detokenize', { dialect: OPENAI, isSlotless: true }],
   ...['transcriptions', 'translations', 'speech'].map((name) => [`/v1/audio/${name}`, { dialect: OPENAI }] as const),
   ...['generations', 'edits', 'variations'].map((name) => [`/v1/images/${name}`, { dialect: OPENAI }] as const),
-  ['/api/chat', { dialect: OLLAMA, streamsByDefault: true, generates: true }],
-  ['/api/generate', { dialect: OLLAMA, streamsByDefault: true, generates: true }],
+  ['/api/chat', { dialect: OLLAMA, streamsByDefault: true, fillsPrefixCache: true }],
+  ['/api/generate', { dialect: OLLAMA, streamsByDefault: true, fillsPrefixCache: true }],
   ['/api/embed', { dialect: OLLAMA }],
   ['/api/embeddings', { dialect: OLLAMA }],
 ]);
 
 /**
- * Inference routes only while no server has listed their path. A server that lists one may mean
- * something else by it.
+ * These paths are inference routes only while no server exposes the path explicitly (with
+ * `--path`). A server that does so may use the path for something else.
  */
-export const OVERRIDABLE_ROUTES: ReadonlyMap<string, Route> = new Map<string, Route>([
+export const OVERRIDABLE_ROUTES: ReadonlyMap<string, InferenceRoute> = new Map<string, InferenceRoute>([
   ['/api/show', { dialect: OLLAMA, modelAlias: 'name', isSlotless: true }],
   ['/v1/responses/input_tokens', { dialect: OPENAI, isSlotless: true }],
   ['/v1/chat/completions/input_tokens', { dialect: OPENAI, isSlotless: true }],
-  ['/completion', { dialect: LLAMA_CPP, generates: true }],
-  ['/infill', { dialect: LLAMA_CPP, generates: true }],
+  ['/completion', { dialect: LLAMA_CPP, fillsPrefixCache: true }],
+  ['/infill', { dialect: LLAMA_CPP, fillsPrefixCache: true }],
 ]);
 
-/** A `GET` of this path names no model, so it asks one server after the other. */
+/**
+ * The path of a response that a server has stored for the Responses API. A `GET` of this path names
+ * no model, so the gateway tries one server after another.
+ */
 export const STORED_RESPONSE_PATH = '/v1/responses/{id}';
 
-/** Stands for all routes of this file in a list of paths. */
+/** In a list of paths, this word stands for all routes of this file. */
 export const DEFAULT_PATHS = 'default';
 
-/** Returns a list of paths without {@link DEFAULT_PATHS}. */
+/** Returns the list with {@link DEFAULT_PATHS} replaced by the paths that it stands for. */
 export function expandPaths(paths: readonly string[]): readonly string[] {
   return paths.flatMap((path) =>
     path === DEFAULT_PATHS ? [...ROUTES.keys(), ...OVERRIDABLE_ROUTES.keys(), STORED_RESPONSE_PATH] : [path],
@@ -66,19 +73,20 @@ export function expandPaths(paths: readonly string[]): readonly string[] {
 }
 
 /**
- * Whether a path is one of the three that only servers with models have. No worker has a tag for
- * these.
+ * Whether the path is that of chats, completions or embeddings. These three routes go only to
+ * servers that have models, so workers never announce them in a path tag.
  */
 export function needsModels(path: string): boolean {
   return ROUTES.get(path)?.dialect === COMPLETIONS;
 }
 
-/** Returns the dialect in which a path's errors are written, also for an unknown path. */
+/** Returns the dialect in which errors for a path are formatted, even if the path is unknown. */
 export function dialectOf(path: string): Dialect {
   return ROUTES.get(path)?.dialect ?? (path.startsWith('/api/') ? OLLAMA : OPENAI);
 }
 
 /**
- * The paths that llama.cpp also takes without `/v1`, so that clients work whose base URL lacks it.
+ * The paths that are also accepted without the prefix `/v1`, as in llama.cpp, so that clients work
+ * even if their base URL lacks the prefix.
  */
-export const WITHOUT_V1: readonly string[] = ['/chat/completions', '/responses', '/models'];
+export const PATHS_WITHOUT_V1: readonly string[] = ['/chat/completions', '/responses', '/models'];

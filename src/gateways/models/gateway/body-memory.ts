@@ -11,30 +11,31 @@ export interface IncomingBody {
   readonly length: number | undefined;
   /** The request's `Content-Encoding`, if the body is to be decoded. */
   readonly encoding: string | undefined;
-  /** The stream behind `chunks`, if they come from one. */
+  /** The Node.js stream that produces `chunks`, if there is one. */
   readonly buffer?: Pick<Readable, 'read' | 'readableLength'>;
-  /** Set if the client sends the body only when it is asked to. */
-  readonly invite?: (() => void) | undefined;
+  /** Sends `100 Continue`. Set if the client waits for that before it sends the body. */
+  readonly sendContinue?: (() => void) | undefined;
 }
 
 /**
- * The memory for the bodies of a gateway's requests, which it keeps until they have ended. Small
- * bodies, large ones, and the beginnings of those of unknown size each have a budget of their own,
- * so that a chat never waits for uploads. Each budget is an eighth of the heap's limit, and at most
- * half of `maxBufferedBytes`.
+ * Limits the memory for request bodies, which the gateway keeps until each request has ended. There
+ * are three separate budgets, so that a short chat never waits for large uploads: one for small
+ * bodies, one for large bodies, and one for the beginnings of bodies of unknown size. Each budget
+ * is an eighth of the heap limit, and at most half of `maxBufferedBytes`.
  */
 export class BodyMemory {
   /**
-   * The most JSON that is parsed at once. As text and as values, it can take four times its size.
+   * The maximum number of bytes of JSON that are parsed at once. The decoded text and the parsed
+   * values together can take four times that size.
    */
   readonly maxParsedBytes: number;
   readonly #small: RequestMemory;
   readonly #large: RequestMemory;
   /**
-   * Counts the first MiB of each body without a length while it is read, because it may turn out
-   * small.
+   * The budget for the first MiB of each body without a `Content-Length`, while the body is being
+   * read and may still turn out to be small.
    */
-  readonly #undecided: RequestMemory;
+  readonly #unknownSize: RequestMemory;
   readonly #maxBodyBytes: number;
   readonly #runtime: Runtime;
 
@@ -43,59 +44,61 @@ export class BodyMemory {
     const budgetBytes = Math.min(this.maxParsedBytes, limits.maxBufferedBytes / 2);
     this.#small = new RequestMemory(budgetBytes, runtime.clock);
     this.#large = new RequestMemory(budgetBytes, runtime.clock);
-    this.#undecided = new RequestMemory(budgetBytes, runtime.clock);
+    this.#unknownSize = new RequestMemory(budgetBytes, runtime.clock);
     this.#maxBodyBytes = limits.maxBodyBytes;
     this.#runtime = runtime;
   }
 
   /**
-   * Reads a body, which counts until {@link release}. `signal` aborts when the client leaves.
+   * Reads and decompresses a body, which counts against a budget until {@link release} is called.
+   * `signal` identifies the request, and aborts when the client disconnects.
    * @throws RpcError
    */
   async read(incoming: IncomingBody, signal: AbortSignal): Promise<Buffer> {
     const { chunks, length, encoding } = incoming;
     if (length !== undefined && length > this.#maxBodyBytes) throw tooLargeError(this.#maxBodyBytes);
-    incoming.invite?.();
-    const reading = length === undefined ? this.#unknownLength() : this.#budgetFor(length);
-    const limits = { maxBodyBytes: this.#maxBodyBytes, memory: reading, runtime: this.#runtime, length };
-    const arrived = await this.#takeArrived(incoming);
-    if (arrived !== undefined) await reading.addPending(signal, arrived.length);
+    incoming.sendContinue?.();
+    const readBudget = length === undefined ? this.#budgetForUnknownLength() : this.#budgetFor(length);
+    const limits = { maxBodyBytes: this.#maxBodyBytes, memory: readBudget, runtime: this.#runtime, length };
+    const arrived = await this.#takeBufferedBody(incoming);
+    if (arrived !== undefined) await readBudget.addPending(signal, arrived.length);
     const sent = arrived ?? (await readBody(chunks, signal, limits));
-    // A gzip file ends with the size of its content.
+    // The last four bytes of gzip data hold the uncompressed size.
     const size = /gzip/iu.test(encoding ?? '') && sent.length >= 4 ? sent.readUInt32LE(sent.length - 4) : sent.length;
     const memory = this.#budgetFor(size);
     const { body } = await memory.activate(signal, () => {
       const body = decompress(sent, encoding, this.#maxBodyBytes);
       return { body, memoryBytes: body.length + REQUEST_BYTES };
     });
-    for (const other of [this.#small, this.#large, this.#undecided]) if (other !== memory) other.release(signal);
+    for (const other of [this.#small, this.#large, this.#unknownSize]) if (other !== memory) other.release(signal);
     return body;
   }
 
-  /** The request has ended. Idempotent. */
+  /** Frees the memory budget of a request that has ended. Idempotent. */
   release(signal: AbortSignal): void {
     this.#small.release(signal);
     this.#large.release(signal);
-    this.#undecided.release(signal);
+    this.#unknownSize.release(signal);
   }
 
   /**
-   * Returns a body that came together with its headers, and so needs neither an iterator nor a
-   * timeout.
+   * Returns the body if all of it arrived together with the headers, and otherwise undefined. This
+   * fast path needs neither an iterator nor a timeout.
    */
-  async #takeArrived({ buffer, length }: IncomingBody): Promise<Buffer | undefined> {
+  async #takeBufferedBody({ buffer, length }: IncomingBody): Promise<Buffer | undefined> {
     if (buffer === undefined || !length) return undefined;
-    // `node:http` announces a request before it parses the rest of the same packet.
+    // `node:http` emits the request before it parses the rest of the same packet, so give the
+    // parser a chance to buffer the body.
     await undefined;
     return buffer.readableLength === length ? (buffer.read(length) as Buffer) : undefined;
   }
 
-  #unknownLength(): Pick<RequestMemory, 'addPending' | 'release'> {
+  #budgetForUnknownLength(): Pick<RequestMemory, 'addPending' | 'release'> {
     let total = 0;
     return {
       addPending: (signal, bytes) => {
         total += bytes;
-        return (total <= SMALL_BYTES ? this.#undecided : this.#large).addPending(signal, bytes);
+        return (total <= SMALL_BYTES ? this.#unknownSize : this.#large).addPending(signal, bytes);
       },
       release: (signal) => this.release(signal),
     };
@@ -107,5 +110,5 @@ export class BodyMemory {
 }
 
 const SMALL_BYTES = 1024 * 1024;
-/** What a request takes besides its body. */
+/** The estimated memory that a request takes in addition to its body. */
 const REQUEST_BYTES = 1_024;

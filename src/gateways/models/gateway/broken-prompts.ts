@@ -3,13 +3,17 @@ import type { Clock } from '../../../base/interfaces/environment.ts';
 import { partitionPoint } from '../../../base/util/lists.ts';
 
 /**
- * Remembers which servers have failed a request whose client got the error. The client's retry
- * would otherwise follow its cache back to them. Each entry serves one retry, so that many clients
- * with one prompt do not all shun a server.
+ * Remembers, by prompt, which servers failed a request whose error reached the client. When the
+ * client retries, prefix-aware routing would otherwise send the retry back to those servers,
+ * because they have the prompt in their cache. Each entry is used for only one retry, so that many
+ * clients with the same prompt do not all avoid a server.
  */
-export class BrokenPrompts {
+export class FailedPrompts {
   readonly #clock: Pick<Clock, 'now'>;
-  /** The shortest first, so that one pass over a prompt compares it with all. */
+  /**
+   * Sorted by prompt length, shortest first, so that a single pass of hashing over a new prompt
+   * compares it with all entries.
+   */
   #entries: Entry[] = [];
 
   constructor(clock: Pick<Clock, 'now'>) {
@@ -20,24 +24,25 @@ export class BrokenPrompts {
     const { length } = prompt;
     const entries = this.#entries;
     if (entries.length >= MAX_ENTRIES)
-      entries.splice(entries.indexOf(entries.reduce((a, b) => (b.at < a.at ? b : a))), 1);
+      entries.splice(entries.indexOf(entries.reduce((a, b) => (b.failedAt < a.failedAt ? b : a))), 1);
     const index = partitionPoint(entries, (entry) => entry.length < length);
-    entries.splice(index, 0, { length, hash: crc32(prompt), nodeIds, at: this.#clock.now() });
+    entries.splice(index, 0, { length, hash: crc32(prompt), nodeIds, failedAt: this.#clock.now() });
   }
 
   /**
-   * Returns the node ids to avoid. A retry may be longer than the broken prompt: agents append what
-   * they had received.
+   * Returns the node ids of the servers that recently failed with this prompt, and removes that
+   * entry. An entry also matches if it is only a prefix of the prompt, because agents append the
+   * partial reply that they received before they retry.
    */
   take(prompt: Uint8Array): readonly string[] {
     if (this.#entries.length === 0) return [];
     const now = this.#clock.now();
-    this.#entries = this.#entries.filter(({ at }) => now - at < REMEMBERED_MS);
-    let [hash, hashed] = [0, 0];
+    this.#entries = this.#entries.filter(({ failedAt }) => now - failedAt < REMEMBERED_MS);
+    let [hash, hashedLength] = [0, 0];
     for (const [index, entry] of this.#entries.entries()) {
       if (entry.length > prompt.length) break;
-      if (entry.length > hashed) hash = crc32(prompt.subarray(hashed, entry.length), hash);
-      hashed = entry.length;
+      if (entry.length > hashedLength) hash = crc32(prompt.subarray(hashedLength, entry.length), hash);
+      hashedLength = entry.length;
       if (hash !== entry.hash) continue;
       this.#entries.splice(index, 1);
       return entry.nodeIds;
@@ -50,7 +55,7 @@ interface Entry {
   readonly length: number;
   readonly hash: number;
   readonly nodeIds: readonly string[];
-  readonly at: number;
+  readonly failedAt: number;
 }
 
 const MAX_ENTRIES = 1_000;

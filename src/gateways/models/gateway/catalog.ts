@@ -21,22 +21,23 @@ export interface ModelPool {
   /** The name of the model in the list, the log and the metrics. */
   readonly name: string;
   readonly filter: TagFilterInput;
-  /** What the request must call the model at a worker. */
+  /** Returns the name under which this worker's server knows the model. */
   nameAt(worker: Worker): string | undefined;
 }
 
-/** The servers that have listed the path of a request. */
+/** The servers that explicitly expose the path of a request. */
 export interface PathPool {
-  /** The first pattern that fits, for the log and the metrics. */
+  /** The first path pattern that matches the request, for the log and the metrics. */
   readonly pattern: string;
   readonly filter: TagFilterInput;
-  /** Whether all of these servers say that the request is safe to repeat. */
+  /** Whether all of these servers have marked the path as safe to retry. */
   readonly isIdempotent: boolean;
 }
 
 /**
- * What a gateway was told of before any server has it. A model whose `ownName` differs renames that
- * model of every server, unless its own name is declared too.
+ * The models and paths that the gateway's options declare, which the gateway accepts even before a
+ * server offers them. If a model's `ownName` differs from its `name`, that model is renamed for
+ * every server. The original name then stays available only if it is declared too.
  */
 export interface Declared {
   readonly models: readonly ListedModel[];
@@ -44,23 +45,33 @@ export interface Declared {
 }
 
 /**
- * The models and paths that a gateway takes requests for: those of its workers, those that it was
- * told of, and for ten minutes those whose last worker has gone, because it may be restarting.
+ * The catalog of the models and paths for which a gateway accepts requests: those that its workers
+ * offer, and those that its options declare. A model or path stays in the catalog for ten minutes
+ * after its last worker has gone, because that worker may be restarting.
  */
 export class Catalog {
   readonly #workers: ClusterClient;
   readonly #clock: Clock;
   readonly #declared: Offers;
-  readonly #names: readonly ListedModel[];
-  /** The lists of workers, by the value of their tag. Undefined while one is fetched. */
+  readonly #declaredModels: readonly ListedModel[];
+  /**
+   * The workers' model lists, keyed by the value of `LIST_TAG`. A value is undefined while the list
+   * is being fetched.
+   */
   readonly #lists = new Map<string, readonly ListedModel[] | undefined>();
   readonly #fetches = new Set<Promise<void>>();
-  /** What workers offered before they changed or left, by the names in it. */
-  readonly #earlier = new Map<string, { readonly offers: Offers; readonly tags: Tags; readonly at: number }>();
-  /** A filter keeps its identity, because the registry remembers which workers match it. */
+  /**
+   * What workers offered before they changed or left the cluster. The key is made of the model
+   * names and paths, so that equal offers share an entry.
+   */
+  readonly #pastOffers = new Map<string, { readonly offers: Offers; readonly tags: Tags; readonly seenAt: number }>();
+  /**
+   * Caches filters so that the same object is reused, because the worker registry remembers the
+   * matching workers for each filter object.
+   */
   readonly #filters = new Map<string, TagFilterInput>();
   #offers = new WeakMap<Tags, Offers>();
-  #present: readonly Offers[] | undefined;
+  #currentOffers: readonly Offers[] | undefined;
 
   constructor(workers: ClusterClient, clock: Clock, { models, paths }: Declared) {
     this.#workers = workers;
@@ -69,31 +80,35 @@ export class Catalog {
       models.map(({ name }) => ({ name, ownName: name, details: {} })),
       { paths },
     );
-    this.#names = models;
+    this.#declaredModels = models;
     workers.registry.subscribe((event) => {
       const { tags } = event.kind === 'workerUpdated' ? event.previous : event.worker;
       const offers = this.#offersOf(tags);
       const key = JSON.stringify([offers.models.map(({ name }) => name), offers.paths, isMainServer(tags)]);
-      // A server that is not ready may have models that it has not listed yet.
+      // A server that is not ready and lists no models is not remembered, because it may have
+      // models that it has not listed yet.
       if (offers.models.length > 0 || isServing(tags, MODEL_SERVICE))
-        keepRecent(this.#earlier, { key, value: { offers, tags, at: clock.now() }, limit: MAX_REMEMBERED });
-      this.#present = undefined;
+        keepRecent(this.#pastOffers, { key, value: { offers, tags, seenAt: clock.now() }, limit: MAX_REMEMBERED });
+      this.#currentOffers = undefined;
       this.#fetchLists();
     });
     this.#fetchLists();
   }
 
-  /** Resolves when the lists of all present workers are known, or could not be had. */
+  /**
+   * Resolves when every fetch of a worker's model list that is in progress has succeeded or failed.
+   */
   async settled(): Promise<void> {
     await Promise.all(this.#fetches);
   }
 
   /**
-   * The models that a worker has now, or that the gateway was told of. `x` and `x:latest` are one.
+   * The models that a worker currently offers or that the gateway's options declare. The names `x`
+   * and `x:latest` count as one model.
    */
   get models(): readonly ListedModel[] {
     const byKey = new Map<string, ListedModel>();
-    for (const model of this.#allPresent().flatMap(({ models }) => models)) {
+    for (const model of this.#allCurrentOffers().flatMap(({ models }) => models)) {
       const key = withoutLatest(model.name);
       const known = byKey.get(key);
       byKey.set(key, {
@@ -106,8 +121,8 @@ export class Catalog {
   }
 
   /**
-   * Returns the servers of a model; undefined if the gateway takes no requests for it. With `path`,
-   * only those that have listed that pattern.
+   * Returns the servers of a model, or undefined if the gateway does not know the model. If `path`
+   * is given, only servers that expose this path pattern are included.
    */
   poolOf(requested: string, path?: string): ModelPool | undefined {
     const nameIn = (all: readonly Offers[]): string | undefined => {
@@ -118,7 +133,7 @@ export class Catalog {
       }
       return shortest;
     };
-    const name = nameIn(this.#allPresent()) ?? nameIn(this.#allEarlier());
+    const name = nameIn(this.#allCurrentOffers()) ?? nameIn(this.#allPastOffers());
     if (name === undefined) return undefined;
     const hasPath = (tags: Tags): boolean => path === undefined || tags[PATH_TAG + path] !== undefined;
     const filter = this.#filter(
@@ -130,21 +145,22 @@ export class Catalog {
   }
 
   /**
-   * Returns the servers that have listed a path, or only those of them without models; undefined if
-   * the gateway knows of none.
+   * Returns the servers that explicitly expose a path, or undefined if the gateway knows of none.
+   * With `withoutModels`, only servers that have no models are included.
    */
   serversOf(path: string, which: 'all' | 'withoutModels'): PathPool | undefined {
-    const fits = (pattern: string): boolean => matchesPath(pattern, path);
+    const matchesRequest = (pattern: string): boolean => matchesPath(pattern, path);
     const isWanted = (offers: Offers): boolean => which === 'all' || (!offers.hasModels && offers !== this.#declared);
-    const among = (all: readonly Offers[]): readonly Offers[] =>
-      all.filter((offers) => isWanted(offers) && offers.paths.some(fits));
-    const present = among(this.#allPresent());
-    const servers = present.length > 0 ? present : among(this.#allEarlier());
-    const patterns = [...new Set(servers.flatMap(({ paths }) => paths.filter(fits)))].sort();
+    const matchingOffers = (all: readonly Offers[]): readonly Offers[] =>
+      all.filter((offers) => isWanted(offers) && offers.paths.some(matchesRequest));
+    const present = matchingOffers(this.#allCurrentOffers());
+    const servers = present.length > 0 ? present : matchingOffers(this.#allPastOffers());
+    const patterns = [...new Set(servers.flatMap(({ paths }) => paths.filter(matchesRequest)))].sort();
     const [pattern] = patterns;
     if (pattern === undefined) return undefined;
-    const marking = servers.filter((offers) => offers !== this.#declared);
-    const isIdempotent = marking.length > 0 && marking.every(({ idempotentPaths }) => idempotentPaths.some(fits));
+    const workerOffers = servers.filter((offers) => offers !== this.#declared);
+    const isIdempotent =
+      workerOffers.length > 0 && workerOffers.every(({ idempotentPaths }) => idempotentPaths.some(matchesRequest));
     const matches = (offers: Offers): boolean => isWanted(offers) && offers.paths.some((own) => patterns.includes(own));
     const filter = this.#filter(`${which} ${patterns.join(' ')}`, { [PATH_TAG + pattern]: '' }, (tags) =>
       matches(this.#offersOf(tags)),
@@ -152,19 +168,25 @@ export class Catalog {
     return { pattern, filter, isIdempotent };
   }
 
-  /** Returns all servers with models, for a request that only reads. */
+  /** Returns all servers that have models, for a read-only request that names no model. */
   modelServers(pattern: string): PathPool {
     const filter = this.#filter('any model', { [`${MODEL_TAG}*`]: '' }, (tags) => this.#offersOf(tags).hasModels);
     return { pattern, filter, isIdempotent: true };
   }
 
-  /** Whether a main server matches the filter, or did so lately and may be restarting. */
+  /**
+   * Whether a main server (a server that is not a fallback) matches the filter, or matched it
+   * recently and may be restarting.
+   */
   hasMainServer(input: TagFilterInput): boolean {
     const { filter, matching } = this.#workers.registry.poolOf(input);
     return [...matching, ...this.#remembered()].some(({ tags }) => isMainServer(tags) && filter.matches(tags));
   }
 
-  /** The paths and the models of one worker, by the gateway's names. */
+  /**
+   * Returns the paths and models that a worker offers, with the models named as the gateway's
+   * clients see them.
+   */
   offersAt({ tags }: Worker): Offers {
     return this.#offersOf(tags);
   }
@@ -175,32 +197,35 @@ export class Catalog {
     return filter;
   }
 
-  #allPresent(): readonly Offers[] {
-    this.#present ??= [...this.#workers.registry.workers().map(({ tags }) => this.#offersOf(tags)), this.#declared];
-    return this.#present;
+  #allCurrentOffers(): readonly Offers[] {
+    this.#currentOffers ??= [
+      ...this.#workers.registry.workers().map(({ tags }) => this.#offersOf(tags)),
+      this.#declared,
+    ];
+    return this.#currentOffers;
   }
 
-  #allEarlier(): readonly Offers[] {
+  #allPastOffers(): readonly Offers[] {
     return this.#remembered().map(({ offers }) => offers);
   }
 
   #remembered(): readonly { readonly offers: Offers; readonly tags: Tags }[] {
     const now = this.#clock.now();
-    return [...this.#earlier.values()].filter(({ at }) => now - at < REMEMBERED_MS);
+    return [...this.#pastOffers.values()].filter(({ seenAt }) => now - seenAt < REMEMBERED_MS);
   }
 
   #offersOf(tags: Tags): Offers {
     const known = this.#offers.get(tags);
     if (known !== undefined) return known;
-    const named = (prefix: string): [string, string][] =>
+    const tagsWithPrefix = (prefix: string): [string, string][] =>
       Object.entries(tags).flatMap(([key, value]) =>
         key.startsWith(prefix) ? [[key.slice(prefix.length), value]] : [],
       );
     const own =
       this.#lists.get(tags[LIST_TAG] ?? '') ??
-      named(MODEL_TAG).map(([name, own]) => ({ name, ownName: own || name, details: {} }));
+      tagsWithPrefix(MODEL_TAG).map(([name, own]) => ({ name, ownName: own || name, details: {} }));
     const [paths = [], idempotentPaths = []] = [PATH_TAG, IDEMPOTENT_TAG].map((prefix) =>
-      named(prefix).map(([path]) => path),
+      tagsWithPrefix(prefix).map(([path]) => path),
     );
     const offers = new Offers(this.#renamed(own), { paths, idempotentPaths, hasList: tags[LIST_TAG] !== undefined });
     this.#offers.set(tags, offers);
@@ -208,10 +233,10 @@ export class Catalog {
   }
 
   #renamed(models: readonly ListedModel[]): readonly ListedModel[] {
-    if (this.#names.length === 0) return models;
+    if (this.#declaredModels.length === 0) return models;
     const offers = new Offers(models);
     return models.flatMap((model) => {
-      const names = this.#names.filter(({ ownName }) => offers.find(ownName)?.name === model.name);
+      const names = this.#declaredModels.filter(({ ownName }) => offers.find(ownName)?.name === model.name);
       return names.length === 0
         ? [model]
         : names.map(({ name, ownName }) => (name === ownName ? model : { ...model, name }));
@@ -238,7 +263,8 @@ export class Catalog {
       });
       if (this.#lists.has(id)) this.#lists.set(id, parseModelList(bytes));
     } catch {
-      // The worker's tags name its first models meanwhile.
+      // The fetch is retried later. Until then, the gateway knows only the models that fit into the
+      // worker's tags.
       this.#lists.delete(id);
       if (!this.#workers.isClosed) this.#clock.schedule(REFETCH_MS, () => this.#fetchLists(), { unref: true });
       return;

@@ -2,8 +2,8 @@ import type { IncomingHttpHeaders, OutgoingHttpHeaders } from 'node:http';
 import { invalidArgument } from '../../../base/errors/expect.ts';
 
 /**
- * Which web pages may call a gateway: those on loopback, those of desktop programs, and those of
- * the origins that it was given.
+ * The gateway's CORS policy. It allows web pages on loopback addresses, pages of desktop
+ * applications, and the configured origins.
  */
 export class Cors {
   readonly #origins: ReadonlySet<string>;
@@ -18,16 +18,16 @@ export class Cors {
     return LOOPBACK.test(origin) || DESKTOP.test(origin) || this.#origins.has(origin) || this.#origins.has('*');
   }
 
-  /** The headers of a response to a page that is allowed. */
+  /** Returns the CORS headers for a response to an allowed origin. */
   headersFor(origin: string): OutgoingHttpHeaders {
     return { 'access-control-allow-origin': origin, 'access-control-expose-headers': '*', vary: 'Origin' };
   }
 
-  /** The further headers of the response to a preflight. */
+  /** Returns the additional headers for the response to a preflight request. */
   preflightHeaders(request: IncomingHttpHeaders): OutgoingHttpHeaders {
     return {
       'access-control-allow-methods': request['access-control-request-method'],
-      // A wildcard would not cover `Authorization`.
+      // The requested headers are echoed, because a wildcard would not cover `Authorization`.
       'access-control-allow-headers': request['access-control-request-headers'] ?? '*',
       'access-control-allow-private-network': 'true',
       'access-control-max-age': '7200',
@@ -36,7 +36,9 @@ export class Cors {
 }
 
 /**
- * As a browser writes it: without a default port or a slash. @throws RpcError `INVALID_ARGUMENT`
+ * Normalizes a configured origin to the form that browsers send, which has no default port and no
+ * trailing slash.
+ * @throws RpcError `INVALID_ARGUMENT`
  */
 function toOrigin(text: string): string {
   if (text === '*') return text;
@@ -47,8 +49,8 @@ function toOrigin(text: string): string {
 }
 
 /**
- * The schemes that Ollama allows too. No web page can have them: a browser sends `null` for a file
- * or a sandboxed page.
+ * The URL schemes of desktop applications, which Ollama allows too. A web page cannot have such an
+ * origin, because browsers send the origin `null` for a local file or a sandboxed page.
  */
 const DESKTOP = /^(?:app|file|tauri|vscode-file|vscode-webview):\/\//u;
 const LOOPBACK = /^https?:\/\/(?:(?:[\w-]+\.)*localhost|127(?:\.\d{1,3}){3}|\[::1\]|0\.0\.0\.0)(?::\d+)?$/u;

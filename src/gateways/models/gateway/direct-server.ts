@@ -22,9 +22,10 @@ import type { ServerState } from '../upstream/server-watch.ts';
 import type { UpstreamCall } from '../upstream/upstream-call.ts';
 
 /**
- * A model server that a gateway calls itself, without a sidecar. It is a worker of the gateway's
- * node alone, with the tags that a sidecar would have, and it takes the place of the client for
- * that worker. So the pool treats both kinds alike.
+ * A model server that the gateway calls directly over HTTP, without a sidecar (the process that
+ * `rpcnet expose` runs beside a server). The server is registered as a worker that only the
+ * gateway's node knows, with the tags that a sidecar would publish, and this object acts as the RPC
+ * client for that worker. The pool can therefore treat servers with and without a sidecar alike.
  */
 export class DirectServer implements WorkerClient {
   readonly name: string;
@@ -43,7 +44,7 @@ export class DirectServer implements WorkerClient {
     this.#limit = capacity === 'auto' ? new AdaptiveLimit() : capacity;
   }
 
-  /** The models that the server is taken to have, because it lists none. */
+  /** The configured models that the server is assumed to have, if it lists none itself. */
   get assumedModels(): readonly string[] {
     return this.#state?.listed === undefined ? [...new Set(this.#state?.models.map(({ ownName }) => ownName))] : [];
   }
@@ -75,10 +76,10 @@ export class DirectServer implements WorkerClient {
     const timedOut = (): RpcError =>
       new RpcError('DEADLINE_EXCEEDED', `${this.name} did not finish its response in time`);
     const timer = timeoutMs > 0 ? clock.schedule(timeoutMs, () => call.cancel(timedOut())) : undefined;
-    const leaveSignal = signal && onAbort(signal, () => call.cancel(abortError(method.name, signal)));
+    const removeAbortListener = signal && onAbort(signal, () => call.cancel(abortError(method.name, signal)));
     const onEnd = (error: RpcError | undefined): void => {
       timer?.cancel();
-      leaveSignal?.();
+      removeAbortListener?.();
       if (!takesSlot) return;
       this.#inFlight--;
       if (typeof this.#limit !== 'object' || error !== undefined) return;
@@ -127,7 +128,10 @@ export class DirectServer implements WorkerClient {
     return this.#state !== undefined && this.#state.fault === undefined;
   }
 
-  /** Models of one server share its slots, so each row shows all of them. */
+  /**
+   * Returns the slot usage (running requests and capacity) for the service and for each model. The
+   * models of a server share its slots, so every entry reports the totals of the whole server.
+   */
   #slots(): readonly Slots[] {
     const names = [MODEL_SERVICE, ...Object.keys(this.#tags).filter((key) => key.startsWith(MODEL_TAG))];
     return names.map((name) => ({ name, used: this.#inFlight, capacity: this.#isReady ? this.#capacity : 0 }));

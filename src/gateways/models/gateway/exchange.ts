@@ -6,68 +6,77 @@ import { hasType } from '../dialects/dialect.ts';
 import { type ResponseHead, type ResponsePart, UNLISTED_PATH } from '../relay/relay-method.ts';
 import type { Output, ResponseReader } from '../responses/response-reader.ts';
 import { COMMENT } from '../responses/server-events.ts';
-import { serverAnswered, serverFailed } from '../responses/server-failure.ts';
+import { serverFailed, serverReportedError } from '../responses/server-failure.ts';
 import { REFUSED_WITH_503 } from '../upstream/upstream-call.ts';
 
-/** What an exchange needs of its request. */
+/** The settings and callbacks that an {@link Exchange} gets from the request that it belongs to. */
 export interface ExchangeSettings {
   readonly clock: Clock;
-  /** The server has failed when it makes no progress for this long; 0 is never. */
+  /** The server counts as failed if it makes no progress for this long. 0 disables the check. */
   readonly stallMs: number;
-  /** Chooses how the body is read. */
+  /** Returns the reader for the response's body, given the status and the headers. */
   read(head: ResponseHead): ResponseReader;
   /**
-   * Returns a worker's own error as a refusal, if it is one after which another server is asked.
+   * Converts an error with which the worker itself rejected the request into a refusal, so that
+   * another server is tried. Returns undefined if the error should stay as it is.
    */
   toRefusal(error: RpcError): RpcError | undefined;
-  /** Called once, without an error if the response was complete or the client left. */
+  /**
+   * Called once when the exchange ends. `error` is undefined if the response was complete or the
+   * client disconnected.
+   */
   onEnd(error: RpcError | undefined): void;
 }
 
-/** The first item of an exchange. Until then, the client has nothing from this server. */
-export interface Opening {
+/**
+ * The first item that an exchange yields. Before this item, the client has received nothing from
+ * this server.
+ */
+export interface ExchangeStart {
   readonly head: ResponseHead;
   readonly reader: ResponseReader;
   readonly output: Output;
 }
 
 /**
- * One request at one server, as the stream of an attempt: an {@link Opening}, and then outputs. It
- * fails with `UNAVAILABLE` when the server does, in whatever form. Ask for one item at a time.
+ * One attempt to run a request on one server, as an async iterator. It yields an
+ * {@link ExchangeStart}, and then the pieces of output for the client. However the server fails,
+ * the iterator rejects with `UNAVAILABLE`. Do not call `next()` again before the previous call has
+ * settled.
  */
-export class Exchange implements AsyncIterableIterator<Opening | Output> {
+export class Exchange implements AsyncIterableIterator<ExchangeStart | Output> {
   readonly #parts: AsyncIterator<ResponsePart>;
   readonly #settings: ExchangeSettings;
   #head: ResponseHead | undefined;
   #reader: ResponseReader | undefined;
   #isOpened = false;
   #isReading = false;
-  /** Set while the consumer waits. */
-  #waiting: Deferred<IteratorResult<Opening | Output>> | undefined;
-  /** The output that came while the consumer did not wait. */
+  /** The result of the pending call of `next()`, if there is one. */
+  #pendingNext: Deferred<IteratorResult<ExchangeStart | Output>> | undefined;
+  /** Output that is ready, and that no call of `next()` has taken yet. */
   #output: Output | undefined;
-  /** Set when no more parts are read. */
+  /** Set when the exchange has ended, after which no more of the response is read. */
   #end: { readonly error: RpcError | undefined } | undefined;
   #timer: ScheduledTask | undefined;
   #progress = -1;
-  #quietSince = 0;
+  #lastProgressAt = 0;
 
   constructor(parts: AsyncIterator<ResponsePart>, settings: ExchangeSettings) {
     this.#parts = parts;
     this.#settings = settings;
   }
 
-  next(): Promise<IteratorResult<Opening | Output>> {
-    const waiting = new Deferred<IteratorResult<Opening | Output>>();
-    this.#waiting = waiting;
-    this.#goOn();
+  next(): Promise<IteratorResult<ExchangeStart | Output>> {
+    const waiting = new Deferred<IteratorResult<ExchangeStart | Output>>();
+    this.#pendingNext = waiting;
+    this.#advance();
     return waiting.promise;
   }
 
-  async return(): Promise<IteratorResult<Opening | Output>> {
+  async return(): Promise<IteratorResult<ExchangeStart | Output>> {
     this.#finish(undefined);
-    this.#waiting?.resolve(DONE);
-    this.#waiting = undefined;
+    this.#pendingNext?.resolve(DONE);
+    this.#pendingNext = undefined;
     return DONE;
   }
 
@@ -75,25 +84,31 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
     return this;
   }
 
-  /** Fails the exchange, unless it is waiting for its client and not for its server. */
-  leave(error: RpcError): void {
+  /**
+   * Fails the exchange with the error if the exchange is waiting for the server. Does nothing while
+   * the exchange is waiting for the client to read.
+   */
+  abandon(error: RpcError): void {
     if (this.#isReading) this.#onError(error);
   }
 
-  /** Gives a waiting consumer what there is, or reads on. */
-  #goOn(): void {
-    const waiting = this.#waiting;
+  /**
+   * Settles a pending `next()` with the buffered output or the final result. If there is neither,
+   * reads the next part of the response.
+   */
+  #advance(): void {
+    const waiting = this.#pendingNext;
     if (waiting === undefined) return;
     if (this.#output === undefined && this.#end === undefined) return this.#read();
     const output = this.#output;
-    this.#waiting = undefined;
+    this.#pendingNext = undefined;
     this.#output = undefined;
     if (output !== undefined) waiting.resolve({ done: false, value: this.#isOpened ? output : this.#open(output) });
     else if (this.#end?.error) waiting.reject(this.#end.error);
     else waiting.resolve(DONE);
   }
 
-  #open(output: Output): Opening {
+  #open(output: Output): ExchangeStart {
     this.#isOpened = true;
     return { head: this.#head as ResponseHead, reader: this.#reader as ResponseReader, output };
   }
@@ -104,8 +119,9 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
     this.#parts.next().then(this.#onPart, this.#onError);
     const { clock, stallMs } = this.#settings;
     const progress = this.#reader?.progress ?? 0;
-    // The time that a slow client takes between two reads is not the server's.
-    if (stallMs > 0 && progress !== this.#progress) this.#quietSince = clock.now();
+    // After any progress, the stall timeout restarts when the next read begins, so that the time
+    // that a slow client takes between two reads does not count against the server.
+    if (stallMs > 0 && progress !== this.#progress) this.#lastProgressAt = clock.now();
     this.#progress = progress;
     if (this.#timer === undefined && (stallMs > 0 || this.#reader?.isHolding || this.#reader?.isComplete))
       this.#startTimer();
@@ -121,11 +137,12 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
     const reader = this.#reader;
     if (reader === undefined) this.#finish(serverFailed('invalid', 'sent no response'));
     else if (done) this.#endBody(reader);
-    else this.#take(reader.pass(value.bytes), reader.failure);
-    // The first event may take long, and the client waits for the headers.
+    else this.#acceptOutput(reader.pass(value.bytes), reader.failure);
+    // For an event stream that is passed through as bytes, an empty output sends the headers to the
+    // client now, because the first event may take a long time.
     if (!this.#isOpened && reader?.kind === 'bytes' && hasType(this.#head as ResponseHead, 'text/event-stream'))
       this.#output ??= '';
-    this.#goOn();
+    this.#advance();
   };
 
   readonly #onError = (thrown: unknown): void => {
@@ -134,24 +151,24 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
     const error = asServerError(RpcError.from(thrown));
     if (this.#reader?.isComplete) this.#endBody(this.#reader);
     else this.#finish((this.#reader ? undefined : this.#settings.toRefusal(error)) ?? error);
-    this.#goOn();
+    this.#advance();
   };
 
-  #take(output: Output, failure: RpcError | undefined): void {
+  #acceptOutput(output: Output, failure: RpcError | undefined): void {
     if (output.length > 0) this.#output = output;
     if (failure) this.#finish(failure);
   }
 
   #endBody(reader: ResponseReader): void {
-    this.#take(reader.end(), reader.failure);
-    // A response may have no body.
+    this.#acceptOutput(reader.end(), reader.failure);
+    // Even a response without a body must yield a first item, which carries the status and headers.
     if (!this.#isOpened && !reader.failure) this.#output ??= '';
     this.#finish(undefined);
   }
 
   #startTimer(): void {
     const { clock, stallMs } = this.#settings;
-    const leftMs = stallMs > 0 && this.#isReading ? this.#quietSince + stallMs - clock.now() : TICK_MS;
+    const leftMs = stallMs > 0 && this.#isReading ? this.#lastProgressAt + stallMs - clock.now() : TICK_MS;
     const progress = this.#reader?.progress;
     this.#timer = clock.schedule(Math.max(1, Math.min(leftMs, TICK_MS)), () => this.#onTick(progress));
   }
@@ -161,34 +178,38 @@ export class Exchange implements AsyncIterableIterator<Opening | Output> {
     const reader = this.#reader;
     this.#timer = undefined;
     if (!this.#isReading) return;
-    const isStalled = stallMs > 0 && clock.now() - this.#quietSince >= stallMs;
-    // A server may keep its response open after the last event.
+    const isStalled = stallMs > 0 && clock.now() - this.#lastProgressAt >= stallMs;
+    // A server may keep its response open after the last event, so a complete response is ended
+    // here once nothing more arrives.
     if (reader?.isComplete && (isStalled || reader.progress === progressBefore)) this.#endBody(reader);
     else if (isStalled) this.#finish(serverFailed('stalled', `sent nothing for ${stallMs / 1_000} s (--stall)`));
-    else if (reader?.isHolding && this.#waiting) this.#output = COMMENT;
+    else if (reader?.isHolding && this.#pendingNext) this.#output = COMMENT;
     if (this.#end === undefined && (stallMs > 0 || reader?.isHolding || reader?.isComplete)) this.#startTimer();
-    this.#goOn();
+    this.#advance();
   }
 
   #finish(error: RpcError | undefined): void {
     if (this.#end) return;
     this.#end = { error };
     this.#timer?.cancel();
-    // A closed connection is how a server learns to stop.
+    // Cancelling the call closes the HTTP connection, which tells the server to stop generating.
     settleQuietly(() => this.#parts.return?.());
     this.#settings.onEnd(error);
   }
 }
 
 function asServerError(error: RpcError): RpcError {
-  // The worker does not pass this path, so its server never got the request.
+  // The worker does not expose this path, so its model server never received the request.
   if (error.code === 'NOT_FOUND' && error.message.startsWith(UNLISTED_PATH))
     return changedError(error, { notTaken: true });
-  // A sidecar of commit 2dc8f708 reports a 503 as a refusal, although its server may have run the
-  // request.
+  // A sidecar of the snapshot before 0.1.0 (commit 2dc8f708) reports a 503 as `notTaken`, although
+  // its server may have run the request. Convert that error back into a 503 response.
   if (!error.notTaken || error.message !== REFUSED_WITH_503) return error;
-  return serverAnswered({ status: 503, headers: [], body: Buffer.from(REFUSED_WITH_503) });
+  return serverReportedError({ status: 503, headers: [], body: Buffer.from(REFUSED_WITH_503) });
 }
 
-/** How often a client gets a comment while events are held back. */
+/**
+ * The interval of the exchange's timer. While events are held back, the client gets a keep-alive
+ * comment this often.
+ */
 const TICK_MS = 1_000;

@@ -6,15 +6,18 @@ import type { Worker } from '../../../cluster/pool/routing/worker.ts';
 import { FRESH_LIST, LIST_TAG, listMethod, listTagOf } from '../relay/model-list.ts';
 
 /**
- * Asks all servers for their models ahead of their next health check, so that a model which was
- * just loaded is found.
+ * Asks all servers for their model lists without waiting for their next health check, so that a
+ * request can find a model that has just been loaded.
  */
 export class FreshLists {
   readonly #workers: ClusterClient;
   readonly #clock: Clock;
-  /** The round that has not begun yet. One that has begun may have missed the model. */
-  #next: Promise<void> | undefined;
-  #begunAt: number = Number.NEGATIVE_INFINITY;
+  /**
+   * The next round of requests, which has not started yet. New callers share this round instead of
+   * a running one, which may have asked before their model was loaded.
+   */
+  #nextRound: Promise<void> | undefined;
+  #roundStartedAt: number = Number.NEGATIVE_INFINITY;
 
   constructor(workers: ClusterClient, clock: Clock) {
     this.#workers = workers;
@@ -22,19 +25,19 @@ export class FreshLists {
   }
 
   /**
-   * Resolves when the tags of the workers show what their servers have now, except for those that
-   * are slow to respond. Never rejects.
+   * Refreshes the model lists, and resolves when the workers' tags reflect them. Servers that are
+   * slow to respond are skipped. Never rejects.
    */
   fetch(): Promise<void> {
-    this.#next ??= this.#runRound();
-    return this.#next;
+    this.#nextRound ??= this.#runRound();
+    return this.#nextRound;
   }
 
   async #runRound(): Promise<void> {
     const clock = this.#clock;
-    await waitFor(undefined, { clock, ms: this.#begunAt + SPACING_MS - clock.now() });
-    this.#next = undefined;
-    this.#begunAt = clock.now();
+    await waitFor(undefined, { clock, ms: this.#roundStartedAt + ROUND_INTERVAL_MS - clock.now() });
+    this.#nextRound = undefined;
+    this.#roundStartedAt = clock.now();
     const servers = this.#workers.registry
       .workers()
       .filter(({ health, tags }) => health === 'healthy' && SERVER_TAG in tags);
@@ -43,22 +46,25 @@ export class FreshLists {
 
   async #fetchFrom(worker: Worker): Promise<void> {
     const clock = this.#clock;
-    const before = worker.tags[LIST_TAG];
-    const retagged = new Deferred<void>();
+    const previousListTag = worker.tags[LIST_TAG];
+    const tagChanged = new Deferred<void>();
     const unsubscribe = this.#workers.registry.subscribe(({ worker: { nodeId, tags } }) => {
-      if (nodeId === worker.nodeId && tags[LIST_TAG] !== before) retagged.resolve();
+      if (nodeId === worker.nodeId && tags[LIST_TAG] !== previousListTag) tagChanged.resolve();
     });
     try {
       const list = this.#workers.ask(worker, listMethod, { request: FRESH_LIST, timeoutMs: LIST_TIMEOUT_MS });
       if ((await waitFor(list, { clock, ms: LIST_TIMEOUT_MS })) !== 'done') return;
-      if (listTagOf(await list) !== before) await waitFor(retagged.promise, { clock, ms: GOSSIP_TIMEOUT_MS });
+      if (listTagOf(await list) !== previousListTag)
+        await waitFor(tagChanged.promise, { clock, ms: GOSSIP_TIMEOUT_MS });
     } finally {
       unsubscribe();
     }
   }
 }
 
-/** Between two rounds, however many clients ask for unknown models. */
-const SPACING_MS = 100;
+/**
+ * The minimum time between the starts of two rounds, however many clients ask for unknown models.
+ */
+const ROUND_INTERVAL_MS = 100;
 const LIST_TIMEOUT_MS = 1_000;
 const GOSSIP_TIMEOUT_MS = 3_000;

@@ -2,7 +2,7 @@ import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:
 import { RpcError } from '../../../base/errors/rpc-error.ts';
 import { shorten } from '../../../base/util/shorten.ts';
 import type { BufferedResponses } from '../../http/buffered-responses.ts';
-import { bodyInvitation, cutOff } from '../../http/client-connection.ts';
+import { createContinueSender, cutOff } from '../../http/client-connection.ts';
 import { jsonResponse } from '../../http/route.ts';
 import { type SentResponse, sendResponse, unreadResponses } from '../../http/send-response.ts';
 import type { ApiKeys } from '../api-keys.ts';
@@ -21,71 +21,77 @@ export interface HttpSettings {
 }
 
 /**
- * The HTTP side of a gateway: keys, browsers and the health probe. All else goes to its
- * {@link ModelRouter}.
+ * The HTTP front end of a model gateway. It handles API keys, CORS and the health probe, and passes
+ * all other requests to its {@link ModelRouter}.
  */
 export class GatewayHttp {
   readonly #router: ModelRouter;
   readonly #settings: HttpSettings;
-  readonly #unread: BufferedResponses<ServerResponse>;
+  readonly #unreadResponses: BufferedResponses<ServerResponse>;
 
   constructor(router: ModelRouter, settings: HttpSettings) {
     this.#router = router;
     this.#settings = settings;
-    this.#unread = unreadResponses(settings.maxBufferedBytes, settings.log.clock, settings.log.throttled);
+    this.#unreadResponses = unreadResponses(settings.maxBufferedBytes, settings.log.clock, settings.log.throttled);
   }
 
-  /** `ended` aborts the call of the request. Never rejects. */
+  /**
+   * Handles one HTTP request. Aborting `ended` cancels the request's call to a model server. Never
+   * rejects.
+   */
   async serve(request: IncomingMessage, response: ServerResponse, ended: AbortController): Promise<void> {
     const { signal } = ended;
     const { cors, keys, log } = this.#settings;
     const { origin, 'x-request-id': id } = request.headers;
-    const allowed = origin !== undefined && cors.allows(origin) ? cors.headersFor(origin) : undefined;
-    const isLeftToServer = origin !== undefined && allowed === undefined && this.#hasOwnCors(request);
-    // Browsers post forms and plain text without a preflight. So a gateway without keys must refuse
-    // those requests itself.
+    const corsHeaders = origin !== undefined && cors.allows(origin) ? cors.headersFor(origin) : undefined;
+    const serverHandlesCors = origin !== undefined && corsHeaders === undefined && this.#serverHandlesCors(request);
+    // Browsers send forms and plain text to any origin without a CORS preflight. A gateway without
+    // API keys must therefore refuse requests from disallowed origins itself.
     const isRefused =
-      origin !== undefined && allowed === undefined && !isLeftToServer && (keys.isEmpty || isPreflight(request));
+      origin !== undefined && corsHeaders === undefined && !serverHandlesCors && (keys.isEmpty || isPreflight(request));
     const refusal = isRefused ? originError(origin) : undefined;
-    const own = isLeftToServer ? undefined : this.#ownResponse(request, refusal);
+    const ownResponse = serverHandlesCors ? undefined : this.#ownResponse(request, refusal);
     const record = new RequestRecord(log, id);
     let status: number | undefined;
     response.once('close', () => {
-      this.#unread.hold(response, 0);
+      this.#unreadResponses.hold(response, 0);
       ended.abort(REQUEST_ENDED);
     });
     try {
       const result =
-        own ?? (await this.#route(response, { signal, record, refusal, isAllowedPage: allowed !== undefined }));
+        ownResponse ??
+        (await this.#route(response, { signal, record, refusal, isAllowedPage: corsHeaders !== undefined }));
       request.resume();
-      const passed = own || origin === undefined || isLeftToServer ? result.headers : withoutCors(result.headers);
-      const headers = Object.assign({}, passed, allowed, { 'x-request-id': record.id });
-      const reader = { disconnected: signal, unread: this.#unread, clock: log.clock, ownsServer: true };
+      const passedHeaders =
+        ownResponse || origin === undefined || serverHandlesCors ? result.headers : withoutCors(result.headers);
+      const headers = Object.assign({}, passedHeaders, corsHeaders, { 'x-request-id': record.id });
+      const reader = { disconnected: signal, unread: this.#unreadResponses, clock: log.clock, ownsServer: true };
       await sendResponse(response, { status: result.status, headers, body: result.body }, reader);
       if (!signal.aborted) status = result.status;
     } catch (error) {
-      // The client has left, or a response that is no stream of events broke off: it must not look
-      // complete.
+      // The client has disconnected, or the body broke off and its format has no error event. The
+      // connection is cut so that the client cannot mistake the response for a complete one.
       cutOff(response, error as Error);
     } finally {
       ended.abort(REQUEST_ENDED);
       this.#router.end(signal);
-      if (own === undefined) record.end(status);
+      if (ownResponse === undefined) record.end(status);
     }
   }
 
   /**
-   * Whether CORS is left to the model server: only if the gateway has no API keys, and the path is
-   * exposed but no inference route.
+   * Whether the model server, instead of the gateway, handles CORS for this request. That is the
+   * case only if the gateway has no API keys, and a server exposes the path, which is not an
+   * inference route.
    */
-  #hasOwnCors({ url = '' }: IncomingMessage): boolean {
+  #serverHandlesCors({ url = '' }: IncomingMessage): boolean {
     const [path = ''] = url.split('?', 1);
     return this.#settings.keys.isEmpty && !ROUTES.has(path) && this.#router.hasPath(path);
   }
 
   /**
-   * The gateway's own response to a CORS preflight or a health probe, which need no key and are not
-   * logged. Otherwise undefined.
+   * Returns the gateway's own response to a CORS preflight or a health probe, which need no key and
+   * are not logged. Returns undefined for any other request.
    */
   #ownResponse(request: IncomingMessage, refusal: RequestError | undefined): SentResponse | undefined {
     const { method, url = '', headers } = request;
@@ -93,9 +99,9 @@ export class GatewayHttp {
     if (isPreflight(request))
       return { status: 204, headers: this.#settings.cors.preflightHeaders(headers), body: undefined };
     if (!/^\/health(?:\?|$)/u.test(url) || (method !== 'GET' && method !== 'HEAD')) return undefined;
-    // If a model server exposes `/health` itself, the request goes to that server, unless the
-    // gateway needs a key and the request has no `Authorization` header. Then it is taken for a
-    // probe of the gateway.
+    // If a model server exposes `/health` itself, the request goes to that server. The exception is
+    // a request without an `Authorization` header to a gateway that requires a key, which is
+    // treated as a probe of the gateway.
     const isPassed =
       this.#router.hasPath('/health') && (this.#settings.keys.isEmpty || headers.authorization !== undefined);
     return isPassed ? undefined : jsonResponse(200, { status: 'ok' });
@@ -113,17 +119,18 @@ export class GatewayHttp {
     const { keys } = this.#settings;
     const { method = '', url: target = '' } = http;
     const { 'content-length': length, 'content-encoding': encoding } = http.headers;
-    // A key of this gateway is not meant for the servers, and Ollama and llama.cpp refuse pages
-    // that they do not know themselves.
-    const isOwn = (name: string): boolean =>
+    // Two kinds of headers are not forwarded. The gateway's API keys are not meant for the servers.
+    // The origin headers of an allowed page are removed because Ollama and llama.cpp refuse origins
+    // that they do not allow themselves.
+    const isGatewayOnly = (name: string): boolean =>
       PAGE_HEADERS.includes(name) ? isAllowedPage : !keys.isEmpty && KEY_HEADERS.includes(name);
-    const headers = endToEndHeaders(http.rawHeaders).filter(([name]) => !isOwn(name));
+    const headers = endToEndHeaders(http.rawHeaders).filter(([name]) => !isGatewayOnly(name));
     const body = {
       chunks: http,
       length: length === undefined ? undefined : Number(length),
       encoding,
       buffer: http,
-      invite: bodyInvitation(response),
+      sendContinue: createContinueSender(response),
     };
     const request = { method, target, headers, body, signal, record };
     try {
@@ -145,7 +152,10 @@ function originError(origin: string): RequestError {
   return new RequestError(403, 'origin_not_allowed', { message });
 }
 
-/** The gateway, and not the server, says which pages may read this response. */
+/**
+ * Removes a server's CORS headers, for a response where the gateway decides which origins may read
+ * it.
+ */
 function withoutCors(headers: Readonly<OutgoingHttpHeaders>): OutgoingHttpHeaders {
   return Object.fromEntries(Object.entries(headers).filter(([name]) => !name.startsWith('access-control-')));
 }

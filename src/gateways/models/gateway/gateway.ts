@@ -27,71 +27,84 @@ import {
 } from './routing.ts';
 import { warnOfSharedNames } from './setup-warnings.ts';
 
-/** How a gateway serves its pool, besides the options of `joinCluster`. */
+/** The options of `startGateway`, which include those of `joinCluster`. */
 export interface GatewayOptions extends ModelNodeOptions, RoutingOptions {
   /**
-   * The URLs of model servers that the gateway calls itself. Without `listen` and `seeds`, it then
-   * joins no cluster: it needs no certificates, and opens no port but that for HTTP. Default: none.
+   * The URLs of model servers that the gateway calls directly, without a sidecar. If servers are
+   * given without `listen` and `seeds`, the gateway joins no cluster: it needs no certificates, and
+   * opens only its HTTP port. Default: none.
    */
   readonly servers?: readonly (string | URL)[];
   /**
-   * Further `servers`, such as slow ones. They get requests only while no other server with the
-   * model has a free slot, so the others need known slots: see `capacity`. Default: none.
+   * The URLs of fallback servers, such as slow ones, which the gateway calls in the same way as
+   * `servers`. A fallback gets requests only while no other server with the model has a free slot,
+   * so the gateway must know how many slots the other servers have: see `capacity`. Default: none.
    */
   readonly fallbacks?: readonly (string | URL)[];
   /**
-   * How many requests each of the `servers` gets at once from this gateway. Default: the slots of
-   * llama.cpp, else no limit.
+   * How many concurrent requests (slots) each of the `servers` gets from this gateway. Default: the
+   * number of slots that llama.cpp reports, and no limit for other servers.
    */
   readonly capacity?: number | 'auto';
-  /** The path that each of the `servers` is asked every second. Default `/v1/models`. */
+  /**
+   * The path for the health check, which the gateway requests from each of the `servers` every
+   * second. Default `/v1/models`.
+   */
   readonly health?: string;
   /**
-   * Paths of the `servers` whose requests are safe to repeat, whatever their method. They count
-   * among `paths`. Default: none.
+   * Paths of the `servers` whose requests are safe to retry, whatever their HTTP method. These
+   * paths are exposed as if they were also listed in `paths`. Default: none.
    */
   readonly idempotentPaths?: readonly string[];
-  /** Sent to the `servers` as a bearer token, in place of the client's. */
+  /**
+   * The API key that is sent to the `servers` as a bearer token, instead of the client's
+   * credentials.
+   */
   readonly serverApiKey?: string;
   /**
-   * The origins of web pages that may call the gateway, besides loopback and desktop programs; `*`
-   * is any. Default: none.
+   * The origins of web pages that may call the gateway, in addition to loopback addresses and
+   * desktop applications. `*` allows every origin. Default: none.
    */
   readonly cors?: readonly string[];
   /**
-   * `host:port` for HTTP. Any other host than loopback needs `apiKeys` or `open`. Default
-   * `127.0.0.1:8080`.
+   * The `host:port` on which the gateway serves HTTP. A host other than loopback requires `apiKeys`
+   * or `open`. Default `127.0.0.1:8080`.
    */
   readonly http?: string;
   /**
-   * Clients must send one of these, as a bearer token or as `x-api-key`. Default: none is needed,
-   * and their `Authorization` is passed on.
+   * The API keys that the gateway accepts. Clients must send one of them, as a bearer token or as
+   * `x-api-key`. Default: no key is required, and a client's `Authorization` header is passed on to
+   * the server.
    */
   readonly apiKeys?: readonly ApiKey[];
-  /** Serves everybody who reaches the address, without keys. Default false. */
+  /**
+   * Allows the gateway to run without API keys on an address other than loopback, where it serves
+   * every client that can reach it. Default false.
+   */
   readonly open?: boolean;
 }
 
-/** A gateway that runs. */
+/** A running model gateway. */
 export interface ModelGateway extends AsyncDisposable {
   /** The base URL for OpenAI clients, such as `http://127.0.0.1:8080/v1`. */
   readonly url: string;
   readonly node: ClusterNode;
-  /** The names of the models that it takes requests for now. */
+  /** The names of the models for which the gateway currently accepts requests. */
   readonly models: readonly string[];
   /**
-   * Takes no more requests, finishes those that it has, and leaves the cluster. After `graceMs`,
-   * streams end with an error event.
+   * Stops accepting requests, finishes the running ones, and leaves the cluster. Streams that are
+   * still running after `graceMs` end with an error event.
    */
   close(options?: AllowUndefined<CloseOptions>): Promise<void>;
 }
 
 /**
- * Serves the models of its `servers`, and of the workers of its cluster, at one address. It waits
- * up to two seconds for the first health checks of its `servers`.
+ * Starts an LLM gateway: a load-balancing reverse proxy that serves the models of its `servers`,
+ * and of the workers in its cluster, at one address. Waits up to two seconds for the first health
+ * checks of the `servers`.
  *
- * A stream ends with `[DONE]` or an error event. Three servers at most run one request. A model
- * stays known for ten minutes after its last server has gone.
+ * Every stream ends with `[DONE]` or an error event. A request that keeps failing runs on at most
+ * three servers. A model stays known for ten minutes after its last server has gone.
  *
  * @throws RpcError `INVALID_ARGUMENT` for a wrong option, `ALREADY_EXISTS` when a port is in use,
  * otherwise as `joinCluster`
@@ -111,9 +124,9 @@ export async function startGateway(options: AllowUndefined<GatewayOptions> = {})
   const { catalog, router, log } = createRouting(node, routing);
   const http = new GatewayHttp(router, { keys, cors, log, maxBufferedBytes: settings.maxBufferedBytes });
   const drain = new Drain(runtime);
-  const direct = servers.map((server) => new DirectServer(server, node, options.capacity));
-  warnOfSharedNames(node.workers.registry, direct, log.logger);
-  const checks = Promise.all(direct.map((server) => server.start(log.throttled)));
+  const directServers = servers.map((server) => new DirectServer(server, node, options.capacity));
+  warnOfSharedNames(node.workers.registry, directServers, log.logger);
+  const checks = Promise.all(directServers.map((server) => server.start(log.throttled)));
   await waitFor(
     checks.then(() => catalog.settled()),
     { clock, ms: FIRST_CHECK_MS },
@@ -122,13 +135,13 @@ export async function startGateway(options: AllowUndefined<GatewayOptions> = {})
   const bound = await drain.listen(address, listener).catch(async (error: RpcError) => {
     await node.close({ graceMs: 0 });
     throw error.code === 'ALREADY_EXISTS'
-      ? changedError(error, { message: `The port of ${address} is in use: ${OTHER_PORT}` })
+      ? changedError(error, { message: `The port of ${address} is in use: ${PORT_ADVICE}` })
       : error;
   });
-  router.noteStart();
-  const atSignal = join.closeOnSignal || {};
-  node.server.addCloseTask('model gateway', () => drain.close(atSignal.graceMs));
-  const close = async (closeOptions: CloseOptions = atSignal): Promise<void> => {
+  router.recordStart();
+  const signalCloseOptions = join.closeOnSignal || {};
+  node.server.addCloseTask('model gateway', () => drain.close(signalCloseOptions.graceMs));
+  const close = async (closeOptions: CloseOptions = signalCloseOptions): Promise<void> => {
     expectCloseOptions('', closeOptions);
     await Promise.all([drain.close(closeOptions.graceMs), node.close(closeOptions)]);
   };
@@ -144,8 +157,8 @@ export async function startGateway(options: AllowUndefined<GatewayOptions> = {})
 }
 
 /**
- * The program counts as a gateway from the start, because a signal may come while it waits for its
- * seeds.
+ * Joins the cluster. The process is marked as a gateway before it joins, so that a signal which
+ * arrives during the wait for the seeds also counts as a normal shutdown.
  */
 async function joinAsGateway(options: JoinOptions): Promise<ClusterNode> {
   const endServing = resolveRuntime(options).shutdown?.noteServing('gateway');
@@ -169,15 +182,21 @@ interface GatewaySettings {
 
 /** @throws RpcError `INVALID_ARGUMENT` */
 function readOptions(options: GatewayOptions): GatewaySettings {
-  const { http: address = '127.0.0.1:8080', apiKeys = [], open = false, servers: mains = [], fallbacks = [] } = options;
+  const {
+    http: address = '127.0.0.1:8080',
+    apiKeys = [],
+    open = false,
+    servers: mainServers = [],
+    fallbacks = [],
+  } = options;
   const { capacity, health, serverApiKey: apiKey, idempotentPaths } = options;
   const { host, port } = expectAddress('http', address);
   const routing = readRoutingOptions(options);
   const { models, paths } = routing.declared;
   if (typeof open !== 'boolean') throw invalidArgument('open', 'true or false', open);
-  if (!Array.isArray(mains)) throw invalidSecret('servers', 'a list of URLs');
+  if (!Array.isArray(mainServers)) throw invalidSecret('servers', 'a list of URLs');
   if (!Array.isArray(fallbacks)) throw invalidSecret('fallbacks', 'a list of URLs');
-  const urls = [...mains, ...fallbacks];
+  const urls = [...mainServers, ...fallbacks];
   if (urls.length === 0 && (capacity ?? health ?? idempotentPaths) !== undefined)
     throw new RpcError(
       'INVALID_ARGUMENT',
@@ -185,22 +204,25 @@ function readOptions(options: GatewayOptions): GatewaySettings {
     );
   const fallbackModels = models.map((model) => ({ ...model, name: model.ownName }));
   const shared = { capacity, health, apiKey, fallbackModels, idempotentPaths, paths: paths[0] ? paths : undefined };
-  const servers = urls.map((url, index) => new ModelServer(url, { ...shared, fallback: index >= mains.length }));
-  const takesLoopback = ['localhost', '127.0.0.1', '::1', '0.0.0.0', '::'].includes(host);
-  const names = servers.map(({ upstream }) => upstream.nameOn(takesLoopback ? host : undefined));
+  const servers = urls.map((url, index) => new ModelServer(url, { ...shared, fallback: index >= mainServers.length }));
+  const listensOnLoopback = ['localhost', '127.0.0.1', '::1', '0.0.0.0', '::'].includes(host);
+  const names = servers.map(({ upstream }) => upstream.nameOn(listensOnLoopback ? host : undefined));
   if (names.includes(formatAddress(host, port)))
-    throw new RpcError('INVALID_ARGUMENT', `A server has the gateway's port ${port}: ${OTHER_PORT}`);
-  const twice = servers
+    throw new RpcError('INVALID_ARGUMENT', `A server has the gateway's port ${port}: ${PORT_ADVICE}`);
+  const duplicateName = servers
     .map(({ upstream }) => upstream.nameOn(undefined))
     .find((name, index, all) => all.indexOf(name) < index);
-  if (twice !== undefined)
-    throw new RpcError('INVALID_ARGUMENT', `The server ${twice} is given twice: give each server once`);
+  if (duplicateName !== undefined)
+    throw new RpcError('INVALID_ARGUMENT', `The server ${duplicateName} is given twice: give each server once`);
   const keys = new ApiKeys(apiKeys);
   if (keys.isEmpty && !open) expectLoopback(host);
   return { address, keys, cors: new Cors(options.cors ?? []), servers, routing };
 }
 
-/** The options of a node that is alone on a network in memory. */
+/**
+ * Returns the options for a node that runs alone on an in-memory network, and so needs no
+ * certificates and opens no cluster ports.
+ */
 function withoutNetwork(join: JoinOptions): JoinOptions {
   if (join.runtime !== undefined) return join;
   const system = resolveRuntime({});
@@ -232,7 +254,7 @@ function expectLoopback(host: string): void {
 }
 
 const FIRST_CHECK_MS = 2_000;
-const OTHER_PORT = 'choose another address with the option http';
+const PORT_ADVICE = 'choose another address with the option http';
 const OWN_OPTIONS: Readonly<Record<Exclude<keyof GatewayOptions, keyof ModelNodeOptions>, true>> = {
   servers: true,
   fallbacks: true,

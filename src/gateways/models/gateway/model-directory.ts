@@ -12,7 +12,10 @@ import { FreshLists } from './fresh-lists.ts';
 import { ModelWait } from './model-wait.ts';
 import { OllamaStatus } from './ollama-status.ts';
 
-/** What a gateway itself tells clients about its models: the lists, and that a model is unknown. */
+/**
+ * Produces the gateway's own responses about its models: the model lists, and the error for an
+ * unknown model.
+ */
 export class ModelDirectory {
   readonly wait: ModelWait;
   readonly #catalog: Catalog;
@@ -29,9 +32,9 @@ export class ModelDirectory {
   }
 
   /**
-   * Returns the route if the gateway answers this path itself, with {@link respond}, and otherwise
-   * undefined. It always answers `/v1/models`. It answers `/` and Ollama's status paths only if no
-   * model server exposes the path, which `isListed` tells.
+   * If the gateway handles this path itself through {@link respond}, returns the route's name, and
+   * otherwise undefined. The gateway always handles `/v1/models`. It handles `/` and Ollama's
+   * status paths only if `isListed` is false, which means that no model server exposes the path.
    */
   routeOf(path: string, isListed: boolean): string | undefined {
     if (/^\/v1\/models(?:\/|$)/u.test(path)) return '/v1/models';
@@ -42,7 +45,8 @@ export class ModelDirectory {
   async respond(path: string, signal: AbortSignal): Promise<SentResponse> {
     const catalog = this.#catalog;
     await catalog.settled();
-    // Programs for Ollama test their connection here, and some compare the text.
+    // Ollama's clients request `/` to test their connection, and some of them check the text of the
+    // response.
     if (path === '/')
       return {
         status: 200,
@@ -62,8 +66,9 @@ export class ModelDirectory {
   }
 
   /**
-   * Waits until a model is known, or known not to exist. Without a name, any model will do. @throws
-   * RequestError with status 503
+   * Waits until the model is known, or until it is clear that no server has the model. If `name` is
+   * undefined, waits for any model.
+   * @throws RequestError with status 503 if the wait ends while servers may still be starting
    */
   async waitFor(name: string | undefined, signal: AbortSignal): Promise<void> {
     const catalog = this.#catalog;
@@ -71,7 +76,7 @@ export class ModelDirectory {
       await catalog.settled();
       return name === undefined ? catalog.models.length > 0 : catalog.poolOf(name) !== undefined;
     };
-    if (!(await isKnown())) await this.wait.during(this.#lists.fetch(), isKnown);
+    if (!(await isKnown())) await this.wait.waitDuring(this.#lists.fetch(), isKnown);
     if (await this.wait.until(isKnown, { signal, timeoutMs: this.#timeoutMs })) return;
     const what = name === undefined ? 'a model' : `the model "${shorten(name)}"`;
     const message = `No server has ${what} yet, but servers may still be starting. Try again later. ${this.#knownModels()}`;

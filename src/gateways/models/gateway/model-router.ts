@@ -8,32 +8,32 @@ import type { Runtime } from '../../../rpc/runtime.ts';
 import { GATEWAY_CLOSED } from '../../http/drain.ts';
 import { jsonResponse } from '../../http/route.ts';
 import type { SentResponse } from '../../http/send-response.ts';
-import { readOpaque } from '../dialects/dialect.ts';
+import { readPassthrough } from '../dialects/dialect.ts';
 import { type ModelBody, readModelBody, withModel } from '../dialects/model-body.ts';
 import { OLLAMA } from '../dialects/ollama.ts';
 import { OPENAI } from '../dialects/openai.ts';
 import { readPrompt } from '../dialects/prompt.ts';
 import {
   dialectOf,
+  type InferenceRoute,
   needsModels,
   OVERRIDABLE_ROUTES,
+  PATHS_WITHOUT_V1,
   ROUTES,
-  type Route,
   STORED_RESPONSE_PATH,
-  WITHOUT_V1,
 } from '../dialects/routes.ts';
 import { isListedByOllama } from '../relay/offers.ts';
 import { type OpenAiError, RequestError, toOpenAiError } from '../relay/openai-error.ts';
 import { matchesPath } from '../relay/path-patterns.ts';
 import { type HeaderList, headerOf } from '../relay/relay-method.ts';
 import { BodyMemory, type IncomingBody } from './body-memory.ts';
-import { BrokenPrompts } from './broken-prompts.ts';
+import { FailedPrompts } from './broken-prompts.ts';
 import type { Catalog, ModelPool, PathPool } from './catalog.ts';
 import { ModelDirectory } from './model-directory.ts';
 import { PoolRequest, type PoolSettings, type RoutedRequest } from './pool-request.ts';
 import { CLIENT_LEFT, type RequestRecord } from './request-record.ts';
 import { chooseServers, type InferenceRequest, type ServerChoice } from './server-choice.ts';
-import { StrandedRequests } from './stranded-requests.ts';
+import { SilentServerFailover } from './stranded-requests.ts';
 
 export interface RouterSettings {
   readonly resume: boolean;
@@ -42,20 +42,20 @@ export interface RouterSettings {
   readonly stallMs: number;
 }
 
-/** A request as a client has made it. */
+/** An HTTP request as the gateway received it from a client. */
 export interface ClientRequest {
   readonly method: string;
   /** The path with its query. */
   readonly target: string;
-  /** The headers for the server. */
+  /** The headers to forward to the model server. */
   readonly headers: HeaderList;
   readonly body: IncomingBody;
-  /** Aborts when the request has ended, and identifies it. */
+  /** Aborts when the request has ended. The signal also serves as the request's key in maps. */
   readonly signal: AbortSignal;
   readonly record: RequestRecord;
 }
 
-/** What a router needs of a node, or of a pool outside the cluster. */
+/** What a router needs from its host, which is a cluster node or a pool outside the cluster. */
 export interface RouterHost {
   readonly workers: ClusterClient;
   readonly server: {
@@ -65,14 +65,16 @@ export interface RouterHost {
   };
 }
 
-/** Sends each request to a server that has its model, or that has listed its path. */
+/**
+ * Routes each request to a server that has the request's model, or that exposes the request's path.
+ */
 export class ModelRouter {
   readonly #node: RouterHost;
   readonly #catalog: Catalog;
   readonly #directory: ModelDirectory;
   readonly #pool: PoolSettings;
   readonly #memory: BodyMemory;
-  /** The row of the model of each request that has a slot, or waits for one. */
+  /** Maps each request that holds a slot, or waits for one, to the name of its model's meter. */
   readonly #running = new Map<AbortSignal, string>();
 
   constructor(node: RouterHost, catalog: Catalog, { resume, maxBodyBytes, timeoutMs, stallMs }: RouterSettings) {
@@ -85,13 +87,13 @@ export class ModelRouter {
     this.#pool = {
       workers: node.workers,
       clock,
-      broken: new BrokenPrompts(clock),
-      stranded: new StrandedRequests(node.workers.registry, clock, stallMs),
+      failedPrompts: new FailedPrompts(clock),
+      failover: new SilentServerFailover(node.workers.registry, clock, stallMs),
       expectsMain: (filter) =>
         catalog.hasMainServer(filter) ||
         node.workers.registry.poolOf(isMainServer).matching.some((main) => this.#directory.wait.isStarting(main)),
       isOllama: (worker) => catalog.offersAt(worker).models.some(isListedByOllama),
-      rescuers: new Set(),
+      acceptingServers: new Set(),
       resumes: resume,
       timeoutMs,
       stallMs,
@@ -110,32 +112,42 @@ export class ModelRouter {
     });
   }
 
-  /** The gateway has opened its port. */
-  noteStart(): void {
-    this.#directory.wait.noteStart();
+  /**
+   * Records that the gateway has opened its port, which starts the period in which requests wait
+   * for unknown models.
+   */
+  recordStart(): void {
+    this.#directory.wait.recordStart();
   }
 
-  /** Resolves when the response has begun. Never rejects. Call {@link end} when it is over. */
+  /**
+   * Routes a request, and resolves when the response has started. Never rejects. Call {@link end}
+   * when the response has ended.
+   */
   respond(request: ClientRequest): Promise<SentResponse> {
     return this.#respond(request).catch((error: unknown) => this.refuse(request, RpcError.from(error)));
   }
 
-  /** The response to a request that goes to no server. */
+  /** Returns the error response for a request that is not sent to any server. */
   refuse({ target, signal, record }: ClientRequest, error: RpcError): SentResponse {
-    const shown = toPublic(error, signal);
+    const publicError = toPublic(error, signal);
     const path = pathOf(target);
-    // The text of an error about the request may quote its prompt.
-    record.failed(shown.status, shown.status >= 500 && shown.body.error.param === null ? error : undefined);
-    return jsonResponse(shown.status, dialectOf(path).errorBody(shown), shown.headers);
+    // Only server-side errors are logged, because the message of an error about the request may
+    // quote the prompt.
+    record.failed(
+      publicError.status,
+      publicError.status >= 500 && publicError.body.error.param === null ? error : undefined,
+    );
+    return jsonResponse(publicError.status, dialectOf(path).errorBody(publicError), publicError.headers);
   }
 
-  /** The request with this signal has ended. Idempotent. */
+  /** Releases the resources of the request with this signal, which has ended. Idempotent. */
   end(signal: AbortSignal): void {
     this.#running.delete(signal);
     this.#memory.release(signal);
   }
 
-  /** Whether a server has listed a path. */
+  /** Whether any server explicitly exposes the path. */
   hasPath(path: string): boolean {
     return this.#catalog.serversOf(path, 'all') !== undefined;
   }
@@ -145,7 +157,8 @@ export class ModelRouter {
     const path = pathOf(target);
     const listed = this.#serversOfPath(method, path);
     const route = ROUTES.get(path) ?? (listed ? undefined : OVERRIDABLE_ROUTES.get(path));
-    if (listed === undefined && WITHOUT_V1.includes(path)) return this.#respond({ ...request, target: `/v1${target}` });
+    if (listed === undefined && PATHS_WITHOUT_V1.includes(path))
+      return this.#respond({ ...request, target: `/v1${target}` });
     record.path =
       method === 'GET' || method === 'HEAD' ? this.#directory.routeOf(path, listed !== undefined) : undefined;
     if (record.path !== undefined) return this.#directory.respond(path, signal);
@@ -182,7 +195,7 @@ export class ModelRouter {
     );
   }
 
-  async #infer(request: ReadRequest, route: Route, listed: PathPool | undefined): Promise<SentResponse> {
+  async #infer(request: RequestWithBody, route: InferenceRoute, listed: PathPool | undefined): Promise<SentResponse> {
     const { path, bytes, signal } = request;
     const choice = await this.#choose({ path, bytes, body: this.#readBody(request, route.modelAlias), listed }, signal);
     switch (choice.kind) {
@@ -213,20 +226,23 @@ export class ModelRouter {
   }
 
   #toInference(
-    request: ReadRequest,
-    route: Route,
+    request: RequestWithBody,
+    route: InferenceRoute,
     { body, pool }: { body: ModelBody; pool: ModelPool },
   ): RoutedRequest {
     const { method, target, bytes, signal, record } = request;
     const { json, model } = body;
     const meterName = MODEL_TAG + pool.name;
-    const format = route.generates && route.dialect.prompt;
-    const member = format?.conversation.find((name) => json?.body.opening(name) !== undefined);
-    const conversation = (member && json?.body.opening(member)) || bytes;
+    const format = route.fillsPrefixCache && route.dialect.prompt;
+    const member = format?.conversation.find((name) => json?.body.unclosedValue(name) !== undefined);
+    const conversation = (member && json?.body.unclosedValue(member)) || bytes;
     const prompt = json && format && member ? readPrompt(json, member, format) : undefined;
-    const affinity = prompt && { affinity: { prefixOf: conversation.toString('latin1', 0, BLAMED_BYTES), prompt } };
+    const affinity = prompt && {
+      affinity: { prefixOf: conversation.toString('latin1', 0, PROMPT_PREFIX_BYTES), prompt },
+    };
     const streams = body.stream ?? route.streamsByDefault ?? false;
-    // curl calls a body a form unless it is told otherwise.
+    // By default, curl labels a JSON body as a form, so the content type is corrected for the
+    // server.
     const headers = json
       ? [...request.headers.filter(([name]) => name !== 'content-type'), JSON_TYPE]
       : request.headers;
@@ -244,7 +260,7 @@ export class ModelRouter {
       hasStoredHistory: Boolean(json?.value.previous_response_id),
       prompt: conversation,
       read: route.dialect.prepare(streams ? json : undefined),
-      bodyAt: model === undefined ? undefined : renaming(pool, model, headerOf(headers, 'content-type')),
+      bodyAt: model === undefined ? undefined : createModelRenamer(pool, model, headerOf(headers, 'content-type')),
       modelAt:
         json && !isSlotless
           ? (worker) => ({ model: pool.nameAt(worker) ?? pool.name, options: ollamaOptions })
@@ -255,13 +271,15 @@ export class ModelRouter {
   }
 
   /**
-   * Passes any other request on as it is. It may change something, so it is repeated only if it
-   * reached no server, only reads, or is marked.
+   * Forwards a request that is not an inference request, without interpreting the response. Such a
+   * request may have side effects, so it is retried only if it reached no server, if it is a `GET`
+   * or `HEAD`, or if its path is marked as idempotent.
    */
-  #forward(request: ReadRequest, { pattern, filter, isIdempotent }: PathPool): Promise<SentResponse> {
+  #forward(request: RequestWithBody, { pattern, filter, isIdempotent }: PathPool): Promise<SentResponse> {
     const { method, target, headers, bytes, path, record } = request;
     const contentType = headerOf(headers, 'content-type');
-    // Servers have further routes for their models, such as vLLM's `/v1/score`.
+    // Servers have model routes that the gateway does not know, such as vLLM's `/v1/score`. If the
+    // body names a model, the request goes to a server with that model.
     const mayNameModel = path.startsWith('/v1/') && !ROUTES.has(path) && contentType?.startsWith('application/json');
     const body = mayNameModel ? this.#readBody(request) : undefined;
     const model = body instanceof RpcError ? undefined : body?.model;
@@ -277,15 +295,18 @@ export class ModelRouter {
       options,
       record,
     };
-    const bodyAt = pool && renaming(pool, model, contentType);
-    return new PoolRequest({ ...routed, dialect: OPENAI, read: readOpaque, bodyAt, isSlotless }, this.#pool).respond();
+    const bodyAt = pool && createModelRenamer(pool, model, contentType);
+    return new PoolRequest(
+      { ...routed, dialect: OPENAI, read: readPassthrough, bodyAt, isSlotless },
+      this.#pool,
+    ).respond();
   }
 
   /**
-   * Returns the error for a body that cannot be read, because a server that has listed the path may
-   * still take it.
+   * Parses the request's body. An error is returned instead of thrown, because a server that
+   * explicitly exposes the path may still accept a body that the gateway cannot parse.
    */
-  #readBody({ bytes, headers }: ReadRequest, modelAlias?: string): ModelBody | RpcError {
+  #readBody({ bytes, headers }: RequestWithBody, modelAlias?: string): ModelBody | RpcError {
     try {
       const body = readModelBody(bytes, headerOf(headers, 'content-type'), this.#memory.maxParsedBytes);
       return modelAlias === undefined || body.model ? body : { ...body, model: body.json?.value[modelAlias] };
@@ -295,15 +316,25 @@ export class ModelRouter {
   }
 }
 
-type ReadRequest = Omit<ClientRequest, 'body'> & { readonly bytes: Buffer; readonly path: string };
+type RequestWithBody = Omit<ClientRequest, 'body'> & { readonly bytes: Buffer; readonly path: string };
 
-/** Each API key is a tenant, so that one key's batch does not hold up the others. */
-function callOptionsOf({ signal, record }: ReadRequest, idempotent: boolean): RoutedRequest['options'] {
+/**
+ * Returns the call options for a request. Each API key is a separate tenant in the pool's fair
+ * queue, so that a batch of requests with one key does not delay the other keys.
+ */
+function callOptionsOf({ signal, record }: RequestWithBody, idempotent: boolean): RoutedRequest['options'] {
   return { signal, isRelaying: () => !signal.aborted, idempotent, tenant: record.keyName ?? '' };
 }
 
-/** Returns what gives a body the name that a worker knows its model by. */
-function renaming(pool: ModelPool, requested: unknown, contentType: string | undefined): RoutedRequest['bodyAt'] {
+/**
+ * Returns a function that rewrites the `model` in a request body to the name under which a worker's
+ * server knows the model.
+ */
+function createModelRenamer(
+  pool: ModelPool,
+  requested: unknown,
+  contentType: string | undefined,
+): RoutedRequest['bodyAt'] {
   return (worker, bytes) => {
     const name = pool.nameAt(worker);
     return name === undefined || name === requested ? bytes : withModel(bytes, contentType, name);
@@ -322,8 +353,14 @@ function toPublic(error: RpcError, signal: AbortSignal): OpenAiError {
   );
 }
 
-/** Shared, because a new reason would cost each request a stack trace. */
+/**
+ * The abort reason of every request that has ended. The error is shared, because creating one for
+ * each request would capture a stack trace each time.
+ */
 export const REQUEST_ENDED: RpcError = new RpcError('CANCELLED', 'The HTTP request has ended');
-/** As much of a prompt as the pool compares to find one that keeps failing. */
-const BLAMED_BYTES = 256;
+/**
+ * The number of leading bytes of a prompt that the pool compares to recognize a prompt that keeps
+ * failing.
+ */
+const PROMPT_PREFIX_BYTES = 256;
 const JSON_TYPE = ['content-type', 'application/json'] as const;

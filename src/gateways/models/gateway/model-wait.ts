@@ -6,32 +6,35 @@ import type { WorkerRegistry } from '../../../cluster/pool/worker-registry.ts';
 import { LIST_TAG } from '../relay/model-list.ts';
 
 /**
- * Lets a request for an unknown model wait while that model may still come: while the gateway has
- * just started, or a new server has not listed its models yet. Clients retry the 503 that follows,
- * and would take a 404 as final.
+ * Makes a request for an unknown model wait while the model may still appear: while the gateway has
+ * only just started, or while a new server has not listed its models yet. If the wait times out,
+ * the client gets a 503, which clients retry, instead of a 404, which they treat as final.
  */
 export class ModelWait {
   readonly #clock: Clock;
   readonly #waitMs: number;
-  /** Until when each server counts as starting, by node id. */
+  /** For each server, by node id, the time until which the server counts as starting. */
   readonly #servers = new Map<string, { readonly epoch: number; readonly until: number }>();
   readonly #waiting = new Set<Deferred<void>>();
-  #youngUntil = PAST;
+  #startupEndsAt = PAST;
 
   constructor(registry: Pick<WorkerRegistry, 'workers' | 'subscribe'>, clock: Clock, waitMs: number) {
     this.#clock = clock;
     this.#waitMs = waitMs;
-    for (const worker of registry.workers()) this.#note(worker);
+    for (const worker of registry.workers()) this.#recordWorker(worker);
     registry.subscribe(({ kind, worker }) => {
-      if (kind === 'workerJoined' || kind === 'workerUpdated') this.#note(worker);
+      if (kind === 'workerJoined' || kind === 'workerUpdated') this.#recordWorker(worker);
       else this.#servers.delete(worker.nodeId);
       for (const change of this.#waiting) change.resolve();
     });
   }
 
-  /** The gateway begins to take requests. Its sidecars may need some seconds to find it. */
-  noteStart(): void {
-    this.#youngUntil = this.#clock.now() + this.#waitMs;
+  /**
+   * Records that the gateway has started to accept requests. Unknown models may still appear for
+   * `waitMs`, because sidecars can take several seconds to find a new gateway.
+   */
+  recordStart(): void {
+    this.#startupEndsAt = this.#clock.now() + this.#waitMs;
   }
 
   /** Whether a server is new, and has not listed its models yet. */
@@ -39,8 +42,11 @@ export class ModelWait {
     return (this.#servers.get(nodeId)?.until ?? PAST) > this.#clock.now();
   }
 
-  /** Asks `isKnown` after each change of the workers, until it is true or `task` has ended. */
-  async during(task: Promise<void>, isKnown: () => Promise<boolean>): Promise<void> {
+  /**
+   * Waits until `task` has finished or `isKnown` returns true. Calls `isKnown` again whenever a
+   * worker changes.
+   */
+  async waitDuring(task: Promise<void>, isKnown: () => Promise<boolean>): Promise<void> {
     const ended = task.then(() => true);
     for (;;) {
       const change = new Deferred<void>();
@@ -54,8 +60,9 @@ export class ModelWait {
   }
 
   /**
-   * Asks `isKnown` after each change of the workers. Returns false if the time ran out while the
-   * model could still come.
+   * Waits while the model may still appear, and calls `isKnown` again whenever a worker changes.
+   * Returns true if the model is known or nothing is starting any more. Returns false if the wait
+   * timed out or was aborted.
    */
   async until(
     isKnown: () => Promise<boolean>,
@@ -68,7 +75,7 @@ export class ModelWait {
       this.#waiting.add(change);
       try {
         if (await isKnown()) return true;
-        const startingUntil = Math.max(this.#youngUntil, ...[...this.#servers.values()].map(({ until }) => until));
+        const startingUntil = Math.max(this.#startupEndsAt, ...[...this.#servers.values()].map(({ until }) => until));
         if (startingUntil <= clock.now()) return true;
         if (
           (await waitFor(change.promise, { clock, signal, ms: Math.min(endsAt, startingUntil) - clock.now() })) !==
@@ -81,7 +88,7 @@ export class ModelWait {
     }
   }
 
-  #note({ nodeId, epoch, tags }: Worker): void {
+  #recordWorker({ nodeId, epoch, tags }: Worker): void {
     if (!(SERVER_TAG in tags)) return;
     if (LIST_TAG in tags || isServing(tags, MODEL_SERVICE)) this.#servers.set(nodeId, { epoch, until: PAST });
     else if (this.#servers.get(nodeId)?.epoch !== epoch)
@@ -90,5 +97,8 @@ export class ModelWait {
 }
 
 const PAST: number = Number.NEGATIVE_INFINITY;
-/** A large model takes minutes to load, and vLLM does not respond meanwhile. */
+/**
+ * How long a new server counts as starting. A large model takes minutes to load, and vLLM does not
+ * respond during that time.
+ */
 const STARTING_MS = 600_000;

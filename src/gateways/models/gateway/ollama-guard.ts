@@ -1,12 +1,15 @@
-// Ollama drops what does not fit its context, and responds with 200. So the gateway refuses in its
-// place.
+// Ollama silently truncates a prompt that does not fit its context window, and responds with 200.
+// So if another kind of server has refused a request, the gateway checks Ollama's context length
+// first, and refuses the request on Ollama's behalf if the prompt does not fit.
 import { DONE } from '../../../rpc/streams/iteration.ts';
 import { withoutLatest } from '../relay/model-list.ts';
 import { isObject, type JsonObject, parseJson } from '../relay/openai-error.ts';
 import type { RelayedRequest, ResponsePart } from '../relay/relay-method.ts';
-import type { ServerAnswer } from '../responses/server-failure.ts';
+import type { UpstreamResponse } from '../responses/server-failure.ts';
 
-/** What Ollama needs to load a model as a request would. */
+/**
+ * The fields that make Ollama load a model with the same settings as the client's request would.
+ */
 export interface OllamaModel {
   readonly model: string;
   readonly options?: unknown;
@@ -16,11 +19,17 @@ export interface OllamaModel {
 export interface GuardedRequest {
   readonly request: RelayedRequest;
   readonly model: OllamaModel;
-  /** The context that the request needs; infinite if no context would do. */
+  /**
+   * The context length that the request needs, in tokens. Infinite if Ollama must never get the
+   * request.
+   */
   readonly tokens: number;
-  /** The response if the request does not fit. */
-  readonly refusal: ServerAnswer;
-  /** The largest response to one of the guard's own requests that is read. */
+  /**
+   * The earlier server's refusal, which is returned as Ollama's response if the request does not
+   * fit.
+   */
+  readonly refusal: UpstreamResponse;
+  /** The maximum size of a response to one of the guard's own requests to Ollama. */
   readonly maxResponseBytes: number;
   readonly send: (request: RelayedRequest) => AsyncIterableIterator<ResponsePart>;
   /** Returns the body of the server's list of loaded or of installed models. */
@@ -30,13 +39,14 @@ export interface GuardedRequest {
 type ListPath = '/api/ps' | '/api/tags';
 
 /**
- * Ollama's response to the request if its context is known to be long enough, and else the refusal.
+ * Sends the request to Ollama and yields the response, if Ollama's context is known to be long
+ * enough. Otherwise yields the earlier server's refusal.
  */
 export class OllamaGuard implements AsyncIterator<ResponsePart> {
   readonly #guarded: GuardedRequest;
   readonly #parts = this.#run();
   #call: AsyncIterableIterator<ResponsePart> | undefined;
-  #isLeft = false;
+  #isCancelled = false;
 
   constructor(guarded: GuardedRequest) {
     this.#guarded = guarded;
@@ -46,9 +56,12 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
     return this.#parts.next();
   }
 
-  /** A generator's own `return` would wait for the server's next part. */
+  /**
+   * Cancels the current call directly, because the generator's own `return()` would wait until the
+   * server sends its next part.
+   */
   async return(): Promise<IteratorResult<ResponsePart>> {
-    this.#isLeft = true;
+    this.#isCancelled = true;
     await this.#call?.return?.();
     return DONE;
   }
@@ -56,19 +69,21 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
   async *#run(): AsyncGenerator<ResponsePart> {
     const { request, tokens, refusal, send } = this.#guarded;
     const fits = Number.isFinite(tokens) && tokens <= (await this.#contextLength());
-    if (this.#isLeft) return;
+    if (this.#isCancelled) return;
     this.#call = fits ? send(request) : undefined;
     yield* this.#call ?? [{ head: { status: refusal.status, headers: refusal.headers }, bytes: refusal.body }];
   }
 
   /**
-   * 0 if it is unknown. Ollama tells it only of a loaded model, and another client may have loaded
-   * that with a context of its own.
+   * Loads the model and returns its context length, or 0 if the length cannot be determined. Ollama
+   * reports the length only for a loaded model. The model is loaded even if it is already listed,
+   * because another client may have loaded it with a different context length.
    */
   async #contextLength(): Promise<number> {
-    // Loading can take minutes, and is in vain at a server that does not list what it has loaded.
+    // Loading can take minutes, so first check that the server can list its loaded models.
+    // Otherwise the context length could not be read afterwards.
     if ((await this.#list('/api/ps')) === undefined) return 0;
-    // Without an input, this route only loads a model, of any kind.
+    // Without an input, `/api/embed` only loads the model. This works for every kind of model.
     if ((await this.#post('/api/embed', this.#guarded.model)) === undefined) return 0;
     const length = (await this.#findLoaded())?.context_length;
     return typeof length === 'number' ? length : 0;
@@ -87,7 +102,8 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
     const digest = (await this.#list('/api/tags'))?.find(hasName)?.digest;
     const copy = loaded.find((entry) => digest !== undefined && entry.digest === digest);
     if (copy !== undefined) return copy;
-    // A model derived by `ollama create` has a digest of its own, and shares only the weights.
+    // A model derived by `ollama create` has its own digest, and shares only the weights file with
+    // its base model.
     const weights = await this.#weightsFile(model);
     if (weights === undefined) return undefined;
     for (const entry of loaded) if ((await this.#weightsFile(String(entry.name))) === weights) return entry;
@@ -95,15 +111,16 @@ export class OllamaGuard implements AsyncIterator<ResponsePart> {
   }
 
   async #weightsFile(model: string): Promise<string | undefined> {
-    const shown = parseJson((await this.#post('/api/show', { model })) ?? '');
-    return isObject(shown) ? /^FROM (.+)$/mu.exec(String(shown.modelfile))?.[1] : undefined;
+    const modelInfo = parseJson((await this.#post('/api/show', { model })) ?? '');
+    return isObject(modelInfo) ? /^FROM (.+)$/mu.exec(String(modelInfo.modelfile))?.[1] : undefined;
   }
 
   /**
-   * Returns the body of the response if its status is 200. Sends nothing once the client has left.
+   * Posts JSON to Ollama, and returns the response's body if the status is 200. Sends nothing once
+   * the client has disconnected.
    */
   async #post(target: string, json: OllamaModel): Promise<string | undefined> {
-    if (this.#isLeft) return undefined;
+    if (this.#isCancelled) return undefined;
     const { request, send, maxResponseBytes } = this.#guarded;
     this.#call = send({ ...request, target, body: Buffer.from(JSON.stringify(json)) });
     let status: number | undefined;

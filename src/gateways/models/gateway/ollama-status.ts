@@ -9,14 +9,17 @@ import { isObject, type JsonObject, parseJson } from '../relay/openai-error.ts';
 import type { Catalog } from './catalog.ts';
 
 /**
- * Ollama's `/api/tags`, `/api/ps` and `/api/version` for a whole pool, put together from the
- * responses of its Ollama servers.
+ * Serves Ollama's `/api/tags`, `/api/ps` and `/api/version` for the whole pool, by combining the
+ * responses of the pool's Ollama servers.
  */
 export class OllamaStatus {
   readonly #workers: ClusterClient;
   readonly #catalog: Catalog;
   readonly #clock: Clock;
-  /** By path. Clients that ask at the same time share one round of requests. */
+  /**
+   * The running round of requests to the servers, for each path. Clients that ask at the same time
+   * share one round.
+   */
   readonly #rounds = new Map<string, Promise<readonly Report[]>>();
 
   constructor(workers: ClusterClient, catalog: Catalog, clock: Clock) {
@@ -25,7 +28,7 @@ export class OllamaStatus {
     this.#clock = clock;
   }
 
-  /** Returns the body for one of the three paths. */
+  /** Returns the combined response body for `/api/tags`, `/api/ps` or `/api/version`. */
   async read(path: string): Promise<JsonObject> {
     const round = this.#rounds.get(path) ?? this.#askAll(path).finally(() => this.#rounds.delete(path));
     this.#rounds.set(path, round);
@@ -46,7 +49,7 @@ export class OllamaStatus {
       const body = await askOllama(this.#workers, worker, path);
       if (isObject(body)) reports.push({ worker, body });
     };
-    // A server that is slow, or whose sidecar lacks the method, is left out.
+    // A server is left out if it is slow, or if its sidecar lacks `ollamaStatusMethod`.
     await waitFor(Promise.allSettled(this.#workers.registry.workers().filter(mayBeOllama).map(ask)), {
       clock: this.#clock,
       ms: TIMEOUT_MS,
@@ -54,7 +57,10 @@ export class OllamaStatus {
     return reports.toSorted((a, b) => (a.worker.nodeId < b.worker.nodeId ? -1 : 1));
   }
 
-  /** The entries of the models that the worker offers, by the gateway's names. */
+  /**
+   * Returns the report's entries for the models that the worker offers, keyed by the names that the
+   * gateway's clients use.
+   */
   #entriesOf({ worker, body: { models } }: Report): [string, JsonObject][] {
     const entries = Array.isArray(models) ? models.filter(isObject) : [];
     const byName = new Map(entries.map((entry) => [withoutLatest(String(entry.name)), entry]));
@@ -65,7 +71,10 @@ export class OllamaStatus {
   }
 }
 
-/** Returns the JSON that one server has at one of the three paths. @throws RpcError */
+/**
+ * Fetches one of Ollama's status paths from one server, and returns the parsed JSON.
+ * @throws RpcError
+ */
 export async function askOllama(workers: ClusterClient, worker: Worker, path: string): Promise<unknown> {
   const bytes = await workers.ask(worker, ollamaStatusMethod, { request: Buffer.from(path), timeoutMs: TIMEOUT_MS });
   return parseJson(Buffer.from(bytes).toString());
@@ -76,12 +85,19 @@ interface Report {
   readonly body: JsonObject;
 }
 
-/** Only llama.cpp, vLLM and SGLang have `CONTINUES_TAG`. */
+/**
+ * Whether a worker is a ready model server that could be Ollama. A worker with `CONTINUES_TAG` is
+ * not Ollama, because among model servers only llama.cpp, vLLM and SGLang get that tag.
+ */
 function mayBeOllama({ tags, health }: Worker): boolean {
   return health === 'healthy' && SERVER_TAG in tags && !(CONTINUES_TAG in tags) && isServing(tags, MODEL_SERVICE);
 }
 
-/** Clients choose their features by the version. Ollama itself says 0.0.0 when it knows none. */
+/**
+ * Returns the oldest version among the servers, because clients decide from the version which
+ * features to use. The default, 0.0.0, is what Ollama itself reports when it does not know its
+ * version.
+ */
 function oldestVersion(reports: readonly Report[]): string {
   const versions = reports.map(({ body }) => body.version).filter((version) => typeof version === 'string');
   return versions.sort((a, b) => a.localeCompare(b, 'en', { numeric: true }))[0] ?? '0.0.0';

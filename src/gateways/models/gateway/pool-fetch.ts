@@ -20,12 +20,13 @@ import {
 } from './routing.ts';
 
 /**
- * Returns a standard `fetch` whose requests go to the exposed servers of a cluster, by the rules of
- * a gateway. Only the path and the query of a URL count, so a path alone will do. Make one for a
- * node or for a pool of `createPool`, and keep it.
+ * Returns a standard `fetch` function that sends its requests to the exposed servers of a cluster,
+ * and routes them as a gateway would. Only the path and the query of a URL are used, so you can
+ * pass just a path. Create the function once for a node, or for a pool from `createPool`, and reuse
+ * it.
  *
- * As with a gateway, a request that no server can take gets a response with an error status. Bodies
- * of requests are buffered, up to `maxBodyBytes`; those of responses stream.
+ * As with a gateway, a request that no server can accept gets a response with an error status.
+ * Request bodies are buffered, up to `maxBodyBytes`. Response bodies are streamed.
  *
  * @throws RpcError `INVALID_ARGUMENT` for a wrong option
  *
@@ -41,12 +42,13 @@ export function poolFetch(node: ClusterNode | Pool, options: AllowUndefined<Rout
   const settings = readRoutingOptions(options as RoutingOptions);
   const pool = new PoolFetch(node instanceof Pool ? routeFromOutside(node, settings) : createRouting(node, settings));
   return async (input, init) =>
-    pool.fetch(new Request(typeof input === 'string' ? new URL(input, ANY_ORIGIN) : input, init));
+    pool.fetch(new Request(typeof input === 'string' ? new URL(input, PLACEHOLDER_ORIGIN) : input, init));
 }
 
 /**
- * A router reads its catalog before it makes a call, so an outside caller must first learn of the
- * workers.
+ * Builds the routing for a pool outside the cluster. Each request first waits until the pool has
+ * discovered its workers, because the router looks the model up in its catalog before it makes any
+ * call.
  */
 function routeFromOutside({ workers, host }: Pool, settings: RoutingSettings): FetchRouting {
   const server = { runtime: host.runtime, ...host.meters, settings: { maxBufferedBytes: DEFAULT_MAX_BUFFERED_BYTES } };
@@ -70,15 +72,18 @@ interface FetchRouting {
 class PoolFetch {
   readonly #router: FetchRouting['router'];
   readonly #log: GatewayLog;
-  /** A caller may drop a response without reading or cancelling its body. */
-  readonly #dropped = new FinalizationRegistry<() => void>((end) => end());
+  /**
+   * Ends a request when its response body is garbage-collected, because a caller may drop a
+   * response without reading or cancelling the body.
+   */
+  readonly #droppedBodies = new FinalizationRegistry<() => void>((end) => end());
 
   constructor({ router, log }: FetchRouting) {
     this.#router = router;
     this.#log = log;
   }
 
-  /** Follows redirects as the Fetch Standard says (4.4). */
+  /** Sends the request, and follows redirects as section 4.4 of the Fetch Standard specifies. */
   async fetch(first: Request): Promise<Response> {
     for (let request = first, redirects = 0; ; redirects++) {
       const sent: Uint8Array[] = [];
@@ -97,7 +102,10 @@ class PoolFetch {
     }
   }
 
-  /** `sent` gets the chunks of the body. */
+  /**
+   * Sends one request without following redirects. The chunks of the request's body are appended to
+   * `sent`, so that a redirect can send them again.
+   */
   async #send(request: Request, sent: Uint8Array[]): Promise<Response> {
     const { method, signal: aborted } = request;
     aborted.throwIfAborted();
@@ -105,24 +113,26 @@ class PoolFetch {
     const { signal } = ended;
     const record = new RequestRecord(this.#log, request.headers.get('x-request-id'));
     const { pathname, search } = new URL(request.url);
-    // The listener keeps the request alive, whose signal follows the caller's only for that long.
-    const leaveSignal = onAbort(aborted, () => end(undefined, request));
+    // The listener references `request` to keep it from being garbage-collected. A `Request`'s
+    // signal follows the caller's signal only as long as the `Request` is alive.
+    const removeAbortListener = onAbort(aborted, () => end(undefined, request));
     const end = (status?: number, _request?: Request): void => {
       if (signal.aborted) return;
-      leaveSignal();
+      removeAbortListener();
       ended.abort(REQUEST_ENDED);
       this.#router.end(signal);
       record.end(status);
     };
     let failure: TypeError | undefined;
-    const chunks = keeping(request.body, sent, (cause) => {
+    const chunks = recordChunks(request.body, sent, (cause) => {
       failure = new TypeError('fetch failed', { cause });
       end();
     });
     const body = { chunks, length: undefined, encoding: request.headers.get('content-encoding') ?? undefined };
     const headers = endToEndHeaders([...request.headers].flat());
     const result = await this.#router.respond({ method, target: pathname + search, headers, body, signal, record });
-    // The router may have taken memory after the abort.
+    // If the request was aborted, the router may have reserved memory after `end` ran, so release
+    // the request again.
     if (signal.aborted) this.#router.end(signal);
     aborted.throwIfAborted();
     if (failure !== undefined) throw failure;
@@ -133,11 +143,11 @@ class PoolFetch {
 
   async #content(
     { status, body }: SentResponse,
-    { hasBody, ...ending }: Ending & { readonly hasBody: boolean },
+    { hasBody, ...ending }: RequestLifetime & { readonly hasBody: boolean },
   ): Promise<Content> {
     if (typeof body === 'object' && 'next' in body) {
       const stream = toStream(body, status, ending);
-      this.#dropped.register(stream, ending.end);
+      this.#droppedBodies.register(stream, ending.end);
       if (hasBody) return stream;
       await stream.pipeTo(new WritableStream());
     }
@@ -149,14 +159,20 @@ class PoolFetch {
 
 type Content = string | Uint8Array | ReadableStream<Uint8Array> | undefined;
 
-interface Ending {
+interface RequestLifetime {
   readonly aborted: AbortSignal;
-  /** Ends the request. Without a status, its caller has left. Idempotent. */
+  /**
+   * Ends the request and logs it. An undefined status means that the response did not reach its
+   * end, for example because the caller aborted. Idempotent.
+   */
   readonly end: (status?: number) => void;
 }
 
-/** Takes strings as well as bytes, as the `fetch` of Node.js does. */
-async function* keeping(
+/**
+ * Yields the chunks of a request body, and also appends them to `kept`. Accepts strings as well as
+ * bytes, as the `fetch` of Node.js does.
+ */
+async function* recordChunks(
   chunks: ReadableStream<unknown> | null,
   kept: Uint8Array[],
   onFailure: (cause: unknown) => void,
@@ -177,15 +193,18 @@ async function* keeping(
   }
 }
 
-/** Reads ahead, so that a short response ends although its caller looks only at its status. */
+/**
+ * Converts a response body to a web stream. The stream reads ahead, so that a short response ends
+ * and frees its slot even if the caller only looks at the status.
+ */
 function toStream(
   parts: Exclude<SentResponse['body'], string | Buffer | Uint8Array[] | undefined>,
   status: number,
-  { aborted, end }: Ending,
+  { aborted, end }: RequestLifetime,
 ): ReadableStream<Uint8Array> {
-  const finish = async (shown?: number): Promise<void> => {
+  const finish = async (finalStatus?: number): Promise<void> => {
     await parts.return();
-    end(shown);
+    end(finalStatus);
   };
   const pull = async (controller: ReadableStreamDefaultController<Uint8Array>): Promise<void> => {
     try {
@@ -223,9 +242,9 @@ function redirected(
 ): Request {
   const { method, signal } = request;
   const isGet = status === 303 ? method !== 'HEAD' : status < 303 && method === 'POST';
-  const isElsewhere = url.origin !== new URL(request.url).origin;
+  const isOtherOrigin = url.origin !== new URL(request.url).origin;
   const isDropped = (name: string): boolean =>
-    (isGet && name.startsWith('content-')) || (isElsewhere && CREDENTIALS.includes(name));
+    (isGet && name.startsWith('content-')) || (isOtherOrigin && CREDENTIALS.includes(name));
   const headers = [...request.headers].filter(([name]) => !isDropped(name));
   return new Request(url, {
     method: isGet ? 'GET' : method,
@@ -235,7 +254,7 @@ function redirected(
   });
 }
 
-const ANY_ORIGIN = 'http://pool';
+const PLACEHOLDER_ORIGIN = 'http://pool';
 const REDIRECTS: ReadonlySet<number> = new Set([301, 302, 303, 307, 308]);
 const WITHOUT_BODY: ReadonlySet<number> = new Set([204, 205, 304]);
 const CREDENTIALS = ['authorization', 'x-api-key', 'cookie'];

@@ -27,26 +27,29 @@ import {
 } from '../relay/relay-method.ts';
 import { type Output, type ResponseReader, type StreamReader, WholeResponse } from '../responses/response-reader.ts';
 import {
-  answerOf,
   isFailureStatus,
   isRefusalStatus,
   outcomeOf,
   refusalOf,
-  type ServerAnswer,
+  responseOf,
   ServerFailure,
-  type SkipsRefusal,
+  type ShouldWithholdRefusal,
   serverRefused,
+  type UpstreamResponse,
 } from '../responses/server-failure.ts';
-import type { BrokenPrompts } from './broken-prompts.ts';
-import { Exchange, type Opening } from './exchange.ts';
+import type { FailedPrompts } from './broken-prompts.ts';
+import { Exchange, type ExchangeStart } from './exchange.ts';
 import { OllamaGuard, type OllamaModel } from './ollama-guard.ts';
 import { askOllama } from './ollama-status.ts';
 import { contextNeeded } from './prompt-length.ts';
 import { Refusals, type RefusedRequest } from './refusals.ts';
 import { CLIENT_LEFT, type RequestRecord } from './request-record.ts';
-import type { StrandedRequests } from './stranded-requests.ts';
+import type { SilentServerFailover } from './stranded-requests.ts';
 
-/** A request of a client, and where it may go. */
+/**
+ * A client's request after routing: the request itself, the servers that may receive it, and how to
+ * read their responses.
+ */
 export interface RoutedRequest {
   readonly request: BufferedRequest;
   readonly filter: TagFilterInput;
@@ -54,15 +57,21 @@ export interface RoutedRequest {
   readonly read: ReadResponse;
   /** Whether the client has asked for a stream. */
   readonly streams: boolean;
-  /** Whether the request runs no model, and so needs no slot. */
+  /**
+   * Whether the request runs no model, and so does not count against a server's concurrency limit
+   * (its slots).
+   */
   readonly isSlotless: boolean;
-  /** Whether the request continues a stored response. */
+  /** Whether the request continues a response that a server has stored (`previous_response_id`). */
   readonly hasStoredHistory?: boolean;
-  /** The bytes by which a client's retry is recognized. */
+  /** The bytes of the prompt, by which the gateway recognizes a client's retry of this request. */
   readonly prompt?: Uint8Array;
-  /** Returns the body for a worker, which may know the model by another name. */
+  /** Returns the body to send to a worker, whose server may know the model by another name. */
   readonly bodyAt?: ((worker: Worker, body: Buffer) => Buffer) | undefined;
-  /** Returns the model at a worker, if the request is JSON and runs one. */
+  /**
+   * Returns the model's name and options for loading it at a worker that runs Ollama. Set only if
+   * the request has a JSON body and runs a model.
+   */
   readonly modelAt?: ((worker: Worker) => OllamaModel) | undefined;
   readonly options: CallOptions & { readonly signal: AbortSignal; readonly idempotent: boolean };
   readonly record: RequestRecord;
@@ -70,115 +79,135 @@ export interface RoutedRequest {
 
 type BufferedRequest = RelayedRequest & { readonly body: Buffer };
 
-/** What all requests of a pool share. */
+/** The settings and state that all requests of a gateway share. */
 export interface PoolSettings {
   readonly workers: ClusterClient;
   readonly clock: Clock;
-  readonly broken: BrokenPrompts;
-  readonly stranded: StrandedRequests;
+  readonly failedPrompts: FailedPrompts;
+  readonly failover: SilentServerFailover;
   /**
-   * Whether the requests with this filter have a main server, even one that is down or still
-   * starting.
+   * Whether a main server (a server that is not a fallback) exists for this filter, even if that
+   * server is down or still starting.
    */
   readonly expectsMain: (filter: TagFilterInput) => boolean;
   readonly isOllama: (worker: Worker) => boolean;
-  readonly rescuers: RefusedRequest['rescuers'];
+  readonly acceptingServers: RefusedRequest['acceptingServers'];
   readonly resumes: boolean;
   readonly timeoutMs: number;
   readonly stallMs: number;
   readonly maxResponseBytes: number;
-  /** Returns what the client may know of an error. */
+  /** Converts an error into the form that may be shown to the client. */
   readonly toPublic: (error: RpcError, signal: AbortSignal) => OpenAiError;
 }
 
 /**
- * One request on its way through the servers of a pool. Until the client has something, the pool
- * moves it like any call. After that, a stream goes on in a further call, which has the same retry
- * policy.
+ * Runs one client request on the servers of a pool, with retries and failover. Until the client has
+ * received something, the pool retries the request on another server, as it does for any call.
+ * After that, a broken stream is resumed with a new call, which shares the retry policy of the
+ * first call.
  */
 export class PoolRequest {
-  /** Set when no server had the route. */
+  /** Set if the request failed because no server has its route. */
   lacksRoute = false;
   readonly #routed: RoutedRequest;
   readonly #settings: PoolSettings;
   readonly #policy: RetryPolicy;
-  /** The node ids of the servers that have failed the client's earlier tries. */
-  readonly #failedBefore: readonly string[];
+  /** The node ids of the servers that failed when the client sent the same prompt before. */
+  readonly #previouslyFailedServers: readonly string[];
   readonly #deadlineAt: number;
   readonly #refusals: Refusals;
   readonly #method: typeof relayMethod;
   readonly #servers = new WeakMap<ResponseReader, Worker>();
-  #items: AsyncIterator<Opening | Output>;
-  /** The reader of the server that the client has heard last. */
+  #items: AsyncIterator<ExchangeStart | Output>;
+  /** The reader of the response that was most recently passed on to the client. */
   #reader: ResponseReader | undefined;
   /**
-   * The reader of the last server that has sent content. Until then, a stream can still turn out to
-   * be a refusal.
+   * The reader of the last server that has sent content. A stream that has no content yet can still
+   * turn out to be a refusal (a 4xx error event).
    */
-  #serving: ResponseReader | undefined;
+  #contentReader: ResponseReader | undefined;
   #lastFailure: RpcError | undefined;
-  /** How many servers have failed with the request, other than by being busy. */
-  #harmed = 0;
+  /**
+   * How many servers have failed while running this request. Servers that were only busy (429 or
+   * 503) do not count.
+   */
+  #failedServerCount = 0;
   #isOver = false;
 
   constructor(routed: RoutedRequest, settings: PoolSettings) {
     this.#routed = routed;
     this.#settings = settings;
-    this.#failedBefore = routed.prompt ? settings.broken.take(routed.prompt) : [];
-    this.#policy = new RetryPolicy(RELAYED_REQUEST, this.#failedBefore);
+    this.#previouslyFailedServers = routed.prompt ? settings.failedPrompts.take(routed.prompt) : [];
+    this.#policy = new RetryPolicy(RELAYED_REQUEST, this.#previouslyFailedServers);
     this.#deadlineAt = settings.timeoutMs === 0 ? Number.POSITIVE_INFINITY : settings.clock.now() + settings.timeoutMs;
     const { filter, hasStoredHistory = false } = routed;
     const servers = (): CandidatePool => settings.workers.registry.poolOf(filter);
-    const { isOllama, rescuers } = settings;
+    const { isOllama, acceptingServers } = settings;
     const expectsMain = (): boolean => settings.expectsMain(filter);
-    this.#refusals = new Refusals({ policy: this.#policy, hasStoredHistory, servers, expectsMain, isOllama, rescuers });
+    this.#refusals = new Refusals({
+      policy: this.#policy,
+      hasStoredHistory,
+      servers,
+      expectsMain,
+      isOllama,
+      acceptingServers,
+    });
     this.#method = routed.isSlotless && haveSlotlessMethod(servers().healthy) ? slotlessMethod : relayMethod;
     this.#items = this.#call(routed.request);
   }
 
-  /** Resolves when a stream has begun, or any other response is complete. Never rejects. */
+  /**
+   * Resolves when a streamed response has started, or when any other response is complete. Never
+   * rejects.
+   */
   async respond(): Promise<SentResponse> {
     try {
-      const { head, reader, output } = await this.#opening();
-      const { answer } = this.#refusals;
-      if (answer !== undefined && isRefusalStatus(head.status)) return this.#whole(answer, [answer.body]);
-      if (reader instanceof WholeResponse) return this.#whole(head, reader.chunks.splice(0));
-      const headers = isStreamReader(reader) ? { ...withoutLength(toHeaders(head)), ...UNBUFFERED } : toHeaders(head);
+      const { head, reader, output } = await this.#awaitStart();
+      const { bestResponse: response } = this.#refusals;
+      if (response !== undefined && isRefusalStatus(head.status)) return this.#wholeResponse(response, [response.body]);
+      if (reader instanceof WholeResponse) return this.#wholeResponse(head, reader.chunks.splice(0));
+      const headers = isStreamReader(reader)
+        ? { ...withoutLength(toHeaders(head)), ...UNBUFFERED_HEADERS }
+        : toHeaders(head);
       return { status: head.status, headers, body: this.#stream(output) };
     } catch (thrown) {
-      return this.#failed(RpcError.from(thrown));
+      return this.#errorResponse(RpcError.from(thrown));
     }
   }
 
-  async #opening(): Promise<Opening> {
-    const opening = (await this.#items.next()).value as Opening;
-    const { reader } = opening;
-    this.#noteAnswer(opening);
-    // Reading the end is what tells the pool that the server has done well.
+  async #awaitStart(): Promise<ExchangeStart> {
+    const start = (await this.#items.next()).value as ExchangeStart;
+    const { reader } = start;
+    this.#recordResponse(start);
+    // The iterator must be read to its end, because only then does the pool count the attempt as a
+    // success.
     if (reader.kind === 'whole') await this.#items.next();
     this.#reader = reader;
     this.#routed.record.tokens = reader.tokens;
-    return opening;
+    return start;
   }
 
-  /** The server of the opening serves the request, or is the last to refuse it. */
-  #noteAnswer({ head, reader }: Opening): void {
+  /**
+   * Records the server whose response the client gets. That server either serves the request, or is
+   * the last one to refuse it.
+   */
+  #recordResponse({ head, reader }: ExchangeStart): void {
     const { record, options } = this.#routed;
     const worker = this.#servers.get(reader) as Worker;
     record.served(serverNames(worker));
     if (!options.idempotent) return;
     if (reader instanceof WholeResponse && isRefusalStatus(head.status))
-      this.#refusals.refused(worker, { ...head, body: Buffer.concat(reader.chunks) });
-    else if (!isStreamReader(reader)) this.#noteServed(reader);
+      this.#refusals.recordRefusal(worker, { ...head, body: Buffer.concat(reader.chunks) });
+    else if (!isStreamReader(reader)) this.#recordServed(reader);
   }
 
-  #noteServed(reader: ResponseReader): void {
-    this.#serving = reader;
-    for (const { worker, status } of this.#refusals.served(this.#servers.get(reader) as Worker))
+  #recordServed(reader: ResponseReader): void {
+    this.#contentReader = reader;
+    for (const { worker, status } of this.#refusals.recordServed(this.#servers.get(reader) as Worker))
       this.#routed.record.servedDespite(serverNames(worker), status);
   }
 
-  #whole(head: ResponseHead, chunks: Uint8Array[], more?: OutgoingHttpHeaders): SentResponse {
+  #wholeResponse(head: ResponseHead, chunks: Uint8Array[], more?: OutgoingHttpHeaders): SentResponse {
     const { status } = head;
     const { dialect } = this.#routed;
     const headers = Object.assign(toHeaders(head), more);
@@ -187,76 +216,85 @@ export class PoolRequest {
     return { status, headers: Object.assign(headers, JSON_TYPE, { 'content-length': lengthOf(body) }), body };
   }
 
-  /** The response when no server has served the request. */
-  #failed(thrown: RpcError): SentResponse {
-    const { error, answer, shown } = this.#explain(thrown);
+  /** Returns the error response for a request that no server has served. */
+  #errorResponse(thrown: RpcError): SentResponse {
+    const { error, response, publicError } = this.#resolveFinalError(thrown);
     const { idempotent } = this.#routed.options;
     const hasRun = !thrown.notTaken && this.#policy.runs > 0;
-    const isHarmful =
-      this.#harmed >= 2 || (hasRun && (error.code === 'DEADLINE_EXCEEDED' || !(idempotent || error.retryAfterMs)));
-    // The official clients repeat every 5xx and 429 twice, unless they are told not to.
-    const advice = isHarmful ? { 'x-should-retry': 'false' } : undefined;
-    this.lacksRoute = thrown.code === 'NOT_FOUND' && thrown.notTaken && (answer?.status ?? 404) === 404;
-    if (answer) return this.#whole(answer, [answer.body], advice);
+    const isRetryHarmful =
+      this.#failedServerCount >= 2 ||
+      (hasRun && (error.code === 'DEADLINE_EXCEEDED' || !(idempotent || error.retryAfterMs)));
+    // The official API clients retry every 5xx and 429 twice, unless this header tells them not to.
+    const retryHeaders = isRetryHarmful ? { 'x-should-retry': 'false' } : undefined;
+    this.lacksRoute = thrown.code === 'NOT_FOUND' && thrown.notTaken && (response?.status ?? 404) === 404;
+    if (response) return this.#wholeResponse(response, [response.body], retryHeaders);
     return {
-      status: shown.status,
-      headers: { ...JSON_TYPE, ...shown.headers, ...advice },
-      body: JSON.stringify(this.#routed.dialect.errorBody(shown)),
+      status: publicError.status,
+      headers: { ...JSON_TYPE, ...publicError.headers, ...retryHeaders },
+      body: JSON.stringify(this.#routed.dialect.errorBody(publicError)),
     };
   }
 
-  /** Finds what to tell the client of the error that ends the request, and records it. */
-  #explain(thrown: RpcError): {
+  /**
+   * Decides which error the client sees when the request has finally failed, and records the
+   * failure.
+   */
+  #resolveFinalError(thrown: RpcError): {
     readonly error: RpcError;
-    readonly answer: ServerAnswer | undefined;
-    readonly shown: OpenAiError;
+    readonly response: UpstreamResponse | undefined;
+    readonly publicError: OpenAiError;
   } {
     const { record, options, prompt } = this.#routed;
-    if (prompt && this.#harmed > 0) this.#settings.broken.add(prompt, this.#failedServers());
-    const error = options.signal.aborted ? thrown : this.#mostTelling(thrown);
-    const answer = answerOf(error);
-    const shown = this.#settings.toPublic(error, options.signal);
-    const status = answer?.status ?? shown.status;
-    if (shown.status !== CLIENT_LEFT) record.failed(status, isFailureStatus(status) ? error : undefined);
-    return { error, answer, shown };
+    if (prompt && this.#failedServerCount > 0) this.#settings.failedPrompts.add(prompt, this.#failedServers());
+    const error = options.signal.aborted ? thrown : this.#mostInformativeError(thrown);
+    const response = responseOf(error);
+    const publicError = this.#settings.toPublic(error, options.signal);
+    const status = response?.status ?? publicError.status;
+    if (publicError.status !== CLIENT_LEFT) record.failed(status, isFailureStatus(status) ? error : undefined);
+    return { error, response, publicError };
   }
 
   /**
-   * A server's own answer tells the client more than the error that no further server was
-   * available.
+   * Chooses the most informative error for the client. For example, a server's own error response
+   * says more than the pool's error that no further server was available.
    */
-  #mostTelling(thrown: RpcError): RpcError {
-    const isAnswered = thrown.code === 'UNAVAILABLE' && this.#lastFailure && answerOf(this.#lastFailure);
-    const error = isAnswered ? (this.#lastFailure as RpcError) : thrown;
-    const refusal = this.#refusals.answer;
-    // A stream that has broken off must end with an error that its client retries.
-    if (this.#serving !== undefined)
+  #mostInformativeError(thrown: RpcError): RpcError {
+    const hasServerResponse = thrown.code === 'UNAVAILABLE' && this.#lastFailure && responseOf(this.#lastFailure);
+    const error = hasServerResponse ? (this.#lastFailure as RpcError) : thrown;
+    const refusal = this.#refusals.bestResponse;
+    // If a server has already sent content, the stream must end with an error that the client will
+    // retry. So a refusal by the next server is reported as a 502.
+    if (this.#contentReader !== undefined)
       return error.code === 'NOT_FOUND' ? badGateway(`that took over responded with ${refusal?.status ?? 404}`) : error;
     if (refusal === undefined) return error;
     if (error.code === 'NOT_FOUND') return serverRefused(refusal);
-    const { status } = answerOf(error) ?? this.#settings.toPublic(error, this.#routed.options.signal);
+    const { status } = responseOf(error) ?? this.#settings.toPublic(error, this.#routed.options.signal);
     return this.#refusals.isOutweighedBy(status) ? error : serverRefused(refusal);
   }
 
   /**
-   * A request that has failed twice at one server has been through all of them, so its next try
-   * avoids only the latest.
+   * Returns the servers that the client's next retry should avoid. If a server has now failed this
+   * prompt a second time, the retries have already been through all servers, so only the servers
+   * that failed this time are returned.
    */
   #failedServers(): readonly string[] {
     const latest = [...(this.#policy.avoided?.keys() ?? [])];
-    return latest.some((nodeId) => this.#failedBefore.includes(nodeId)) ? latest : [...this.#failedBefore, ...latest];
+    return latest.some((nodeId) => this.#previouslyFailedServers.includes(nodeId))
+      ? latest
+      : [...this.#previouslyFailedServers, ...latest];
   }
 
   /**
-   * A stream of events ends with its last event or with an error event, never silently. Any other
-   * body breaks off with its server.
+   * Returns the body of a streamed response. An event stream always ends with its final event or
+   * with an error event. Any other kind of body rejects if its server fails, which cuts the
+   * client's connection.
    */
   #stream(first: Output): Pick<Events, 'next' | 'return'> {
-    let opening: Output | undefined = first;
+    let firstOutput: Output | undefined = first;
     return {
       next: () => {
-        const value = opening;
-        opening = undefined;
+        const value = firstOutput;
+        firstOutput = undefined;
         if (value !== undefined) return Promise.resolve(this.#onItem({ done: false, value }));
         return this.#isOver ? Promise.resolve(DONE) : this.#items.next().then(this.#onItem, this.#onBroken);
       },
@@ -268,33 +306,34 @@ export class PoolRequest {
     };
   }
 
-  readonly #onItem = (item: IteratorResult<Opening | Output>): IteratorResult<Output, void> => {
+  readonly #onItem = (item: IteratorResult<ExchangeStart | Output>): IteratorResult<Output, void> => {
     const reader = this.#reader;
     if (isStreamReader(reader)) {
       this.#routed.record.streamed(reader.chunks);
-      if (reader !== this.#serving && reader.chunks > 0) this.#noteServed(reader);
+      if (reader !== this.#contentReader && reader.chunks > 0) this.#recordServed(reader);
     }
     return item as IteratorResult<Output, void>;
   };
 
   readonly #onBroken = async (thrown: unknown): Promise<IteratorResult<Output, void>> => {
     const stream = this.#reader;
-    if (!isStreamReader(stream)) return this.#repeat(RpcError.from(thrown));
+    if (!isStreamReader(stream)) return this.#retryPassthrough(RpcError.from(thrown));
     try {
       return this.#onItem({ done: false, value: await this.#resume(stream, RpcError.from(thrown)) });
-    } catch (final) {
+    } catch (finalError) {
       this.#isOver = true;
       this.#reader = stream;
-      const { answer, shown } = this.#explain(RpcError.from(final));
-      return { done: false, value: stream.errorEvent(shown, answer) };
+      const { response, publicError } = this.#resolveFinalError(RpcError.from(finalError));
+      return { done: false, value: stream.errorEvent(publicError, response) };
     }
   };
 
   /**
-   * A body that is passed on as it comes can still move while the client has only its headers.
+   * Retries a request whose response is passed through as raw bytes, after the server has failed.
+   * This is possible only while the client has received nothing but the headers.
    * @throws RpcError
    */
-  async #repeat(error: RpcError): Promise<IteratorResult<Output, void>> {
+  async #retryPassthrough(error: RpcError): Promise<IteratorResult<Output, void>> {
     const { request, options } = this.#routed;
     try {
       if (
@@ -305,11 +344,11 @@ export class PoolRequest {
       )
         throw error;
       this.#items = this.#call(request);
-      const { head, output } = await this.#opening();
+      const { head, output } = await this.#awaitStart();
       if (head.status === 200 && hasType(head, 'text/event-stream')) return { done: false, value: output };
       throw badGateway(`that took over responded with ${head.status}`);
-    } catch (final) {
-      throw this.#explain(RpcError.from(final)).error;
+    } catch (finalError) {
+      throw this.#resolveFinalError(RpcError.from(finalError)).error;
     }
   }
 
@@ -319,60 +358,69 @@ export class PoolRequest {
     );
   }
 
-  /** Returns the first output of the server that takes over. @throws RpcError */
+  /**
+   * Resumes a broken stream on another server, and returns that server's first output.
+   * @throws RpcError if the stream cannot be resumed
+   */
   async #resume(stream: StreamReader, error: RpcError): Promise<Output> {
     const { request } = this.#routed;
     if (!this.#isServersFault(error)) throw error;
-    const obstacle = this.#policy.hasRunsLeft ? stream.obstacle : TOO_MANY;
-    if (obstacle !== undefined) throw cannotContinue(error, obstacle);
-    this.#items = this.#call({ ...request, body: stream.rest() ?? request.body }, stream);
-    const { head, reader, output } = await this.#opening().catch((thrown: RpcError) => {
-      throw this.#policy.hasRunsLeft || thrown.code !== 'UNAVAILABLE' ? thrown : cannotContinue(thrown, TOO_MANY);
+    const whyNotResumable = this.#policy.hasRunsLeft ? stream.whyNotResumable : TOO_MANY_FAILURES;
+    if (whyNotResumable !== undefined) throw cannotContinue(error, whyNotResumable);
+    this.#items = this.#call({ ...request, body: stream.resumeBody() ?? request.body }, stream);
+    const { head, reader, output } = await this.#awaitStart().catch((thrown: RpcError) => {
+      throw this.#policy.hasRunsLeft || thrown.code !== 'UNAVAILABLE'
+        ? thrown
+        : cannotContinue(thrown, TOO_MANY_FAILURES);
     });
     if (isStreamReader(reader)) return output;
     this.#lastFailure = undefined;
     throw badGateway(`that took over responded with ${head.status}`);
   }
 
-  #call(request: BufferedRequest, previous?: StreamReader): AsyncIterator<Opening | Output> {
+  #call(request: BufferedRequest, previous?: StreamReader): AsyncIterator<ExchangeStart | Output> {
     const { filter, options } = this.#routed;
     const { workers, clock } = this.#settings;
-    // The deadline may have passed, and 0 would mean no timeout.
+    // The timeout is at least 1 ms even if the deadline has passed, because 0 would mean no
+    // timeout.
     const timeoutMs = this.#deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(this.#deadlineAt - clock.now(), 1);
-    return workers.relay<Opening | Output>({
+    return workers.relay<ExchangeStart | Output>({
       method: this.#method,
       request,
       filter,
       options: Object.assign({}, options, { timeoutMs, metadata: VERBATIM }),
       policy: this.#policy,
       prefer: () => this.#preferred(),
-      patience: () => this.#refusals.patience,
-      onWait: () => this.#refusals.waited(),
+      patience: () => this.#refusals.waitPolicy,
+      onWait: () => this.#refusals.recordWait(),
       open: (target) => this.#exchange(target, request, previous),
     });
   }
 
-  /** Main servers go before fallbacks. */
+  /**
+   * Returns the workers that the pool should try first: the main servers, if the pool also has
+   * fallback servers.
+   */
   #preferred(): readonly NodeIds[] {
     const { registry } = this.#settings.workers;
-    const mains = registry.poolOf(isMainServer).nodeIds;
-    const hasFallbacks = mains.size < registry.poolOf().matching.length;
-    return hasFallbacks ? [mains] : [];
+    const mainServers = registry.poolOf(isMainServer).nodeIds;
+    const hasFallbacks = mainServers.size < registry.poolOf().matching.length;
+    return hasFallbacks ? [mainServers] : [];
   }
 
   #exchange(target: WorkerTarget, request: BufferedRequest, previous: StreamReader | undefined): Exchange {
     const { record, streams, bodyAt, read, options, filter } = this.#routed;
-    const { clock, stallMs, stranded, maxResponseBytes: maxBytes } = this.#settings;
+    const { clock, stallMs, failover, maxResponseBytes: maxBytes } = this.#settings;
     const server = serverNames(target.worker);
     const resumes = this.#settings.resumes && this.#policy.hasRunsLeft;
     const skips = (status: number, body: Buffer): boolean =>
-      options.idempotent && this.#refusals.skips({ worker: target.worker, status, body });
+      options.idempotent && this.#refusals.shouldWithhold({ worker: target.worker, status, body });
     record.sent(server);
     const running = {
       nodeId: target.worker.nodeId,
       filter,
       policy: this.#policy,
-      leave: (error: RpcError) => exchange.leave(error),
+      abandon: (error: RpcError) => exchange.abandon(error),
     };
     const exchange: Exchange = new Exchange(
       this.#send(target, bodyAt ? { ...request, body: bodyAt(target.worker, request.body) } : request),
@@ -386,61 +434,61 @@ export class PoolRequest {
         },
         toRefusal: (error) => (isWorkersRefusal(error) ? this.#toRefusal(error, skips) : undefined),
         onEnd: (error) => {
-          stranded.delete(running);
+          failover.delete(running);
           record.ran(server, error);
-          if (error !== undefined) this.#noteError(target.worker, error);
+          if (error !== undefined) this.#recordError(target.worker, error);
         },
       },
     );
-    if (options.idempotent) stranded.add(running);
+    if (options.idempotent) failover.add(running);
     return exchange;
   }
 
   #send({ worker, stream }: WorkerTarget, request: BufferedRequest): AsyncIterator<ResponsePart> {
     const { modelAt, hasStoredHistory } = this.#routed;
-    const warnings = this.#refusals.warningsFor(worker);
-    const [refusal] = warnings;
+    const earlierRefusals = this.#refusals.truncationRisksFor(worker);
+    const [refusal] = earlierRefusals;
     if (refusal === undefined || modelAt === undefined) return stream(this.#method, request);
     return new OllamaGuard({
       request,
       refusal,
       model: modelAt(worker),
-      tokens: hasStoredHistory ? Number.POSITIVE_INFINITY : contextNeeded(request, warnings),
+      tokens: hasStoredHistory ? Number.POSITIVE_INFINITY : contextNeeded(request, earlierRefusals),
       maxResponseBytes: this.#settings.maxResponseBytes,
       send: (sent) => stream(this.#method, sent),
       listModels: (path) => askOllama(this.#settings.workers, worker, path),
     });
   }
 
-  #toRefusal(error: RpcError, skips: SkipsRefusal): RpcError | undefined {
+  #toRefusal(error: RpcError, skips: ShouldWithholdRefusal): RpcError | undefined {
     const { dialect, options } = this.#routed;
-    const shown = this.#settings.toPublic(error, options.signal);
-    const body = Buffer.from(JSON.stringify(dialect.errorBody(shown)));
-    if (!skips(shown.status, body)) return undefined;
-    return serverRefused({ status: shown.status, headers: Object.entries(JSON_TYPE), body });
+    const publicError = this.#settings.toPublic(error, options.signal);
+    const body = Buffer.from(JSON.stringify(dialect.errorBody(publicError)));
+    if (!skips(publicError.status, body)) return undefined;
+    return serverRefused({ status: publicError.status, headers: Object.entries(JSON_TYPE), body });
   }
 
-  #noteError(worker: Worker, error: RpcError): void {
-    if (error.code === 'NOT_FOUND' && error.notTaken) this.#refusals.refused(worker, refusalOf(error));
+  #recordError(worker: Worker, error: RpcError): void {
+    if (error.code === 'NOT_FOUND' && error.notTaken) this.#refusals.recordRefusal(worker, refusalOf(error));
     const outcome = outcomeOf(error);
     if (outcome === undefined || outcome === 'ok') return;
     this.#lastFailure = error;
-    this.#refusals.failed(worker, answerOf(error));
-    if (outcome !== '429' && outcome !== '503') this.#harmed++;
+    this.#refusals.recordFailure(worker, responseOf(error));
+    if (outcome !== '429' && outcome !== '503') this.#failedServerCount++;
   }
 }
 
 /**
- * Workers up to version 0.2.0 lack the method, and one of them may be the only server with the
- * route.
+ * Whether all of the servers support `slotlessMethod`. Workers up to version 0.2.0 do not, and such
+ * a worker may be the only server that has the request's route.
  */
 function haveSlotlessMethod(servers: readonly Worker[]): boolean {
   return servers.length > 0 && servers.every(({ tags }) => SLOTLESS_TAG in tags);
 }
 
 /**
- * Whether a worker itself refuses the request: `serveModel` for its parameters, or a sidecar for
- * its size.
+ * Whether the worker itself, and not a model server behind it, has rejected the request:
+ * `serveModel` because of invalid parameters, or a sidecar because of the size.
  */
 function isWorkersRefusal({ code, retryable }: RpcError): boolean {
   return code === 'INVALID_ARGUMENT' || (code === 'RESOURCE_EXHAUSTED' && !retryable);
@@ -451,15 +499,18 @@ function isStreamReader(reader: ResponseReader | undefined): reader is StreamRea
 }
 
 /**
- * The error of a lost connection names an address, so only the words for a server's own failure are
- * passed on.
+ * Returns the error for a broken stream that no other server can resume. The original message is
+ * included only if it describes the model server's own failure, because the message of a lost
+ * connection contains an address that the client must not see.
  */
-function cannotContinue(error: RpcError, obstacle: string): RpcError {
+function cannotContinue(error: RpcError, whyNotResumable: string): RpcError {
   const what = error.details instanceof ServerFailure ? error.message.replace('The model server ', '') : 'failed';
-  return changedError(badGateway(`${what}, and no other can continue the response: ${obstacle}`), { cause: error });
+  return changedError(badGateway(`${what}, and no other can continue the response: ${whyNotResumable}`), {
+    cause: error,
+  });
 }
 
-/** For a body that the gateway may change. */
+/** Removes `Content-Length`, for a response whose body the gateway may change. */
 function withoutLength({ 'content-length': _, ...headers }: OutgoingHttpHeaders): OutgoingHttpHeaders {
   return headers;
 }
@@ -470,7 +521,9 @@ function toHeaders({ headers }: Pick<ResponseHead, 'headers'>): OutgoingHttpHead
   return Object.fromEntries(byName);
 }
 
-const TOO_MANY = 'too many servers have failed with it';
+const TOO_MANY_FAILURES = 'too many servers have failed with it';
 const JSON_TYPE = { 'content-type': 'application/json' };
-/** Nothing on the way may hold events back. */
-const UNBUFFERED = { 'cache-control': 'no-store, no-transform', 'x-accel-buffering': 'no' };
+/**
+ * Headers that tell caches and proxies such as nginx not to buffer or transform an event stream.
+ */
+const UNBUFFERED_HEADERS = { 'cache-control': 'no-store, no-transform', 'x-accel-buffering': 'no' };

@@ -1,47 +1,53 @@
-// The length of a refused prompt in tokens. A gateway has no tokenizer, so it goes by the refusal,
-// or else by the bytes.
+// Determines the length in tokens of a prompt that a server has refused. The gateway has no
+// tokenizer, so it takes the length from the text of the refusal, or else estimates it from the
+// size of the body.
 import { JsonBody } from '../dialects/json-body.ts';
 import { closingQuote } from '../responses/json-outline.ts';
-import type { ServerAnswer } from '../responses/server-failure.ts';
+import type { UpstreamResponse } from '../responses/server-failure.ts';
 
 /**
- * The context that a request with a JSON body needs, given the answers with which servers have
- * refused it.
+ * Returns the context length in tokens that a request with a JSON body needs, given the responses
+ * with which servers have refused the request.
  */
 export function contextNeeded(
   request: { readonly target: string; readonly body: Buffer },
-  refusals: readonly ServerAnswer[],
+  refusals: readonly UpstreamResponse[],
 ): number {
-  const said = refusals.map(({ body }) => body.toString('latin1', 0, READ_BYTES)).join();
-  const numbers = (pattern: RegExp): number[] => [...said.matchAll(pattern)].map(([, digits]) => Number(digits));
+  const refusalText = refusals.map(({ body }) => body.toString('latin1', 0, READ_BYTES)).join();
+  const numbers = (pattern: RegExp): number[] => [...refusalText.matchAll(pattern)].map(([, digits]) => Number(digits));
   const { target, body } = request;
-  // Each input of a batch has a context of its own, and a refusal names only one of them.
+  // In a batch of embeddings, each input must fit the context separately, and a refusal gives the
+  // length of only one input.
   const inputs = /^\/\w+\/embed/u.test(target) ? new JsonBody(body).items('input') : [];
-  const counted = Math.max(0, ...numbers(PROMPT_TOKENS));
-  if (counted > 0 && inputs.length <= 1) return counted * TEMPLATE_MARGIN;
+  const exactTokens = Math.max(0, ...numbers(PROMPT_TOKENS));
+  if (exactTokens > 0 && inputs.length <= 1) return exactTokens * TEMPLATE_MARGIN;
   const hasTexts = inputs.length > 0 && inputs.every((input) => input.includes('"'));
   const lowerBounds = numbers(LOWER_BOUND);
-  // The other numbers beside a lower bound include `max_tokens`, which is not part of the prompt.
-  const named = lowerBounds.length > 0 ? lowerBounds : numbers(ANY_TOKENS);
-  return Math.max(counted, ...named, ...(hasTexts ? inputs : [body]).map(estimate)) * TEMPLATE_MARGIN;
+  // If a refusal gives a lower bound, its other numbers are ignored. They include `max_tokens`,
+  // which is not part of the prompt.
+  const mentionedTokens = lowerBounds.length > 0 ? lowerBounds : numbers(ANY_TOKENS);
+  return (
+    Math.max(exactTokens, ...mentionedTokens, ...(hasTexts ? inputs : [body]).map(estimateTokens)) * TEMPLATE_MARGIN
+  );
 }
 
-function estimate(json: Buffer): number {
+function estimateTokens(json: Buffer): number {
   let tokens = json.length / BYTES_PER_TOKEN;
-  for (const opening of MEDIA_OPENINGS)
-    for (let at = json.indexOf(opening); at >= 0; ) {
-      const start = at + opening.length;
+  for (const prefix of IMAGE_PREFIXES)
+    for (let at = json.indexOf(prefix); at >= 0; ) {
+      const start = at + prefix.length;
       const end = closingQuote(json, start);
       if (BASE64.test(json.toString('latin1', start, start + 64)))
         tokens += IMAGE_TOKENS - (end - start) / BYTES_PER_TOKEN;
-      at = json.indexOf(opening, end);
+      at = json.indexOf(prefix, end);
     }
   return tokens;
 }
 
 /**
- * What precedes the exact length of the prompt in a refusal. When `max_tokens` is too large, SGLang
- * and early versions of vLLM first name the sum of both, which must not match.
+ * Patterns for the text that precedes the prompt's length, in refusals that give the exact length.
+ * When `max_tokens` is too large, SGLang and early versions of vLLM first give the sum of the
+ * prompt and `max_tokens`, which these patterns must not match.
  */
 const BEFORE_PROMPT_TOKENS = [
   // llama.cpp, and SGLang for a prompt that is too long by itself
@@ -50,23 +56,30 @@ const BEFORE_PROMPT_TOKENS = [
   /tokens: (?=\d+ tokens from the input messages)/u,
   // Early versions of vLLM
   /you requested (?=\d+ tokens(?! \())|tokens \((?=\d+ in the messages, \d+ in the completion)/u,
-  // Later versions of vLLM, if they have counted the whole prompt
+  // Later versions of vLLM, as long as they count the whole prompt. Current versions stop counting
+  // at the limit and say "at least", which only `LOWER_BOUND` matches.
   /request has |prompt \(length |prompt contains (?=\d+ input tokens)/u,
 ];
 const PROMPT_TOKENS = new RegExp(`(?:${BEFORE_PROMPT_TOKENS.map(({ source }) => source).join('|')})(\\d{1,9})`, 'gu');
 /**
- * Current versions of vLLM stop counting once the prompt exceeds the context less `max_tokens`, so
- * they usually give only a lower bound of its length.
+ * Matches a lower bound of the prompt's length. Current versions of vLLM usually report only such a
+ * bound, because they stop counting once the prompt exceeds the context length minus `max_tokens`.
  */
 const LOWER_BOUND = /(?:at least|upper bound for|You passed) (\d{1,9}) input tokens/gu;
-/** In any other refusal, a number of tokens is taken for a limit that the prompt exceeds. */
+/**
+ * Matches any number of tokens. In a refusal that gives neither an exact length nor a lower bound,
+ * such a number is assumed to be a limit that the prompt exceeds.
+ */
 const ANY_TOKENS = /(\d{1,9}) (?:input )?tokens/gu;
-/** What comes before an image in the APIs of OpenAI and Anthropic. */
-const MEDIA_OPENINGS = [';base64,', '"data":"', '"data": "'];
+/** The text that precedes a base64-encoded image in the APIs of OpenAI and Anthropic. */
+const IMAGE_PREFIXES = [';base64,', '"data":"', '"data": "'];
 const BASE64 = /^[\w+/\\]{64}$/u;
-/** English has about four, and code about three. */
+/** English text has about four bytes per token, and source code about three. */
 const BYTES_PER_TOKEN = 3;
 const READ_BYTES = 1_024;
 const IMAGE_TOKENS = 768;
-/** The chat templates of two programs differ a little. */
+/**
+ * A safety margin, because the chat templates of different servers produce slightly different token
+ * counts.
+ */
 const TEMPLATE_MARGIN = 1.05;

@@ -1,167 +1,191 @@
-// One server's 4xx is not the pool's: another server may have the model loaded, the right key, or a
-// longer context.
+// A refusal is a 4xx response other than 429. One server's refusal is not final for the whole pool,
+// because another server may have the model loaded, accept the API key, or have a longer context.
+// This file decides whether to try other servers, and which refusal the client sees.
 import { isMainServer, MODEL_SERVICE } from '../../../cluster/admin/model-tags.ts';
 import type { Patience } from '../../../cluster/pool/client-context.ts';
 import type { CandidatePool } from '../../../cluster/pool/routing/candidates.ts';
 import { isServing, type Worker } from '../../../cluster/pool/routing/worker.ts';
 import type { RetryPolicy } from '../../../rpc/retry/retry-policy.ts';
-import type { ServerAnswer } from '../responses/server-failure.ts';
+import type { UpstreamResponse } from '../responses/server-failure.ts';
 
-/** What the refusals of a request need to know of it. */
+/** What {@link Refusals} needs to know about its request and the pool. */
 export interface RefusedRequest {
   readonly policy: Pick<RetryPolicy, 'unfit' | 'exclude'>;
-  /** Whether the request continues a stored response. */
+  /** Whether the request continues a response that a server has stored (`previous_response_id`). */
   readonly hasStoredHistory: boolean;
   /** Returns the servers of the request's model or path. */
   readonly servers: () => Pick<CandidatePool, 'matching' | 'healthy'>;
-  /** Whether the request has a main server, even one that is down or still starting. */
+  /**
+   * Whether a main server (a server that is not a fallback) exists for the request, even if that
+   * server is down or still starting.
+   */
   readonly expectsMain: () => boolean;
   readonly isOllama: (worker: Worker) => boolean;
   /**
-   * The node ids of the servers that have served content which another had refused, the latest
-   * last. All requests share the set.
+   * The node ids of the servers that have accepted a request whose content another server had
+   * refused, with the most recent server last. All requests share this set.
    */
-  readonly rescuers: Set<string>;
+  readonly acceptingServers: Set<string>;
 }
 
-/** A server that has refused a request. */
-export interface Refusal {
+/** One server's refusal of a request. */
+export interface ServerRefusal {
   readonly worker: Worker;
   readonly status: number;
   readonly body: Buffer;
 }
 
 /**
- * The refusals of one request.
+ * Tracks the refusals of one request, and applies these rules:
  *
- * - Each ready server is asked once. From the second refusal on, the request waits for a slot only
- *   once more, unless a rescuer or a fallback has yet to be asked.
- * - Ollama drops what does not fit, so it is guarded from a request whose content another kind of
- *   server has refused.
- * - A fallback's refusal changes nothing about how the main servers are asked.
+ * - Each ready server is tried once. After the second refusal, the request waits for a free slot
+ *   only one more time. It keeps waiting only if it has not yet tried a fallback server, or a
+ *   server that is known to accept requests which others refuse.
+ * - Ollama silently truncates a prompt that is too long. So if another kind of server has refused
+ *   the request's content, Ollama's context length is checked first.
+ * - A refusal by a fallback server does not affect how the main servers are tried.
  */
 export class Refusals {
   readonly #request: RefusedRequest;
-  /** Since a server last served the request. A resumed stream is served more than once. */
-  readonly #refusals: AnsweredRefusal[] = [];
-  /** The failures that say that the request is too large. */
-  readonly #tooLarge: AnsweredRefusal[] = [];
+  /**
+   * The refusals since a server last accepted the request. A resumed stream is accepted more than
+   * once.
+   */
+  readonly #refusals: RefusalWithResponse[] = [];
+  /**
+   * Server errors whose text says that the request is too large, recorded as refusals with status 413.
+   */
+  readonly #tooLarge: RefusalWithResponse[] = [];
   #hasMainRefused = false;
   #hasFallbackFailedLast = false;
-  /** How many refusals counted when the request began its last wait. */
-  #waitedAfter = 0;
+  /** The value of `#refusalCount` when the request last started to wait for a server. */
+  #refusalCountAtLastWait = 0;
 
   constructor(request: RefusedRequest) {
     this.#request = request;
   }
 
   /**
-   * The refusal that tells the client most, if no server serves the request. A main server's wins a
-   * tie.
+   * The most informative refusal, which the client gets if no server accepts the request. If two
+   * refusals are equally informative, that of a main server is chosen.
    */
-  get answer(): ServerAnswer | undefined {
+  get bestResponse(): UpstreamResponse | undefined {
     if (this.#refusals.length === 0) return undefined;
-    const candidates = [...this.#ofMains, ...(this.#awaitsMain || this.#hasReadyMain ? [] : this.#refusals)];
-    return candidates.sort((a, b) => weightOf(b.status) - weightOf(a.status))[0]?.answer;
+    const candidates = [...this.#mainRefusals, ...(this.#awaitsMain || this.#hasReadyMain ? [] : this.#refusals)];
+    return candidates.sort((a, b) => weightOf(b.status) - weightOf(a.status))[0]?.response;
   }
 
-  /** What the request waits for if no server is free. */
-  get patience(): Patience {
+  /** What the request waits for if no server has a free slot. */
+  get waitPolicy(): Patience {
     if (this.#request.policy.unfit === undefined || this.#awaitsMain) return 'worker';
-    if (this.#count < MAX_WAITS || this.#waitedAfter < MAX_WAITS - 1) return 'slot';
-    return this.#ready.some(({ nodeId, tags }) => this.#request.rescuers.has(nodeId) || !isMainServer(tags))
+    if (this.#refusalCount < MAX_WAITS || this.#refusalCountAtLastWait < MAX_WAITS - 1) return 'slot';
+    return this.#readyServers.some(
+      ({ nodeId, tags }) => this.#request.acceptingServers.has(nodeId) || !isMainServer(tags),
+    )
       ? 'slot'
       : 'nothing';
   }
 
-  /** The request begins to wait. */
-  waited(): void {
-    this.#waitedAfter = this.#count;
+  /** Records that the request has started to wait for a server. */
+  recordWait(): void {
+    this.#refusalCountAtLastWait = this.#refusalCount;
   }
 
   /**
-   * Whether this refusal is kept from the client, because another server may serve the request or
-   * has a better answer.
+   * Whether this refusal is withheld from the client, because another server may accept the
+   * request, or because a main server's earlier refusal takes precedence.
    */
-  skips(refusal: Refusal): boolean {
-    return this.#goesOnAfter(refusal) || (!isMainServer(refusal.worker.tags) && this.#hasMainRefused);
+  shouldWithhold(refusal: ServerRefusal): boolean {
+    return this.#triesAnotherAfter(refusal) || (!isMainServer(refusal.worker.tags) && this.#hasMainRefused);
   }
 
-  /** The refusals after which this server may cut the request. */
-  warningsFor(server: Worker): readonly ServerAnswer[] {
+  /**
+   * Returns the earlier refusals which suggest that this server would silently truncate the
+   * request.
+   */
+  truncationRisksFor(server: Worker): readonly UpstreamResponse[] {
     return [...this.#refusals, ...this.#tooLarge]
-      .filter((refusal) => this.#mayCut(server, refusal))
-      .map(({ answer }) => answer);
+      .filter((refusal) => this.#mayTruncate(server, refusal))
+      .map(({ response }) => response);
   }
 
   /**
-   * A server has refused the request. There is no answer if the server does not expose the path.
+   * Records that a server has refused the request. `response` is undefined if the worker does not
+   * expose the path, so that its server never saw the request.
    */
-  refused(worker: Worker, answer: ServerAnswer | undefined): void {
+  recordRefusal(worker: Worker, response: UpstreamResponse | undefined): void {
     const { servers, policy } = this.#request;
     this.#hasMainRefused ||= isMainServer(worker.tags);
-    if (answer === undefined) return;
-    const refusal = { worker, status: answer.status, body: answer.body, answer };
+    if (response === undefined) return;
+    const refusal = { worker, status: response.status, body: response.body, response };
     this.#refusals.push(refusal);
-    // After the last ready server, the pool would go on to the frozen ones.
-    if (this.#goesOnAfter(refusal)) return;
+    // If no ready server is left, all servers are excluded to end the request. Otherwise the pool
+    // would go on to try the servers that are not responding.
+    if (this.#triesAnotherAfter(refusal)) return;
     for (const { nodeId } of servers().matching) if (!policy.unfit?.has(nodeId)) policy.exclude(nodeId);
   }
 
   /**
-   * A server has failed with the request. llama.cpp responds with 500 to an input that is too long
-   * to embed.
+   * Records that a server has failed while running the request. llama.cpp responds with 500 to an
+   * input that is too long to embed, so that failure is also remembered as a sign that the request
+   * is too large.
    */
-  failed(worker: Worker, answer: ServerAnswer | undefined): void {
+  recordFailure(worker: Worker, response: UpstreamResponse | undefined): void {
     this.#hasFallbackFailedLast = !isMainServer(worker.tags);
-    if (answer?.body.includes('is too large to process') !== true) return;
-    this.#tooLarge.push({ worker, status: 413, body: answer.body, answer: { ...answer, status: 413 } });
+    if (response?.body.includes('is too large to process') !== true) return;
+    this.#tooLarge.push({ worker, status: 413, body: response.body, response: { ...response, status: 413 } });
   }
 
   /**
-   * Whether the status with which the request has ended tells the client more than {@link answer}.
+   * Whether the status of the request's final error is more informative for the client than
+   * {@link bestResponse}.
    */
   isOutweighedBy(status: number): boolean {
-    if (this.#hasFallbackFailedLast && this.#ofMains.some(isAboutContent)) return false;
-    return weightOf(status) > weightOf(this.answer?.status ?? 404);
+    if (this.#hasFallbackFailedLast && this.#mainRefusals.some(isAboutContent)) return false;
+    return weightOf(status) > weightOf(this.bestResponse?.status ?? 404);
   }
 
   /**
-   * A server serves the request. Returns the refusals before that, which were about their servers
-   * and not about the request.
+   * Records that a server has accepted the request. Clears and returns the earlier refusals, which
+   * evidently were caused by their servers and not by the request.
    */
-  served({ nodeId }: Worker): readonly Refusal[] {
-    const { rescuers } = this.#request;
+  recordServed({ nodeId }: Worker): readonly ServerRefusal[] {
+    const { acceptingServers } = this.#request;
     if (this.#refusals.some(isAboutContent)) {
-      rescuers.delete(nodeId);
-      const [oldest] = rescuers.add(nodeId);
-      if (rescuers.size > MAX_RESCUERS) rescuers.delete(oldest as string);
+      acceptingServers.delete(nodeId);
+      const [oldest] = acceptingServers.add(nodeId);
+      if (acceptingServers.size > MAX_ACCEPTING_SERVERS) acceptingServers.delete(oldest as string);
     }
-    this.#waitedAfter = 0;
+    this.#refusalCountAtLastWait = 0;
     return this.#refusals.splice(0);
   }
 
-  #goesOnAfter({ worker, status }: Refusal): boolean {
+  #triesAnotherAfter({ worker, status }: ServerRefusal): boolean {
     if (status === 404 || (!isMainServer(worker.tags) && this.#awaitsMain)) return true;
-    return this.#ready.some((server) => server.nodeId !== worker.nodeId);
+    return this.#readyServers.some((server) => server.nodeId !== worker.nodeId);
   }
 
   /**
-   * Ollama shortens a prompt that is too long, ignores `previous_response_id`, and responds with 200.
+   * Whether, given this refusal, the server may silently drop part of the request. Ollama truncates
+   * a prompt that is too long, ignores `previous_response_id`, and still responds with 200.
    */
-  #mayCut(server: Worker, refusal: Refusal): boolean {
+  #mayTruncate(server: Worker, refusal: ServerRefusal): boolean {
     const { worker } = refusal;
     const { isOllama, hasStoredHistory } = this.#request;
     if (isMainServer(server.tags) && !isMainServer(worker.tags)) return false;
     return (isAboutContent(refusal) || hasStoredHistory) && isOllama(server) && !isOllama(worker);
   }
 
-  /** A stored response or a job is at only one server of any number, so a 404 does not count. */
-  get #count(): number {
-    return (this.#hasReadyMain ? this.#ofMains : this.#refusals).filter(({ status }) => status !== 404).length;
+  /**
+   * The number of refusals that count towards the limit on waiting. A 404 does not count, because a
+   * stored response or a job exists on only one server, and finding it may require trying all of
+   * them.
+   */
+  get #refusalCount(): number {
+    return (this.#hasReadyMain ? this.#mainRefusals : this.#refusals).filter(({ status }) => status !== 404).length;
   }
 
-  get #ofMains(): readonly AnsweredRefusal[] {
+  get #mainRefusals(): readonly RefusalWithResponse[] {
     return this.#refusals.filter(({ worker }) => isMainServer(worker.tags));
   }
 
@@ -170,39 +194,44 @@ export class Refusals {
   }
 
   get #hasReadyMain(): boolean {
-    return this.#ready.some(({ tags }) => isMainServer(tags));
+    return this.#readyServers.some(({ tags }) => isMainServer(tags));
   }
 
-  /** The servers that can still be asked. */
-  get #ready(): readonly Worker[] {
+  /** The ready servers that have not been excluded for this request. */
+  get #readyServers(): readonly Worker[] {
     const { servers, policy } = this.#request;
     return servers().healthy.filter(({ nodeId, tags }) => isServing(tags, MODEL_SERVICE) && !policy.unfit?.has(nodeId));
   }
 }
 
-type AnsweredRefusal = Refusal & { readonly answer: ServerAnswer };
+type RefusalWithResponse = ServerRefusal & { readonly response: UpstreamResponse };
 
 /**
- * Whether the server has read the request. llama.cpp's router responds with 400 if it has not
- * loaded the model.
+ * Whether the server refused the request because of its content, and not because of its route, its
+ * key or a missing model. llama.cpp's router responds with 400 if it has not loaded the model, so
+ * that message is excluded.
  */
-function isAboutContent({ status, body }: Refusal): boolean {
-  return weightOf(status) === ABOUT_CONTENT && status !== 405 && !body.includes('model is not loaded');
+function isAboutContent({ status, body }: ServerRefusal): boolean {
+  return weightOf(status) === CONTENT_REFUSAL_WEIGHT && status !== 405 && !body.includes('model is not loaded');
 }
 
 /**
- * A server without the route or with another key has not read the request. A busy one may serve it
- * when the client retries.
+ * Ranks an error status by how useful it is to the client; higher is better. 404, 401 and 403 rank
+ * lowest, because such a server has not looked at the request's content. 429 ranks highest, because
+ * a busy server may accept the request when the client retries.
  */
 function weightOf(status: number): number {
   if (status === 404) return 0;
   if (status === 401 || status === 403) return 1;
   if (status === 429) return 4;
-  return status >= 500 ? 2 : ABOUT_CONTENT;
+  return status >= 500 ? 2 : CONTENT_REFUSAL_WEIGHT;
 }
 
 /** The weight of a refusal of the request itself, such as 400, 413 or 422. */
-const ABOUT_CONTENT = 3;
-/** A request that all servers refuse must not wait for a slot at each of them. */
+const CONTENT_REFUSAL_WEIGHT = 3;
+/**
+ * Limits how often a refused request waits for a slot, so that a request which every server refuses
+ * does not queue at each of them in turn.
+ */
 const MAX_WAITS = 3;
-const MAX_RESCUERS = 256;
+const MAX_ACCEPTING_SERVERS = 256;

@@ -8,24 +8,31 @@ import type { ServerNames } from '../relay/relay-method.ts';
 import { outcomeOf, refusalOf } from '../responses/server-failure.ts';
 import { warnOfRefusedKey } from '../upstream/server-log.ts';
 
-/** Where a gateway writes about its requests. */
+/** The loggers and the clock with which a gateway logs its requests. */
 export interface GatewayLog {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Writes to the same logger. */
+  /** A rate-limited log that writes to `logger`. */
   readonly throttled: ThrottledLog;
 }
 
 /**
- * What an operator learns of one request: its line in the log, its moves, and its share of the
- * metrics. A record holds no key, and no text of a client or a server, which could quote a prompt.
+ * Collects what operators see of one request: its line in the access log, a warning for each
+ * failover, and its contribution to the metrics. A record never holds an API key, or text from a
+ * client or a server, because such text could quote a prompt.
  */
 export class RequestRecord {
-  /** The client's own `x-request-id` if that is one short word. */
+  /**
+   * The request's id: the client's `x-request-id` if that is a single short word, and otherwise a
+   * random UUID.
+   */
   readonly id: string;
-  /** The name of the client's key. */
+  /** The name of the client's API key. */
   keyName: string | undefined;
-  /** Only a path or a model that the gateway knows. */
+  /**
+   * The route that the request matched. Like `model`, it is set only to a value that the gateway
+   * knows, never to arbitrary text from the client.
+   */
   path: string | undefined;
   model: string | undefined;
   tokens: Readonly<Partial<TokenCounts>> = {};
@@ -39,7 +46,7 @@ export class RequestRecord {
   #countedTokens = 0;
   #moves = 0;
   #refusals = 0;
-  /** The last failure of a server, until the request has moved. */
+  /** The most recent failure of a server. Cleared when the request is sent to the next server. */
   #failure: { readonly server: ServerNames; readonly reason: string } | undefined;
   #status: number | undefined;
   #error: string | undefined;
@@ -50,16 +57,22 @@ export class RequestRecord {
     this.#startedAt = log.clock.now();
   }
 
-  /** The request looks for a server, and counts in this row. */
+  /**
+   * Records that the request starts to wait for a server, and sets the meter in which the request
+   * is counted.
+   */
   enter(meter: ServiceMeter): void {
     meter.usage ??= new ModelUsage();
     this.#meter = meter;
-    // The servers of its model may have lacked the route, which does not end the request.
+    // The request may already have failed because the servers of its model lack the route. It now
+    // goes to other servers, so that status no longer applies.
     this.#status = undefined;
     this.#waitingSince = this.#log.clock.now();
   }
 
-  /** The request is sent to a server. */
+  /**
+   * Records that the request is sent to a server. If the previous server failed, logs the failover.
+   */
   sent(server: ServerNames): void {
     this.#endWait();
     this.#server = server;
@@ -76,11 +89,11 @@ export class RequestRecord {
       toNode: server.node,
       reason,
     };
-    if (this.#isVerbose) this.#log.logger.warn(MOVED, fields);
-    else this.#log.throttled.note('warn', MOVED, { key: `${from.server} ${reason}`, fields: () => fields });
+    if (this.#isVerbose) this.#log.logger.warn(FAILOVER_MESSAGE, fields);
+    else this.#log.throttled.note('warn', FAILOVER_MESSAGE, { key: `${from.server} ${reason}`, fields: () => fields });
   }
 
-  /** The request has ended at a server, or was refused there. */
+  /** Records that an attempt on a server has ended, with success, a failure or a refusal. */
   ran(server: ServerNames, error: RpcError | undefined): void {
     const outcome = outcomeOf(error);
     if (refusalOf(error) !== undefined) this.#refusals++;
@@ -91,18 +104,21 @@ export class RequestRecord {
       this.#failure = { server, reason: error.code === 'UNAVAILABLE' ? error.message : error.code };
   }
 
-  /** The client gets the response of this server. */
+  /** Records the server whose response the client gets. */
   served(server: ServerNames): void {
     this.#server = server;
     this.#waitingSince = undefined;
   }
 
-  /** Another server serves the request that this one has refused with the status. */
+  /**
+   * Called when the request succeeds elsewhere after `server` has refused it with `status`. For 401
+   * or 403, warns that this server rejects the API key.
+   */
   servedDespite(server: ServerNames, status: number): void {
     if (status === 401 || status === 403) warnOfRefusedKey(this.#log.throttled, server, status);
   }
 
-  /** The client has this many tokens of a stream. */
+  /** Records the total number of tokens that have been streamed to the client so far. */
   streamed(tokens: number): void {
     if (tokens === this.#countedTokens || this.#meter === undefined) return;
     if (this.#countedTokens === 0) {
@@ -114,8 +130,8 @@ export class RequestRecord {
   }
 
   /**
-   * The client gets an error: as its status, or as the last event of a stream. `error` is undefined
-   * for a fault of the request.
+   * Records that the client gets an error, as the response's status or as the last event of a
+   * stream. `error` is undefined if the request itself was at fault, and no warning is logged then.
    */
   failed(status: number, error: RpcError | undefined): void {
     this.#status = status;
@@ -127,13 +143,16 @@ export class RequestRecord {
     this.#log.throttled.note('warn', 'a request failed', { key: `${model} ${status}`, fields });
   }
 
-  /** The response is over. `status` is undefined if the client left before its end. */
+  /**
+   * Records the end of the request in the metrics and the log. `status` is undefined if the client
+   * disconnected before the response was complete.
+   */
   end(status: number | undefined): void {
-    const shown = this.#status ?? status ?? CLIENT_LEFT;
+    const finalStatus = this.#status ?? status ?? CLIENT_LEFT;
     const { input, output } = this.tokens;
     if (this.#failure === undefined) this.#endWait();
     if (this.#meter?.usage) {
-      this.#meter.usage.noteRequest(shown);
+      this.#meter.usage.noteRequest(finalStatus);
       if (this.#countedTokens === 0) this.#meter.items += output ?? 0;
       if (input || output) this.#meter.usage.noteTokens(this.keyName ?? '', { input: input ?? 0, output: output ?? 0 });
     }
@@ -145,7 +164,7 @@ export class RequestRecord {
       model: this.model,
       server: this.#server?.server,
       node: this.#server?.node,
-      status: shown,
+      status: finalStatus,
       waitMs: Math.round(this.#waitMs),
       firstTokenMs: this.#firstTokenMs === undefined ? undefined : Math.round(this.#firstTokenMs),
       totalMs: Math.round(this.#log.clock.now() - this.#startedAt),
@@ -162,13 +181,19 @@ export class RequestRecord {
     this.#waitingSince = undefined;
   }
 
-  /** Whether each request gets its line. A logger that names no level gets everything. */
+  /**
+   * Whether the log level is low enough to log every request. A logger without a level receives
+   * everything.
+   */
   get #isVerbose(): boolean {
     const { level } = this.#log.logger;
     return level === undefined || level === 'info' || level === 'debug' || level === 'trace';
   }
 }
 
-const MOVED = 'a request moves because its server failed';
-/** The status of a request whose client has left, as nginx logs it. */
+const FAILOVER_MESSAGE = 'a request moves because its server failed';
+/**
+ * The status that is logged for a request whose client has disconnected, following nginx's
+ * convention.
+ */
 export const CLIENT_LEFT = 499;

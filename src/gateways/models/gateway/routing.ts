@@ -1,4 +1,4 @@
-// What a gateway and a pool's `fetch` share: their options, and the parts that route a request.
+// The options and the routing components that `startGateway` and `poolFetch` have in common.
 
 import { expectInteger, invalidArgument } from '../../../base/errors/expect.ts';
 import type { Logger } from '../../../base/interfaces/environment.ts';
@@ -12,48 +12,58 @@ import { ModelRouter, type RouterHost, type RouterSettings } from './model-route
 import type { GatewayLog } from './request-record.ts';
 import { warnOfUnknownSlots } from './setup-warnings.ts';
 
-/** How requests go to the servers of a pool; every one optional. */
+/**
+ * Options that control how requests are routed to the servers of a pool. All of them are optional.
+ */
 export interface RoutingOptions {
   /**
    * Whether another server continues a streamed text when its server dies. All servers must be able
-   * to continue a last assistant message: one that ignores it begins a second answer. Default
-   * false.
+   * to continue a final assistant message, because a server that ignores the message starts a
+   * second reply. Default false.
    *
-   * The gateway appends the text with `continue_final_message`, lowers `max_tokens` and
-   * `min_tokens`, keeps the first `id`, and corrects `usage`. It counts chunks as tokens, which is
-   * too few if a server merges them. The next server may split the text into other tokens, so the
-   * rest can differ from what the first would have written.
+   * The gateway appends the text so far with `continue_final_message`, lowers `max_tokens` and
+   * `min_tokens`, keeps the first `id`, and corrects `usage`. It counts each chunk as one token,
+   * which is too low if a server puts several tokens into a chunk. The next server may tokenize the
+   * text differently, so the rest can differ from what the first server would have generated.
    */
   readonly resume?: boolean;
-  /** How long a request may take, with its wait for a slot. Default 0: until its client leaves. */
+  /**
+   * How long a request may take, including its wait for a free slot. Default 0: until its client
+   * disconnects.
+   */
   readonly timeoutMs?: number;
   /**
-   * A stream leaves a server that sends only comments and pings for this long, also before its
-   * first token. Default 0: never.
+   * A server counts as failed if it sends nothing but comments and pings on a stream for this long,
+   * even before the first token. Default 0: never.
    */
   readonly stallMs?: number;
   /**
-   * Models whose requests wait for a worker although none has had them yet, for pools that scale
-   * from zero. They are also the models of a gateway's own `servers` that list none. `PUBLIC=OWN`
-   * renames a model of all servers; name `OWN` too to keep both names.
+   * Models that the gateway accepts before any worker has offered them, for pools that scale from
+   * zero. Requests for these models wait for a worker. If one of the gateway's own `servers` lists
+   * no models, it is assumed to have these. `PUBLIC=OWN` exposes the model `OWN` of all servers as
+   * `PUBLIC`; add `OWN` to the list as well to keep both names.
    */
   readonly models?: readonly string[];
   /**
-   * Paths whose requests wait for a worker in the same way. Those that sidecars expose need not be
-   * named here. For a gateway's own `servers` they are the only paths, and `default` stands for all
-   * inference routes.
+   * Paths that the gateway accepts before any worker exposes them. Requests for these paths wait
+   * for a worker. Paths that sidecars expose need not be listed here. The gateway's own `servers`
+   * get requests only for the paths in this list, in which `default` stands for all inference
+   * routes.
    */
   readonly paths?: readonly string[];
   /**
-   * Gets a line for each request and each server that becomes ready, at the level `info`, and
-   * warnings about moves and sick servers. Default: the logger of the node.
+   * Receives a line at the level `info` for each request and for each server that becomes ready,
+   * and warnings about failovers and unhealthy servers. Default: the logger of the node.
    */
   readonly logger?: Logger;
-  /** The largest body of a request, in bytes. Raise it at the sidecars too. Default 32 MiB. */
+  /**
+   * The maximum size of a request body, in bytes. If you raise it, raise it for the sidecars too.
+   * Default 32 MiB.
+   */
   readonly maxBodyBytes?: number;
 }
 
-/** {@link RoutingOptions} that were checked. */
+/** {@link RoutingOptions} after validation, with the defaults filled in. */
 export interface RoutingSettings extends RouterSettings {
   readonly declared: Declared;
   readonly logger: Logger | undefined;

@@ -3,19 +3,19 @@ import type { ModelBody } from '../dialects/model-body.ts';
 import { needsModels } from '../dialects/routes.ts';
 import type { Catalog, ModelPool, PathPool } from './catalog.ts';
 
-/** What the choice of servers needs to know of a request to an inference route. */
+/** What {@link chooseServers} needs to know about a request to an inference route. */
 export interface InferenceRequest {
   readonly path: string;
   readonly bytes: Buffer;
   /** The parsed body, or the reason why it cannot be read. */
   readonly body: ModelBody | RpcError;
-  /** The servers that have listed the path. */
+  /** The servers that explicitly expose the request's path, if any do. */
   readonly listed: PathPool | undefined;
 }
 
 /**
- * Where a request goes. A provisional choice may change when the lists of models that are being
- * fetched have arrived.
+ * The servers that a request goes to, or the reason why it goes to none. A provisional choice may
+ * change once the model lists that are being fetched have arrived.
  */
 export type ServerChoice = { readonly isProvisional?: boolean } & (
   | {
@@ -32,9 +32,10 @@ export type ServerChoice = { readonly isProvisional?: boolean } & (
 type KnownServers = Pick<Catalog, 'models' | 'poolOf' | 'serversOf'>;
 
 /**
- * A request goes to the servers of its model. A server that has listed the path takes it if it
- * names no model. One without models also takes it if its model is unknown, or as the `fallback` if
- * none of the model's servers has the route.
+ * Chooses the servers for an inference request. Normally these are the servers of the request's
+ * model. If the request names no model, it goes to the servers that explicitly expose its path.
+ * Among those, a server without models also gets the request if the model is unknown, or as the
+ * `fallback` if none of the model's servers has the route.
  */
 export function chooseServers(request: InferenceRequest, catalog: KnownServers): ServerChoice {
   const { path, body, listed } = request;
@@ -51,8 +52,9 @@ export function chooseServers(request: InferenceRequest, catalog: KnownServers):
 }
 
 /**
- * A server that has listed the path may take any body. But broken JSON may name a model, so no
- * server of another model may get it.
+ * Chooses the servers for a body that the gateway cannot parse. A server that explicitly exposes
+ * the path may accept any body. However, malformed JSON may still name a model, and must not reach
+ * the server of a different model.
  */
 function chooseForUnreadable(
   { path, bytes, listed }: InferenceRequest,

@@ -1,4 +1,4 @@
-// Warnings about servers that work, but not as their operator has meant.
+// Warnings about servers that work, but probably not in the way that their operator intended.
 
 import type { Logger } from '../../../base/interfaces/environment.ts';
 import { keepRecent } from '../../../base/util/lists.ts';
@@ -13,21 +13,25 @@ import type { Catalog } from './catalog.ts';
 import type { DirectServer } from './direct-server.ts';
 
 /**
- * Warns once of each server that has a fallback and is never full, because its slots are unknown.
+ * Warns once about each main server that has a fallback but no known capacity. Such a server never
+ * counts as full, so the fallback gets requests only when the server fails.
  */
 export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, logger: Logger): void {
   const warned = new Map<string, true>();
-  // A fallback that has not listed its models yet may have any.
-  const standsInFor = (fallback: Worker, server: Worker): boolean => {
-    const [own, wanted] = [catalog.offersAt(fallback), catalog.offersAt(server)];
-    if (!own.hasModels && own.paths.length === 0) return wanted.hasModels;
-    return wanted.models.some(({ name }) => own.find(name)) || wanted.paths.some((path) => own.paths.includes(path));
+  // A fallback that has not listed its models yet is assumed to have every model.
+  const isFallbackFor = (fallback: Worker, server: Worker): boolean => {
+    const [fallbackOffers, serverOffers] = [catalog.offersAt(fallback), catalog.offersAt(server)];
+    if (!fallbackOffers.hasModels && fallbackOffers.paths.length === 0) return serverOffers.hasModels;
+    return (
+      serverOffers.models.some(({ name }) => fallbackOffers.find(name)) ||
+      serverOffers.paths.some((path) => fallbackOffers.paths.includes(path))
+    );
   };
   const check = (): void => {
     const fallbacks = registry.poolOf(isFallback).matching;
     for (const server of fallbacks.length === 0 ? [] : registry.poolOf(isNeverFull).matching) {
       const names = serverNames(server);
-      if (warned.has(names.server) || !fallbacks.some((fallback) => standsInFor(fallback, server))) continue;
+      if (warned.has(names.server) || !fallbacks.some((fallback) => isFallbackFor(fallback, server))) continue;
       keepRecent(warned, { key: names.server, value: true, limit: MAX_WARNED });
       logger.warn(
         'the slots of this server are unknown, so a fallback helps only when it fails: give it --capacity',
@@ -40,8 +44,8 @@ export function warnOfUnknownSlots(registry: WorkerRegistry, catalog: Catalog, l
 }
 
 /**
- * Warns once if several of a gateway's own servers list no models, and so each gets the requests
- * for several.
+ * Warns once if several of the gateway's own servers list no models while several models are
+ * configured. Each of those servers then gets the requests for every configured model.
  */
 export function warnOfSharedNames(registry: WorkerRegistry, servers: readonly DirectServer[], logger: Logger): void {
   const unsubscribe = registry.subscribe(() => {

@@ -9,27 +9,33 @@ import type { RetryPolicy } from '../../../rpc/retry/retry-policy.ts';
 import { serverFailed } from '../responses/server-failure.ts';
 import { SILENT_MS } from '../upstream/server-watch.ts';
 
-/** A repeatable request at a server. */
+/** An idempotent request that is running on a server. */
 export interface RunningRequest {
   readonly nodeId: string;
   readonly filter: TagFilterInput;
   readonly policy: Pick<RetryPolicy, 'unfit'>;
-  /** Ends the request at this server with the error, if it is waiting for that server. */
-  leave(error: RpcError): void;
+  /**
+   * Fails the current attempt with the error, if the attempt is waiting for the server to send
+   * something.
+   */
+  abandon(error: RpcError): void;
 }
 
 /**
- * Takes requests away from a server that keeps their connections open and will not answer them, as
- * vLLM does after SIGTERM. With `stallMs`, that includes a frozen server. A request stays while no
- * other server is ready, because its own may yet answer.
+ * Fails requests over to another server when their server keeps the connections open but will never
+ * respond, as vLLM does after SIGTERM. If `stallMs` is set, this also applies to a frozen server. A
+ * request is left alone while no other server is ready, because its own server may still respond.
  */
-export class StrandedRequests {
+export class SilentServerFailover {
   readonly #registry: WorkerRegistry;
   readonly #clock: Clock;
   readonly #stallMs: number;
-  /** With the time at which each began. */
+  /** The running requests, each with its start time. */
   readonly #running = new Map<RunningRequest, number>();
-  /** Since when each silent server has sent nothing, at the latest. */
+  /**
+   * For each silent server, by node id, the latest time at which the server can have sent
+   * something.
+   */
   #silentSince = new Map<string, number>();
   #isScheduled = false;
 
@@ -64,9 +70,9 @@ export class StrandedRequests {
       const tags = silent.get(request.nodeId);
       if (tags === undefined || !this.#hasReadyServer(request)) continue;
       const quietMs = now - Math.max(startedAt, this.#silentSince.get(request.nodeId) as number);
-      if (GONE_TAG in tags) request.leave(serverFailed('broke_off', 'cannot be reached, and has stopped sending'));
+      if (GONE_TAG in tags) request.abandon(serverFailed('broke_off', 'cannot be reached, and has stopped sending'));
       else if (this.#stallMs > 0 && quietMs >= this.#stallMs)
-        request.leave(serverFailed('stalled', 'is frozen (--stall)'));
+        request.abandon(serverFailed('stalled', 'is frozen (--stall)'));
     }
     this.#isScheduled = false;
     this.#schedule();

@@ -1,5 +1,5 @@
-// The models of a server, as its worker tells them to gateways. Tags hold only so many names, and
-// none of their details.
+// The list of a server's models, which a worker sends to gateways on request. Gossip tags are not
+// enough for this, because they can hold only a limited number of names and no details.
 import { invalidArgument } from '../../../base/errors/expect.ts';
 import { hashText } from '../../../base/util/hash-text.ts';
 import { type MethodDescriptor, rawUnaryMethod } from '../../../rpc/wire/method.ts';
@@ -7,26 +7,30 @@ import { isObject, type JsonObject, parseJson } from './openai-error.ts';
 
 /** A model of one server. */
 export interface ListedModel {
-  /** What clients give as `model`. */
+  /** The name that clients pass as `model`. */
   readonly name: string;
-  /** What the server is asked for. */
+  /** The name under which the server itself knows the model. */
   readonly ownName: string;
   /** The model's entry in the server's `/v1/models`. */
   readonly details: JsonObject;
 }
 
 /**
- * Responds with the JSON of a list of {@link ListedModel}. Its request is empty, or
- * {@link FRESH_LIST}.
+ * The method with which a gateway fetches a worker's models. The response is a JSON list of
+ * {@link ListedModel}. The request is empty or {@link FRESH_LIST}.
  */
 export const listMethod: MethodDescriptor<Uint8Array, Uint8Array> = rawUnaryMethod('rpcnet.models.list');
 
-/** Has the worker ask its server first. Workers up to version 0.2.0 ignore that. */
+/**
+ * A request for {@link listMethod} that makes the worker refresh the list from its server before it
+ * responds. Workers up to version 0.2.0 treat it like an empty request.
+ */
 export const FRESH_LIST: Uint8Array = Uint8Array.of(1);
 
 /**
- * Takes one of {@link OLLAMA_STATUS_PATHS}, and responds with what the server has there. It needs
- * no slot, so a busy server answers too.
+ * The method with which a gateway reads one of the {@link OLLAMA_STATUS_PATHS} from a worker's
+ * server. The request is the path, and the response is the server's JSON. The call needs no slot,
+ * so it also works while the server is busy.
  */
 export const ollamaStatusMethod: MethodDescriptor<Uint8Array, Uint8Array> =
   rawUnaryMethod('rpcnet.models.ollamaStatus');
@@ -53,7 +57,9 @@ export function parseModelList(bytes: Uint8Array): readonly ListedModel[] {
 }
 
 /**
- * Reads names as operators give them: `NAME`, or `PUBLIC=OWN`. @throws RpcError `INVALID_ARGUMENT`
+ * Parses the model names in an operator's configuration, each of which has the form `NAME` or
+ * `PUBLIC=OWN`.
+ * @throws RpcError `INVALID_ARGUMENT`
  */
 export function parseModelNames(models: readonly string[]): readonly ListedModel[] {
   if (!Array.isArray(models)) throw invalidArgument('models', 'a list of names', models);
@@ -65,11 +71,12 @@ export function parseModelNames(models: readonly string[]): readonly ListedModel
   });
 }
 
-/** The models in the entries of a server's `/v1/models`, base models first. */
+/** Converts the entries of a server's `/v1/models` to models, with base models before adapters. */
 export function modelsOfEntries(entries: readonly JsonObject[]): readonly ListedModel[] {
   const models = entries.flatMap((details): ListedModel[] => {
     const { id, parent, aliases, owned_by: owner } = details as JsonObject & { readonly id: string };
-    // SGLang lists an adapter by its own name, but answers that name with the base model.
+    // SGLang lists a LoRA adapter under the adapter's name, but serves a request for that name with
+    // the base model. To get the adapter, a request must ask for `BASE:ADAPTER`.
     const ownName = owner === 'sglang' && typeof parent === 'string' ? `${parent}:${id}` : id;
     const others = Array.isArray(aliases) ? aliases.filter((alias) => typeof alias === 'string' && alias !== id) : [];
     return [{ name: id, ownName, details }, ...others.map((name) => ({ name, ownName: name, details }))];
@@ -79,8 +86,9 @@ export function modelsOfEntries(entries: readonly JsonObject[]): readonly Listed
 }
 
 /**
- * What two servers say of one model. The first one counts, unless only the second has loaded it.
- * The context length is the smallest, because a prompt may go to either.
+ * Merges the details that two servers report for the same model. The first server's values win,
+ * unless only the second server has loaded the model. The smaller context length is used, because a
+ * prompt may go to either server.
  */
 export function mergeDetails(first: JsonObject, second: JsonObject): JsonObject {
   const lengthsIn = (fields: unknown): [string, number][] =>
@@ -96,15 +104,21 @@ export function mergeDetails(first: JsonObject, second: JsonObject): JsonObject 
   return isObject(merged.meta) ? { ...merged, meta: capped(merged.meta) } : merged;
 }
 
-/** llama.cpp's router says whether it has loaded a model. */
+/** Whether the details say that the model is loaded, which llama.cpp reports in router mode. */
 function isLoaded({ status }: JsonObject): boolean {
   return isObject(status) && status.value === 'loaded';
 }
 
-/** vLLM and SGLang have the first, and llama.cpp has the last one under `meta`. */
+/**
+ * The fields in which servers report a model's context length. vLLM and SGLang use `max_model_len`,
+ * and llama.cpp uses `n_ctx` under `meta`.
+ */
 const CONTEXT_FIELDS = ['max_model_len', 'context_length', 'max_context_length', 'context_window', 'n_ctx'];
 
-/** Ollama lists a model with its tag, and takes its name without. */
+/**
+ * Removes the suffix `:latest` from a model's name. Ollama lists a model with this tag, but also
+ * accepts the name without it.
+ */
 export function withoutLatest(name: string): string {
   return name.endsWith(':latest') ? name.slice(0, -':latest'.length) : name;
 }

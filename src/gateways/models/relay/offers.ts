@@ -1,10 +1,10 @@
 import { type ListedModel, withoutLatest } from './model-list.ts';
 
-/** A model that a request has found at one server. */
+/** The result of looking up a requested model among the models of one server. */
 export interface FoundModel {
   /** The model's name in the gateway's list. */
   readonly name: string;
-  /** The name by which the request must ask that server for the model. */
+  /** The name that the request must use for the model when it is sent to this server. */
   readonly sentName: string;
 }
 
@@ -14,14 +14,19 @@ interface OtherOffers {
   readonly hasList?: boolean;
 }
 
-/** The models and the paths of one server, and the names by which requests find them. */
+/**
+ * The models and paths that one server offers, with a lookup of models by any name that the server
+ * accepts.
+ */
 export class Offers {
   readonly models: readonly ListedModel[];
   readonly paths: readonly string[];
   readonly idempotentPaths: readonly string[];
-  /** Also true while the list of its models is on its way. */
+  /**
+   * Whether the server has models. This is already true while their list is still being fetched.
+   */
   readonly hasModels: boolean;
-  /** By name, with and without `:latest`. */
+  /** The models by name, both with and without the suffix `:latest`. */
   readonly #byName = new Map<string, ListedModel>();
   /** The models of a server that ignores case, by their names in lower case. */
   readonly #byLowerCase = new Map<string, ListedModel>();
@@ -45,24 +50,28 @@ export class Offers {
       this.#byName.get(withoutLatest(requested)) ??
       this.#byLowerCase.get(withoutLatest(requested.toLowerCase()));
     if (model === undefined) return this.#findAdapter(requested);
-    const isUnderstood = model.name === model.ownName && isOllamas(model);
-    return { name: model.name, sentName: isUnderstood ? requested : model.ownName };
+    const acceptsRequestedName = model.name === model.ownName && isOllamas(model);
+    return { name: model.name, sentName: acceptsRequestedName ? requested : model.ownName };
   }
 
-  /** `BASE:ADAPTER`, as SGLang takes it. vLLM takes the adapter's name alone. */
+  /**
+   * Looks up a LoRA adapter that is requested as `BASE:ADAPTER`. SGLang expects this form, whereas
+   * vLLM expects only the adapter's name.
+   */
   #findAdapter(requested: string): FoundModel | undefined {
     for (let at = requested.indexOf(':'); at > 0 && at < MAX_BASE_LENGTH; at = requested.indexOf(':', at + 1)) {
       const [base, adapter] = [this.#byName.get(requested.slice(0, at)), this.#byName.get(requested.slice(at + 1))];
       if (base === undefined || adapter === undefined || isOllamas(base)) continue;
-      const isWhole = adapter.details.owned_by === 'vllm' || adapter.ownName.startsWith(`${base.ownName}:`);
-      return { name: adapter.name, sentName: isWhole ? adapter.ownName : `${base.ownName}:${adapter.ownName}` };
+      const isCompleteName = adapter.details.owned_by === 'vllm' || adapter.ownName.startsWith(`${base.ownName}:`);
+      return { name: adapter.name, sentName: isCompleteName ? adapter.ownName : `${base.ownName}:${adapter.ownName}` };
     }
     return undefined;
   }
 }
 
 /**
- * Ollama gives each model a tag after a colon. It takes a name in any case, and without `:latest`.
+ * Whether a model is named in Ollama's style, with a tag after a colon. Ollama accepts such a name
+ * in upper or lower case, and without `:latest`.
  */
 export function isOllamas({ ownName, details: { owned_by: owner, parent } }: ListedModel): boolean {
   return (
@@ -75,8 +84,8 @@ export function isOllamas({ ownName, details: { owned_by: owner, parent } }: Lis
 }
 
 /**
- * Whether the server is Ollama, and does not only name a model like it. Ollama lists a model's
- * namespace as its owner.
+ * Whether the model's server really is Ollama, and does not merely use Ollama's style of names.
+ * Ollama reports the namespace in a model's name as the model's owner.
  */
 export function isListedByOllama(model: ListedModel): boolean {
   const { owned_by: owner = 'library' } = model.details;

@@ -15,7 +15,10 @@ export interface OpenAiError {
   readonly headers: Readonly<Record<string, string>>;
 }
 
-/** A request that the gateway refuses, with OpenAI's code for it. */
+/**
+ * An error for a request that the gateway itself refuses, with the matching error code of OpenAI's
+ * API.
+ */
 export class RequestError extends HttpError {
   readonly openAiCode: string;
   readonly param: string | null;
@@ -32,14 +35,18 @@ export class RequestError extends HttpError {
 }
 
 /**
- * A model server has failed. `what` completes "The model server …", and is shown to the client: it
- * must name no address.
+ * Returns the error for a model server that has failed, which the client gets as a 502. `what`
+ * completes the sentence "The model server …". The client sees this text, so it must not contain an
+ * address.
  */
 export function badGateway(what: string): RpcError {
   return peerError('UNAVAILABLE', `The model server ${what}`, { metadata: { [BAD_GATEWAY_KEY]: '1' } });
 }
 
-/** What a client may know of an error: as at the HTTP gateway, nothing that could name workers. */
+/**
+ * Converts an error into the response that the client gets. As in the HTTP gateway, messages that
+ * could reveal workers or their addresses are replaced.
+ */
 export function toOpenAiError(error: RpcError): OpenAiError {
   const { status, message, code } = describe(error);
   const retryAfter =
@@ -67,20 +74,26 @@ function describe(error: RpcError): { readonly status: number; readonly message:
 }
 
 /**
- * The body of a server's own error in OpenAI's shape: unchanged if it has that, else with the text
- * that it has in any usual place.
+ * Converts the body of a server's error response to OpenAI's error format. A body that already has
+ * this format is returned unchanged. Otherwise the message is taken from `error`, `message` or
+ * `detail`, or from the raw text.
  */
 export function toErrorBody(status: number, text: string): string {
   const body = parseJson(text);
   if (isObject(body) && isObject(body.error) && typeof body.error.message === 'string') return text;
-  const said = isObject(body) ? (body.error ?? body.message ?? body.detail) : undefined;
-  const detail = said === undefined ? text.trim() : typeof said === 'string' ? said : JSON.stringify(said);
+  const serverMessage = isObject(body) ? (body.error ?? body.message ?? body.detail) : undefined;
+  const detail =
+    serverMessage === undefined
+      ? text.trim()
+      : typeof serverMessage === 'string'
+        ? serverMessage
+        : JSON.stringify(serverMessage);
   const message =
-    said === undefined ? `The model server responded with ${status}: ${detail.slice(0, MAX_QUOTED)}` : detail;
+    serverMessage === undefined ? `The model server responded with ${status}: ${detail.slice(0, MAX_QUOTED)}` : detail;
   return JSON.stringify({ error: { message, type: typeOf(status), param: null, code: 'server_response' } });
 }
 
-/** Undefined for a text that is not JSON. */
+/** Parses JSON, and returns undefined instead of throwing if the text is not valid. */
 export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);

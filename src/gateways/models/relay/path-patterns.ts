@@ -1,39 +1,46 @@
-// The paths that a server exposes. `{name}` stands for one segment or a part of it, and `*` as the
-// last segment for everything below. So do FastAPI's `{name:path}` and Go's `{name...}` in that
-// place.
+// Matches request paths against the path patterns that a server exposes. In a pattern, `{name}`
+// matches one segment or a part of one, and `*` as the last segment matches everything below it.
+// FastAPI's `{name:path}` and Go's `{name...}` are accepted in place of that `*`.
 import { unescape as decodeEscapes } from 'node:querystring';
 
-/** Whether a pattern has no `*` but as its last segment. */
+/**
+ * Whether the text is a valid pattern: a path without a query, in which `*` occurs only as the last
+ * segment.
+ */
 export function isPathPattern(pattern: string): boolean {
   return /^\/[^\s?#]*$/u.test(pattern) && !pattern.replace(/\/\*$/u, '').includes('*');
 }
 
 /**
- * Returns what to write in place of a pattern that would not match the requests that it is meant
- * for.
+ * Detects common mistakes that would keep a pattern from matching the intended requests, and
+ * returns advice on how to fix the pattern. Returns undefined if there is no such mistake.
  */
 export function adviceFor(pattern: string): string | undefined {
-  const fixed = pattern.replace(/\{[^/]*\}/gu, '_');
-  if (/,(?:\/|$|default$)/u.test(fixed)) return 'give each path separately, without commas';
-  if (/\/:\w|\/\[[^/]*\](?:\/|$)|[<>{}]/u.test(fixed))
+  const withoutVariables = pattern.replace(/\{[^/]*\}/gu, '_');
+  if (/,(?:\/|$|default$)/u.test(withoutVariables)) return 'give each path separately, without commas';
+  if (/\/:\w|\/\[[^/]*\](?:\/|$)|[<>{}]/u.test(withoutVariables))
     return 'write {name} for one segment, and a last * for everything below';
-  if (/\\|\/\.\.?(?:\/|$)/u.test(fixed)) return 'write it without backslashes and without the segments . and ..';
+  if (/\\|\/\.\.?(?:\/|$)/u.test(withoutVariables))
+    return 'write it without backslashes and without the segments . and ..';
   return undefined;
 }
 
 /**
- * Whether the path of a request fits a pattern. No path fits a variable part that a server could
- * resolve to another path.
+ * Whether a request's path matches a pattern. To prevent path traversal, a variable never matches a
+ * segment that a server could resolve to a different path, such as `..`.
  */
 export function matchesPath(pattern: string, path: string): boolean {
   return (
     pattern === path ||
-    matchesEncoded(encodeLetters(pattern.replace(/\/\{\w+(?::path|\.{3})\}$/u, '/*')), encodeLetters(path))
+    matchesEncoded(normalizeEncoding(pattern.replace(/\/\{\w+(?::path|\.{3})\}$/u, '/*')), normalizeEncoding(path))
   );
 }
 
-/** Clients send letters outside ASCII with percent signs, in either case. */
-function encodeLetters(path: string): string {
+/**
+ * Normalizes a path for comparison. Clients percent-encode non-ASCII characters, and may write the
+ * hex digits in upper or lower case.
+ */
+function normalizeEncoding(path: string): string {
   return path.replace(/%[\da-fA-F]{2}|[^\p{ASCII}\p{Cs}]/gu, (text) =>
     text.startsWith('%') ? text.toUpperCase() : encodeURI(text),
   );
@@ -42,28 +49,37 @@ function encodeLetters(path: string): string {
 function matchesEncoded(pattern: string, path: string): boolean {
   if (pattern === path) return true;
   if (!pattern.endsWith('/*') && !pattern.includes('{')) return false;
-  const wanted = pattern.split('/');
-  const given = path.split('/');
-  const isOpen = wanted.at(-1) === '*';
-  if (isOpen ? given.length < wanted.length : given.length !== wanted.length) return false;
-  return given.every((segment, index) => {
-    if (isOpen && index >= wanted.length - 1) return segment === '' ? index === given.length - 1 : isPlain(segment);
-    return segment === wanted[index] || (fits(wanted[index] as string, segment) && isPlain(segment));
+  const patternSegments = pattern.split('/');
+  const pathSegments = path.split('/');
+  const endsWithWildcard = patternSegments.at(-1) === '*';
+  if (endsWithWildcard ? pathSegments.length < patternSegments.length : pathSegments.length !== patternSegments.length)
+    return false;
+  return pathSegments.every((segment, index) => {
+    if (endsWithWildcard && index >= patternSegments.length - 1)
+      return segment === '' ? index === pathSegments.length - 1 : isSafeSegment(segment);
+    return (
+      segment === patternSegments[index] ||
+      (matchesSegment(patternSegments[index] as string, segment) && isSafeSegment(segment))
+    );
   });
 }
 
-/** Only the texts before the first variable and after the last one count. */
-function fits(pattern: string, segment: string): boolean {
+/**
+ * Whether one segment of a path matches one segment of a pattern that has variables. Only the text
+ * before the first variable and after the last variable is compared.
+ */
+function matchesSegment(pattern: string, segment: string): boolean {
   const [, before, after] = /^([^{]*)\{.*\}([^}]*)$/u.exec(pattern) ?? [];
   if (before === undefined || after === undefined) return false;
   return segment.length > before.length + after.length && segment.startsWith(before) && segment.endsWith(after);
 }
 
 /**
- * Servers and proxies before them decode a path once or more, take a backslash for a slash, or cut
- * a segment at a semicolon.
+ * Whether a segment is safe from path traversal. The check is repeated after each round of
+ * percent-decoding, because servers and the proxies in front of them may decode a path several
+ * times. Some also treat a backslash as a slash, or cut a segment at a semicolon.
  */
-function isPlain(segment: string): boolean {
+function isSafeSegment(segment: string): boolean {
   for (let text = segment, rounds = 0; rounds < MAX_DECODINGS; rounds++) {
     if (/[/\\\p{Cc}]|^\.\.?(?:$|[;#?])/u.test(text) || (rounds === 0 && text.includes('#'))) return false;
     const decoded = decodeEscapes(text);

@@ -1,6 +1,6 @@
 /**
- * This folder has what a gateway and its workers say to each other. Its main part is one method,
- * which carries an HTTP request and streams its response.
+ * This folder defines the protocol between a model gateway and its workers. The main part is one
+ * RPC method, which tunnels an HTTP request to a worker and streams the response back.
  */
 
 import { RpcError } from '../../../base/errors/rpc-error.ts';
@@ -29,8 +29,9 @@ export interface ResponseHead {
 }
 
 /**
- * A part of an HTTP response. The head travels with the first bytes, so that a call which breaks
- * off before them can simply be repeated.
+ * A piece of an HTTP response. The head (status and headers) is sent together with the first bytes
+ * of the body, so that a call which fails before those bytes has produced no item and can simply be
+ * retried.
  */
 export interface ResponsePart {
   readonly head?: ResponseHead | undefined;
@@ -74,8 +75,8 @@ export const relayMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
 };
 
 /**
- * As {@link relayMethod}, for the routes that run no model. It is no part of the service, so its
- * calls take no slot.
+ * The same as {@link relayMethod}, for routes that do not run a model. This method is not part of
+ * the model service, so its calls do not count against the service's concurrency limit (its slots).
  */
 export const slotlessMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
   ...relayMethod,
@@ -85,7 +86,7 @@ export const slotlessMethod: MethodDescriptor<RelayedRequest, ResponsePart> = {
 /** The tag of a worker that has {@link slotlessMethod}. */
 export const SLOTLESS_TAG = 'modelSlotless';
 
-/** The service of a worker that answers relayed requests. */
+/** Returns the service with which a worker handles the requests that gateways relay to it. */
 export function relayService(
   handle: (request: RelayedRequest, context: CallContext) => AsyncIterable<ResponsePart>,
 ): ServiceRegistration {
@@ -93,44 +94,51 @@ export function relayService(
 }
 
 /**
- * The headers of a message, from `rawHeaders`, without those that belong to its connection (RFC
- * 9110, 7.6.1) or to its encoding there.
+ * Converts `rawHeaders` to a list of the headers that a proxy passes on. It removes the hop-by-hop
+ * headers (RFC 9110, section 7.6.1), and the headers that describe how the message is encoded on
+ * one connection.
  */
 export function endToEndHeaders(raw: readonly string[]): HeaderList {
   const headers: [string, string][] = [];
-  const named: string[] = [];
+  const connectionHeaders: string[] = [];
   for (let at = 0; at < raw.length; at += 2) {
     const name = (raw[at] as string).toLowerCase();
     const value = raw[at + 1] as string;
     if (!HOP_BY_HOP.test(name)) headers.push([name, value]);
-    else if (name === 'connection' && value !== 'keep-alive') named.push(...value.toLowerCase().split(/\s*,\s*/u));
+    else if (name === 'connection' && value !== 'keep-alive')
+      connectionHeaders.push(...value.toLowerCase().split(/\s*,\s*/u));
   }
-  return named.length === 0 ? headers : headers.filter(([name]) => !named.includes(name));
+  return connectionHeaders.length === 0 ? headers : headers.filter(([name]) => !connectionHeaders.includes(name));
 }
 
 export function headerOf(headers: HeaderList, name: string): string | undefined {
   return headers.find(([own]) => own === name)?.[1];
 }
 
-/** The request asks for what this worker does not serve. */
+/** Returns the error for a request whose path this worker does not expose. */
 export function unlistedPath(path: string, paths: readonly string[]): RpcError {
   return new RpcError('NOT_FOUND', `${UNLISTED_PATH} ${path}. It offers ${paths.join(', ')}`);
 }
 
-/** Gateways recognize this beginning of the message, so it must stay as it is. */
+/**
+ * The beginning of the message of {@link unlistedPath}. Gateways recognize the error by this text,
+ * so it must not change.
+ */
 export const UNLISTED_PATH = 'The server of this model does not offer';
 
 /**
- * The metadata of a gateway that wants each response as it is. Those of commit 2dc8f708 expect a
- * refusal in place of a 503, and would pass a `Content-Length` on with a body that they have
- * changed.
+ * The metadata key with which a gateway asks a worker to pass on each response unchanged. Gateways
+ * of the snapshot before 0.1.0 (commit 2dc8f708) do not send the key. They expect a `notTaken`
+ * error instead of a 503, and must not get a `Content-Length`, because they would pass it on even
+ * after changing the body.
  */
 export const VERBATIM_KEY = 'rpcnet-verbatim';
 export const VERBATIM: Metadata = { [VERBATIM_KEY]: '1' };
 
 /**
- * How the log names a worker. `node` is that of a sidecar: behind tunnels or in containers, several
- * servers can have one address.
+ * The fields that identify a worker in the log. `server` is the model server's address, and `node`
+ * is the node id of its sidecar, if it has one. Both are needed because several servers can have
+ * the same address behind tunnels or in containers.
  */
 export type ServerNames = { readonly server: string; readonly node: string | undefined };
 

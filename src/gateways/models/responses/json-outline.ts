@@ -2,39 +2,40 @@ import { ByteWriter } from '../../../base/util/byte-writer.ts';
 import { parseJson } from '../relay/openai-error.ts';
 
 /**
- * Reads a large JSON response chunk by chunk, and keeps only what can tell of its errors, aborts
- * and usage. Every list but `choices` becomes empty, and every long string becomes `"-"`. Those
- * parts are only checked to have an end.
+ * Builds a small summary of a large JSON response as its chunks arrive, so that the gateway can
+ * find errors, aborts and usage without parsing the whole response. In the summary, every list
+ * except `choices` is empty, and every long string is `"-"`. The omitted parts are only checked for
+ * being terminated.
  */
-export class JsonOutline {
+export class JsonSummary {
   readonly #kept = new ByteWriter();
-  /** How many of the kept objects and lists are open. */
+  /** The nesting depth of the objects and lists that are kept in the summary. */
   #depth = 0;
-  /** How many lists are open in the part that is being left out. */
+  /** The nesting depth of lists within the part that is currently being omitted. */
   #skippedDepth = 0;
   #isInString = false;
-  /** Whether the last chunk ended with the backslash of an escape. */
+  /** Whether the previous chunk ended with the backslash of an escape sequence. */
   #isInEscape = false;
-  /** Where the content of the latest kept string begins in the outline, and its full length. */
+  /** The offset in the summary at which the content of the most recent string starts. */
   #stringStart = 0;
   #stringBytes = 0;
 
   add(chunk: Uint8Array): void {
     const bytes = Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length);
-    const marks = new ListMarks(bytes);
+    const delimiters = new DelimiterFinder(bytes);
     for (let at = 0; at < bytes.length; at++) {
       if (this.#isInString) at = this.#readString(bytes, at);
       else if (this.#skippedDepth === 0) this.#keep(bytes[at] as number);
       else {
-        at = marks.next(at);
+        at = delimiters.next(at);
         this.#skip(bytes[at]);
       }
     }
   }
 
   /**
-   * Returns undefined if the text is cut or no JSON, and an empty object if it is complete and even
-   * its outline is too large.
+   * Parses the summary. Returns undefined if the response is truncated or is not JSON. Returns an
+   * empty object if the response is a complete object, but even its summary is too large to parse.
    */
   parse(): unknown {
     if (this.#isInString || this.#depth !== 0 || this.#skippedDepth !== 0) return undefined;
@@ -63,13 +64,17 @@ export class JsonOutline {
     return this.#depth === 1 && this.#kept.view().toString('latin1', start, start + CHOICES.length) === CHOICES;
   }
 
-  #skip(mark: number | undefined): void {
-    if (mark === QUOTE) this.#isInString = true;
-    else if (mark === OPEN_BRACKET) this.#skippedDepth++;
-    else if (mark === CLOSE_BRACKET && --this.#skippedDepth === 0 && !this.#isFull) this.#kept.writeUint8(mark);
+  #skip(delimiter: number | undefined): void {
+    if (delimiter === QUOTE) this.#isInString = true;
+    else if (delimiter === OPEN_BRACKET) this.#skippedDepth++;
+    else if (delimiter === CLOSE_BRACKET && --this.#skippedDepth === 0 && !this.#isFull)
+      this.#kept.writeUint8(delimiter);
   }
 
-  /** Returns the place of the closing quote, or the length of the chunk. */
+  /**
+   * Consumes the content of a string. Returns the offset of the closing quote, or the chunk's
+   * length if the string continues in the next chunk.
+   */
   #readString(bytes: Buffer, start: number): number {
     const from = this.#isInEscape ? start + 1 : start;
     const end = closingQuote(bytes, from);
@@ -87,14 +92,14 @@ export class JsonOutline {
 }
 
 /**
- * Returns the place of the quote that ends a JSON string, or the length of `bytes`. `from` is in
- * the string, and not within an escape.
+ * Returns the offset of the quote that ends a JSON string, or the length of `bytes` if there is
+ * none. `from` must be inside the string, and not in the middle of an escape sequence.
  */
 export function closingQuote(bytes: Buffer, from: number): number {
   for (let at = from; ; at++) {
-    const near = Math.min(at + NEAR_BYTES, bytes.length);
-    while (at < near && bytes[at] !== QUOTE) at++;
-    if (at >= near) at = bytes.indexOf(QUOTE, at);
+    const scanEnd = Math.min(at + SCAN_BYTES, bytes.length);
+    while (at < scanEnd && bytes[at] !== QUOTE) at++;
+    if (at >= scanEnd) at = bytes.indexOf(QUOTE, at);
     if (at < 0) return bytes.length;
     if (!isEscaped(bytes, from, at)) return at;
   }
@@ -107,10 +112,10 @@ function isEscaped(bytes: Buffer, from: number, at: number): boolean {
 }
 
 /**
- * Finds the quotes and square brackets of a chunk. It remembers the next one of each kind, so that
- * no search is repeated.
+ * Finds the quotes and square brackets in a chunk. The next offset of each of the three characters
+ * is cached, so that no part of the chunk is searched twice for the same character.
  */
-class ListMarks {
+class DelimiterFinder {
   readonly #bytes: Buffer;
   #quote = -1;
   #open = -1;
@@ -120,15 +125,17 @@ class ListMarks {
     this.#bytes = bytes;
   }
 
-  /** Returns the place of the next one, or the length of the chunk. */
+  /**
+   * Returns the offset of the next quote or square bracket, or the chunk's length if there is none.
+   */
   next(from: number): number {
     const bytes = this.#bytes;
-    const near = Math.min(from + NEAR_BYTES, bytes.length);
-    for (let at = from; at < near; at++)
+    const scanEnd = Math.min(from + SCAN_BYTES, bytes.length);
+    for (let at = from; at < scanEnd; at++)
       if (bytes[at] === QUOTE || bytes[at] === OPEN_BRACKET || bytes[at] === CLOSE_BRACKET) return at;
-    if (this.#quote < near) this.#quote = this.#find(QUOTE, near);
-    if (this.#open < near) this.#open = this.#find(OPEN_BRACKET, near);
-    if (this.#close < near) this.#close = this.#find(CLOSE_BRACKET, near);
+    if (this.#quote < scanEnd) this.#quote = this.#find(QUOTE, scanEnd);
+    if (this.#open < scanEnd) this.#open = this.#find(OPEN_BRACKET, scanEnd);
+    if (this.#close < scanEnd) this.#close = this.#find(CLOSE_BRACKET, scanEnd);
     return Math.min(this.#quote, this.#open, this.#close);
   }
 
@@ -139,12 +146,16 @@ class ListMarks {
 }
 
 /**
- * The most JSON of a whole response that is parsed. As values, it can take twenty times its size.
+ * The maximum number of bytes of a non-streamed response that are parsed as JSON. The parsed values
+ * can take twenty times as much memory.
  */
 export const MAX_PARSED_BYTES = 4_194_304;
 const LONG_STRING_BYTES = 128;
-/** A native search pays off only beyond this distance. */
-const NEAR_BYTES = 16;
+/**
+ * This many bytes are scanned in JavaScript before `indexOf` is called, because the native search
+ * is faster only over longer distances.
+ */
+const SCAN_BYTES = 16;
 const CHOICES = 'choices"';
 const SHORTENED = Buffer.from('-"');
 const QUOTE = 0x22;

@@ -3,13 +3,13 @@ import type { TokenCounts } from '../../../rpc/meters/model-usage.ts';
 import { isObject, type JsonObject, type OpenAiError, parseJson } from '../relay/openai-error.ts';
 import { type StreamReader, tokensIn } from './response-reader.ts';
 import { dataOf, EventSplitter, isErrorEvent, isPing } from './server-events.ts';
-import { failureInEvent, type SkipsRefusal, serverFailed } from './server-failure.ts';
+import { failureInEvent, type ShouldWithholdRefusal, serverFailed } from './server-failure.ts';
 
 /**
- * A stream of a route that cannot be resumed: server-sent events, or Ollama's lines of JSON. The
- * client gets its bytes unchanged. The events before the first content are held back, so that
- * another server can still take the request. The progress of a prefill is no content, but is passed
- * on at once.
+ * Reads a stream that cannot be resumed, which consists of server-sent events or of Ollama's lines
+ * of JSON. The client gets the bytes unchanged. Events before the first content are held back, so
+ * that the request can still be retried on another server. Events that report the progress of
+ * prompt processing (prefill) are not content, but are passed on immediately.
  */
 export class PassedStream implements StreamReader {
   readonly kind = 'events';
@@ -22,13 +22,13 @@ export class PassedStream implements StreamReader {
   readonly #isLines: boolean;
   readonly #maxLength: number;
   readonly #splitter: EventSplitter;
-  readonly #skips: SkipsRefusal;
+  readonly #skips: ShouldWithholdRefusal;
   #held = '';
   #hasContent = false;
   /** The event in which the server reported its failure. */
   #failedEvent: string | undefined;
 
-  constructor(format: StreamFormat, maxLength: number, skips: SkipsRefusal) {
+  constructor(format: StreamFormat, maxLength: number, skips: ShouldWithholdRefusal) {
     this.#skips = skips;
     this.#format = format;
     this.#isLines = format.contentType === 'application/x-ndjson';
@@ -40,11 +40,11 @@ export class PassedStream implements StreamReader {
     return this.#held !== '' && !this.#isLines;
   }
 
-  get obstacle(): string | undefined {
+  get whyNotResumable(): string | undefined {
     return this.#hasContent ? 'only chats and completions can be resumed' : undefined;
   }
 
-  rest(): undefined {
+  resumeBody(): undefined {
     return undefined;
   }
 
@@ -78,7 +78,7 @@ export class PassedStream implements StreamReader {
       this.progress++;
       this.failure = isObject(event) && !this.isComplete ? this.#read(event, data, isErrorEvent(text)) : undefined;
       if (this.failure) this.#failedEvent = this.#format.failureEvent?.(event as JsonObject) ?? text;
-      else this.#hasContent ||= !isProgress && !this.#format.openingTypes?.includes(type);
+      else this.#hasContent ||= !isProgress && !this.#format.preambleTypes?.includes(type);
     }
     if (this.failure) return '';
     const passed = this.#held + text;
@@ -87,7 +87,10 @@ export class PassedStream implements StreamReader {
     return isHeld ? '' : passed;
   }
 
-  /** Notes what an event says, and returns the failure that it reports. */
+  /**
+   * Updates the token counts and the completion state from an event. If the event reports a failure
+   * of the server, returns that failure.
+   */
   #read(event: JsonObject, data: string, isNamedError: boolean): RpcError | undefined {
     const { type, response, message } = event;
     const inner = [response, message].find((part) => isObject(part) && isObject(part.usage)) as JsonObject | undefined;
@@ -109,29 +112,44 @@ export class PassedStream implements StreamReader {
   }
 }
 
-/** llama.cpp sends these events if the request has `return_progress`. */
+/**
+ * Whether the event only reports how much of the prompt has been processed. llama.cpp sends such
+ * events if the request sets `return_progress`.
+ */
 function isPrefillProgress({ prompt_progress: progress, content }: JsonObject): boolean {
   return isObject(progress) && !content;
 }
 
-/** How an API writes its streams. */
+/** Describes the format of an API's streamed responses. */
 export interface StreamFormat {
   readonly contentType: 'text/event-stream' | 'application/x-ndjson';
   /** The types of the events that come before any content. */
-  readonly openingTypes?: readonly string[];
-  /** The status that every error event stands for. Default: the one in the event. */
+  readonly preambleTypes?: readonly string[];
+  /**
+   * The HTTP status that is assumed for every error event. By default, the status is read from the
+   * event.
+   */
   readonly errorCode?: number;
   /** Whether the event has generated content. */
   isChunk(event: JsonObject): boolean;
-  /** Absent if the API's streams do not say when they are complete. */
+  /**
+   * Whether the event is the last one of a complete stream. Absent if the API does not mark the end
+   * of its streams.
+   */
   isLast?(event: JsonObject): boolean;
-  /** Returns the part of an event that has an `error`, if the API nests it. */
+  /**
+   * For an API that nests its errors, returns the object within the event that has the `error`
+   * member.
+   */
   nestedError?(event: JsonObject): JsonObject | undefined;
   /**
-   * Returns what the client gets of an event in which the server reports its failure. Default: the
-   * event unchanged.
+   * Rewrites an event in which the server reports its failure, before the client gets it. If the
+   * method is absent or returns undefined, the event is sent unchanged.
    */
   failureEvent?(event: JsonObject): string | undefined;
-  /** Returns what ends a stream with this error. `sequence` is the number of events before it. */
+  /**
+   * Returns the event that ends a stream with this error. `sequence` is the number of events that
+   * preceded it.
+   */
   errorEvent(error: OpenAiError, sequence: number): string;
 }

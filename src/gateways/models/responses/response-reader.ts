@@ -2,81 +2,101 @@ import type { RpcError } from '../../../base/errors/rpc-error.ts';
 import type { TokenCounts } from '../../../rpc/meters/model-usage.ts';
 import { isObject, type JsonObject, type OpenAiError, parseJson } from '../relay/openai-error.ts';
 import type { ResponseHead } from '../relay/relay-method.ts';
-import { JsonOutline } from './json-outline.ts';
+import { JsonSummary } from './json-outline.ts';
 import {
   abortIn,
   failureInEvent,
   isFailureStatus,
   isRefusalStatus,
-  type ServerAnswer,
-  type SkipsRefusal,
-  serverAnswered,
+  type ShouldWithholdRefusal,
   serverFailed,
   serverRefused,
+  serverReportedError,
+  type UpstreamResponse,
 } from './server-failure.ts';
 
-/** Bytes for the client. Empty: nothing yet. */
+/** Data to send to the client. An empty value means that there is nothing to send yet. */
 export type Output = string | Uint8Array;
 
 /**
- * Reads the body of one server's response: says what the client gets of it, and whether the server
- * has failed. Readers are pure.
+ * Reads the body of one server's response, and decides what the client receives and whether the
+ * server has failed. Readers do no I/O.
  */
 export interface ResponseReader {
   readonly kind: 'whole' | 'bytes' | 'events';
   /**
-   * Returns what the client gets now. If these bytes show a {@link failure}, that is what came
-   * before it.
+   * Consumes bytes from the server, and returns the output to send to the client now. If the bytes
+   * reveal a {@link failure}, returns only the output that preceded the failure.
    */
   pass(bytes: Uint8Array): Output;
   /**
-   * The body is over. Returns the rest for the client, or sets {@link failure} if the body is
-   * incomplete.
+   * Called when the body has ended. Returns the remaining output for the client, or sets
+   * {@link failure} if the body is incomplete.
    */
   end(): Output;
   readonly failure: RpcError | undefined;
-  /** Whether the client has its whole answer, so that a broken connection does no harm. */
+  /**
+   * Whether the client has received the whole response, so that losing the connection to the server
+   * no longer matters.
+   */
   readonly isComplete: boolean;
   /**
-   * Whether events are held back, so that the client needs comments to keep its connection open.
+   * Whether events are being held back. The client then needs keep-alive comments so that its
+   * connection stays open.
    */
   readonly isHolding: boolean;
-  /** Grows with everything that the server sends, except comments and pings. */
+  /**
+   * A counter that increases whenever the server sends something other than a comment or a ping.
+   */
   readonly progress: number;
-  /** The token counts that the server has reported, or that could be counted. */
+  /** The token counts that the server has reported, or that the reader has counted itself. */
   readonly tokens: Readonly<Partial<TokenCounts>>;
 }
 
-/** The reader of a stream of events, which another server may be able to take over. */
+/** A reader for a stream of events, which another server may be able to resume after a failure. */
 export interface StreamReader extends ResponseReader {
   readonly kind: 'events';
-  /** How many events with content the client has. */
+  /** The number of events with content that the client has received. */
   readonly chunks: number;
-  /** Why no other server can take over now; undefined if one can. */
-  readonly obstacle: string | undefined;
   /**
-   * The body of the request for what the client does not have yet; undefined for the original one.
+   * The reason why no other server can resume the stream at this point. Undefined if the stream can
+   * be resumed.
    */
-  rest(): Buffer | undefined;
-  /** What ends the stream with an error. `answer` is the last server's own. */
-  errorEvent(error: OpenAiError, answer: ServerAnswer | undefined): string;
+  readonly whyNotResumable: string | undefined;
+  /**
+   * Returns the request body that asks another server for the rest of the response. Undefined means
+   * that the original body is sent again.
+   */
+  resumeBody(): Buffer | undefined;
+  /**
+   * Returns the event that ends the stream with an error. `response` is the last server's own error
+   * response, if there is one.
+   */
+  errorEvent(error: OpenAiError, response: UpstreamResponse | undefined): string;
 }
 
-/** What a response that is read as a whole must be. */
+/** The limits and expectations for a {@link WholeResponse}. */
 export interface WholeOptions {
   readonly maxBytes: number;
   /**
-   * `object`: a JSON object, unless it is an error. `noChoices`: the same, and the client asked for
-   * a stream. `json`: any JSON.
+   * What the body of a successful response must be.
+   *
+   * - `object`: a JSON object.
+   * - `noChoices`: a JSON object without `choices`, because the client asked for a stream.
+   * - `json`: any JSON value.
+   * - `anything`: the body is not checked.
    */
   readonly expects: 'object' | 'noChoices' | 'json' | 'anything';
-  /** Default: the client gets each refusal. */
-  readonly skips?: SkipsRefusal;
+  /**
+   * Decides whether a 4xx response is withheld from the client so that another server can be tried.
+   * By default, the client receives every such response.
+   */
+  readonly skips?: ShouldWithholdRefusal;
 }
 
 /**
- * A response that the client gets only when all of it is there, so that another server can still
- * take the request.
+ * Buffers a response until it is complete, so that the request can still be retried on another
+ * server if this server fails.
  */
 export class WholeResponse implements ResponseReader {
   readonly kind = 'whole';
@@ -86,14 +106,15 @@ export class WholeResponse implements ResponseReader {
   progress = 0;
   tokens: Partial<TokenCounts> = {};
   /**
-   * The body for the client, which is no part of the output. Joining it would double its memory.
+   * The body for the client, which `pass` and `end` do not return. It is kept in chunks, because
+   * concatenating them would double the memory that the body takes.
    */
   readonly chunks: Uint8Array[] = [];
   readonly #head: ResponseHead;
   readonly #options: WholeOptions;
   readonly #isChecked: boolean;
-  /** Set once the body is too large to be parsed whole. */
-  #outline: JsonOutline | undefined;
+  /** A summary of the JSON, which is created once the body is too large to be parsed in full. */
+  #summary: JsonSummary | undefined;
 
   constructor(head: ResponseHead, options: WholeOptions) {
     this.#head = head;
@@ -107,21 +128,21 @@ export class WholeResponse implements ResponseReader {
     this.progress += bytes.length;
     if (this.progress > maxBytes)
       this.failure = serverFailed('invalid', `sent a response of more than ${maxBytes} bytes`);
-    else if (this.#outline) this.#outline.add(bytes);
+    else if (this.#summary) this.#summary.add(bytes);
     else if (this.#isChecked && this.progress > PARSED_WHOLE_BYTES) {
-      this.#outline = new JsonOutline();
-      for (const chunk of this.chunks) this.#outline.add(chunk);
+      this.#summary = new JsonSummary();
+      for (const chunk of this.chunks) this.#summary.add(chunk);
     }
     return '';
   }
 
   end(): Output {
     const { status } = this.#head;
-    if (isFailureStatus(status)) this.failure = serverAnswered({ ...this.#head, body: this.#joined() });
+    if (isFailureStatus(status)) this.failure = serverReportedError({ ...this.#head, body: this.#joined() });
     else if (isRefusalStatus(status) && this.#options.skips?.(status, this.#joined()))
       this.failure = serverRefused({ ...this.#head, body: this.#joined() });
     else if (this.#isChecked)
-      this.failure = this.#check(this.#outline ? this.#outline.parse() : parseJson(this.#joined().toString()));
+      this.failure = this.#check(this.#summary ? this.#summary.parse() : parseJson(this.#joined().toString()));
     if (this.failure) this.chunks.length = 0;
     return '';
   }
@@ -143,7 +164,7 @@ export class WholeResponse implements ResponseReader {
   }
 }
 
-/** A response whose bytes the client gets as they come. */
+/** Passes the bytes of a response on to the client as they arrive. */
 export class PassedResponse implements ResponseReader {
   readonly kind = 'bytes';
   readonly failure: undefined = undefined;
@@ -163,8 +184,8 @@ export class PassedResponse implements ResponseReader {
 }
 
 /**
- * The counts that a response or an event has: in `usage`, in Ollama's own fields, or in the
- * `timings` that llama.cpp sends unasked.
+ * Extracts the token counts from a response or an event. They can be in `usage`, in Ollama's own
+ * fields, or in the `timings` that llama.cpp sends by default.
  */
 export function tokensIn({
   usage,
@@ -173,7 +194,8 @@ export function tokensIn({
   eval_count: written,
 }: JsonObject): Partial<TokenCounts> {
   if (isObject(usage)) {
-    // Anthropic's count leaves out what came from the cache.
+    // In Anthropic's API, `input_tokens` excludes the tokens that were read from the cache, so
+    // those are added.
     const input = usage.prompt_tokens ?? Number(usage.input_tokens) + Number(usage.cache_read_input_tokens ?? 0);
     return countsOf(input, usage.completion_tokens ?? usage.output_tokens);
   }

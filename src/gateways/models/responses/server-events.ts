@@ -1,9 +1,9 @@
 import { StringDecoder } from 'node:string_decoder';
 
-/** Cuts the bytes of a response into server-sent events, or into lines. */
+/** Splits the bytes of a response into server-sent events, or into lines. */
 export class EventSplitter {
   readonly #decoder = new StringDecoder();
-  /** The beginning of an event. */
+  /** The received text of an event that is not complete yet. */
   unfinished = '';
   readonly #unit: 'events' | 'lines';
 
@@ -14,7 +14,8 @@ export class EventSplitter {
   /** Returns the events that these bytes complete, each with the empty line that ends it. */
   split(bytes: Uint8Array): string[] {
     const added = this.#decoder.write(bytes as Buffer);
-    // A long event must not be searched again with each of its parts.
+    // Text without a line break cannot complete an event. Returning early avoids scanning a long
+    // event again for each of its chunks.
     if (!added.includes('\n')) {
       this.unfinished += added;
       return [];
@@ -34,22 +35,22 @@ export class EventSplitter {
   }
 }
 
-/** The data of an event; undefined if it has none. */
+/** Returns the value of an event's `data` field, or undefined if the event has none. */
 export function dataOf(event: string): string | undefined {
   if (event.startsWith('data: ') && event.indexOf('\n') === event.length - 2) return event.slice('data: '.length, -2);
   const lines = event.split(/\r?\n/u).filter((line) => line.startsWith('data:'));
   return lines.length === 0 ? undefined : lines.map((line) => line.replace(/^data: ?/u, '')).join('\n');
 }
 
-/** Whether an event is named as one that only keeps the connection open. */
+/** Whether the event's name marks it as a keep-alive event. */
 export function isPing(event: string): boolean {
   return !event.startsWith('data: {') && /^event: ?(?:ping|keep-?alive|heartbeat)\r?$/mu.test(event);
 }
 
-/** Whether an event is named as an error, whatever its data. */
+/** Whether the event's name is `error`, regardless of its data. */
 export function isErrorEvent(event: string): boolean {
   return /^event: ?error\r?$/mu.test(event);
 }
 
-/** Keeps a connection open, and is ignored by clients. */
+/** A comment in an event stream, which keeps the connection open and which clients ignore. */
 export const COMMENT = ': waiting\n\n';

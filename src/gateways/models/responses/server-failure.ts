@@ -1,65 +1,74 @@
-// The forms in which a model server fails. Each becomes an `UNAVAILABLE` error of the attempt, so
-// the pool treats it like any sick worker.
+// Classifies the ways in which a model server can fail. Each failure becomes an `UNAVAILABLE` error
+// of the attempt, so that the pool treats the server like any other unhealthy worker.
 
 import { changedError, peerError, type RpcError } from '../../../base/errors/rpc-error.ts';
 import type { RunOutcome } from '../../../rpc/meters/model-usage.ts';
 import { badGateway, isObject, type JsonObject } from '../relay/openai-error.ts';
 import { headerOf, type ResponseHead } from '../relay/relay-method.ts';
 
-/** A whole response of a server. */
-export interface ServerAnswer extends ResponseHead {
+/** A complete HTTP response from a model server. */
+export interface UpstreamResponse extends ResponseHead {
   readonly body: Buffer;
 }
 
-/** The `details` of a server's failure. Only the gateway makes them, so no worker can send them. */
+/**
+ * The `details` of an error that reports a model server's failure. Only the gateway creates
+ * instances of this class, so a worker cannot forge them.
+ */
 export class ServerFailure {
   readonly outcome: RunOutcome;
-  /** What the server said itself, for the client if no other server does better. */
-  readonly answer: ServerAnswer | undefined;
+  /** The server's own error response, which the client gets if no other server does better. */
+  readonly response: UpstreamResponse | undefined;
 
-  constructor(outcome: RunOutcome, answer?: ServerAnswer) {
+  constructor(outcome: RunOutcome, response?: UpstreamResponse) {
     this.outcome = outcome;
-    this.answer = answer;
+    this.response = response;
   }
 }
 
 /**
- * `what` completes "The model server …". It is logged and shown to the client, so it quotes nothing
- * and names no address.
+ * Returns the error for a server that failed without sending an error response. `what` completes
+ * the sentence "The model server …". The text is logged and shown to the client, so it must not
+ * quote the server's output or contain an address.
  */
 export function serverFailed(outcome: RunOutcome, what: string): RpcError {
   return changedError(badGateway(what), { details: new ServerFailure(outcome) });
 }
 
-/** The server has answered with an error of its own: as a status, or in an event. */
-export function serverAnswered(answer: ServerAnswer, what = `responded with ${answer.status}`): RpcError {
-  const seconds = Number(headerOf(answer.headers, 'retry-after') ?? Number.NaN);
-  const details = new ServerFailure(`${answer.status}`, answer);
+/**
+ * Returns the error for a server that has reported its own failure, as an HTTP status or in an
+ * error event.
+ */
+export function serverReportedError(response: UpstreamResponse, what = `responded with ${response.status}`): RpcError {
+  const seconds = Number(headerOf(response.headers, 'retry-after') ?? Number.NaN);
+  const details = new ServerFailure(`${response.status}`, response);
   return changedError(badGateway(what), { details, retryAfterMs: seconds > 0 ? 1_000 * seconds : undefined });
 }
 
 /**
- * The server has responded with a 4xx. That is no failure of it, and no run: the pool takes it as
- * unfit, and asks another server.
+ * Returns the error for a refusal, which is a 4xx response other than 429. A refusal counts neither
+ * as a failure of the server nor as a run of the request. The pool excludes the server for this
+ * request, and tries another server.
  */
-export function serverRefused(answer: ServerAnswer): RpcError {
-  const details = new ServerFailure(`${answer.status}`, answer);
-  return peerError('NOT_FOUND', `The model server responded with ${answer.status}`, { notTaken: true, details });
+export function serverRefused(response: UpstreamResponse): RpcError {
+  const details = new ServerFailure(`${response.status}`, response);
+  return peerError('NOT_FOUND', `The model server responded with ${response.status}`, { notTaken: true, details });
 }
 
-/** What the server said, if the error is its refusal. */
-export function refusalOf(error: RpcError | undefined): ServerAnswer | undefined {
-  return error?.code === 'NOT_FOUND' ? answerOf(error) : undefined;
+/** Returns the server's response if the error is a refusal, and otherwise undefined. */
+export function refusalOf(error: RpcError | undefined): UpstreamResponse | undefined {
+  return error?.code === 'NOT_FOUND' ? responseOf(error) : undefined;
 }
 
 /**
- * Whether a refusal with this status and body is kept from the client, so that another server can
- * be asked.
+ * Decides whether a refusal (a 4xx response) with this status and body is withheld from the client,
+ * so that another server can be tried.
  */
-export type SkipsRefusal = (status: number, body: Buffer) => boolean;
+export type ShouldWithholdRefusal = (status: number, body: Buffer) => boolean;
 
 /**
- * How an error of an attempt counts for its server; undefined if the server never got the request.
+ * Returns the outcome that an attempt counts as in the server's metrics. Returns undefined if the
+ * server never ran the request.
  */
 export function outcomeOf(error: RpcError | undefined): RunOutcome | undefined {
   if (error?.notTaken) return undefined;
@@ -68,37 +77,52 @@ export function outcomeOf(error: RpcError | undefined): RunOutcome | undefined {
   return error?.code === 'INTERNAL' || error?.code === 'UNKNOWN' ? '500' : 'ok';
 }
 
-/** What the server said, if the error is its own answer. */
-export function answerOf({ details }: RpcError): ServerAnswer | undefined {
-  return details instanceof ServerFailure ? details.answer : undefined;
+/** Returns the server's own response, if the error was created from one. */
+export function responseOf({ details }: RpcError): UpstreamResponse | undefined {
+  return details instanceof ServerFailure ? details.response : undefined;
 }
 
-/** Whether a status is about the server. Other 4xx statuses are refusals. */
+/**
+ * Whether a status reports a problem of the server, which is true of 5xx and 429. All other 4xx
+ * statuses are refusals.
+ */
 export function isFailureStatus(status: number): boolean {
   return status >= 500 || status === 429;
 }
 
-/** Whether a status says that this server will not serve this request. Another server may. */
+/**
+ * Whether a status is a refusal: this server will not serve this request, but another server might.
+ */
 export function isRefusalStatus(status: number): boolean {
   return status >= 400 && !isFailureStatus(status);
 }
 
 /**
- * The failure or the skipped refusal that an error event reports; undefined if the client gets the
- * event. `data` is its text.
+ * Converts an error event into a failure of the server, or into a refusal that `skips` withholds
+ * from the client. Returns undefined if the event should be passed on to the client. `data` is the
+ * event's JSON text.
  */
-export function failureInEvent(event: JsonObject, data: string | Buffer, skips?: SkipsRefusal): RpcError | undefined {
+export function failureInEvent(
+  event: JsonObject,
+  data: string | Buffer,
+  skips?: ShouldWithholdRefusal,
+): RpcError | undefined {
   const { code, type } = isObject(event.error) ? event.error : event;
   const status = /^[45]\d\d$/u.test(String(code))
     ? Number(code)
     : (STATUS_OF_TYPE.get(code) ?? STATUS_OF_TYPE.get(type) ?? 400);
   const body = typeof data === 'string' ? Buffer.from(data) : data;
   if (isRefusalStatus(status) && !skips?.(status, body)) return undefined;
-  const answer = { status, headers: [['content-type', 'application/json'] as const], body };
-  return isRefusalStatus(status) ? serverRefused(answer) : serverAnswered(answer, `sent an error event with ${status}`);
+  const response = { status, headers: [['content-type', 'application/json'] as const], body };
+  return isRefusalStatus(status)
+    ? serverRefused(response)
+    : serverReportedError(response, `sent an error event with ${status}`);
 }
 
-/** The failure if a server gave up on a choice, as vLLM and SGLang do at SIGTERM. */
+/**
+ * Returns a failure if the server has aborted one of the choices, as vLLM and SGLang do when they
+ * receive SIGTERM.
+ */
 export function abortIn({ choices }: JsonObject): RpcError | undefined {
   if (!Array.isArray(choices)) return undefined;
   for (const choice of choices)
@@ -107,7 +131,7 @@ export function abortIn({ choices }: JsonObject): RpcError | undefined {
   return undefined;
 }
 
-/** For error events that name their kind and have no number. */
+/** The HTTP statuses for error events that give a type name instead of a numeric code. */
 const STATUS_OF_TYPE: ReadonlyMap<unknown, number> = new Map([
   ['server_error', 500],
   ['api_error', 500],

@@ -3,73 +3,78 @@ import https from 'node:https';
 import type { Socket } from 'node:net';
 
 /**
- * The connections to one model server. Some servers offer to keep a connection and then close it,
- * as llama.cpp does after each stream. A request on such a connection fails like one that has
- * crashed its server, so that must not happen in the first place:
+ * Manages the HTTP keep-alive connections to one model server. Some servers announce keep-alive and
+ * then close the connection anyway, as llama.cpp does after each stream. A request that is sent on
+ * such a connection fails in the same way as a request that has crashed the server. Two rules
+ * prevent this:
  *
- * - A connection ends after a stream or an error status.
- * - Other connections are reused once the server has kept one open for {@link IDLE_MS}.
+ * - A connection is closed after a stream or an error status.
+ * - Other connections are reused only after the server has been seen to keep an idle connection
+ *   open for {@link IDLE_MS}.
  */
 export class Connections {
   readonly #protocol: typeof http | typeof https;
   /**
-   * For connections that serve one request. Its `keepAlive` turns on the TCP probes that notice a
-   * dead machine.
+   * The agent for connections that serve a single request. It sets `keepAlive` only to enable TCP
+   * keep-alive probes, which detect a dead machine.
    */
-  readonly #single: http.Agent;
+  readonly #singleUseAgent: http.Agent;
   #pool: http.Agent | undefined;
-  #isTrying = false;
+  #isProbing = false;
   /**
-   * Whether the latest response was plain. A trial takes an agent of its own, which a server that
-   * only streams would waste.
+   * Whether the latest response was neither an error nor a stream. Keep-alive is probed only after
+   * such a response, because each probe creates an agent, which would be wasted on a server that
+   * only streams.
    */
-  #wasPlain = false;
+  #wasReusable = false;
 
   constructor(isSecure: boolean) {
     this.#protocol = isSecure ? https : http;
-    this.#single = new this.#protocol.Agent({ keepAlive: true });
+    this.#singleUseAgent = new this.#protocol.Agent({ keepAlive: true });
   }
 
   /**
-   * A health check gets a connection of its own, because a server that has closed its port may
-   * still answer on older ones.
+   * Starts a request. A health check always gets a new connection, because a server that has closed
+   * its port may still respond on older connections.
    */
   request(options: RequestOptions, isHealthCheck: boolean): ClientRequest {
-    const isTrial = !isHealthCheck && this.#pool === undefined && this.#wasPlain && !this.#isTrying;
-    const pool = isTrial
+    const isProbe = !isHealthCheck && this.#pool === undefined && this.#wasReusable && !this.#isProbing;
+    const pool = isProbe
       ? new this.#protocol.Agent({ keepAlive: true, timeout: IDLE_MS })
       : isHealthCheck
         ? undefined
         : this.#pool;
-    const request = this.#protocol.request(Object.assign(options, { agent: pool ?? this.#single }));
-    // When a server responds before it has read the body, Node.js 20 and 22 report the failed write
-    // to a socket without a listener.
+    const request = this.#protocol.request(Object.assign(options, { agent: pool ?? this.#singleUseAgent }));
+    // If a server responds before it has read the body, Node.js 20 and 22 emit the failed write as
+    // an error on a socket that has no listener, which would crash the process.
     if (!request.reusedSocket) request.once('socket', (socket) => socket.on('error', ignore));
-    // The server may have been restarted as another program.
+    // After a refused connection, the server may come back as a different program, so its
+    // keep-alive behavior must be probed again.
     request.on('error', ({ code }: NodeJS.ErrnoException) => {
       if (code === 'ECONNREFUSED') this.#pool = undefined;
     });
     request.on('response', (response) => {
       const { socket } = response;
-      // The agent's timeout is for idle connections, and would be restarted by each token. The
-      // agent sets it again after the response.
+      // The agent's timeout is meant for idle connections, and each token would restart its timer,
+      // so it is turned off here. The agent sets it again after the response.
       socket.setTimeout(0);
-      if (!isHealthCheck) this.#wasPlain = isPlain(response);
-      if (pool === undefined || !this.#wasPlain || (isTrial && this.#isTrying))
+      if (!isHealthCheck) this.#wasReusable = isReusableAfter(response);
+      if (pool === undefined || !this.#wasReusable || (isProbe && this.#isProbing))
         request.once('close', () => socket.destroy());
-      else if (isTrial) this.#try(pool, request, socket);
+      else if (isProbe) this.#probeKeepAlive(pool, request, socket);
     });
     return request;
   }
 
   /**
-   * Leaves a connection idle after its response, and adopts its agent as the pool if the server
-   * does not close it.
+   * Tests whether the server honors keep-alive, by leaving a connection idle after its response. If
+   * the connection is still open when the idle timeout fires, its agent becomes the connection
+   * pool.
    */
-  #try(agent: http.Agent, request: ClientRequest, socket: Socket): void {
-    this.#isTrying = true;
+  #probeKeepAlive(agent: http.Agent, request: ClientRequest, socket: Socket): void {
+    this.#isProbing = true;
     socket.once('close', () => {
-      this.#isTrying = false;
+      this.#isProbing = false;
     });
     request.once('close', () =>
       socket.once('timeout', () => {
@@ -80,7 +85,7 @@ export class Connections {
 }
 
 /** Whether a response is neither an error nor a stream. */
-function isPlain({
+function isReusableAfter({
   statusCode = 0,
   headers: { 'content-type': type = '', 'content-length': length },
 }: IncomingMessage): boolean {
@@ -95,7 +100,7 @@ function ignore(): void {
 }
 
 /**
- * Shorter than the 2 s after which gunicorn closes an idle connection. uvicorn and llama.cpp wait
- * for 5 s.
+ * How long an idle connection is kept. This is shorter than the 2 s after which gunicorn closes an
+ * idle connection. uvicorn and llama.cpp wait for 5 s.
  */
 const IDLE_MS = 1_000;

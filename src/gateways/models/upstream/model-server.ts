@@ -29,48 +29,60 @@ import { MODELS_PATH, type ServerState, ServerWatch, type WatchOptions } from '.
 import { Upstream } from './upstream.ts';
 import { UNREACHABLE, UpstreamCall } from './upstream-call.ts';
 
-/** What an operator says of a model server. */
+/** The operator's configuration of a model server. */
 export interface ModelServerOptions {
   readonly health?: string | undefined;
   readonly capacity?: number | 'auto' | undefined;
   readonly paths?: readonly string[] | undefined;
   readonly idempotentPaths?: readonly string[] | undefined;
   readonly models?: readonly string[] | undefined;
-  /** The models of a server that lists none. */
+  /** The models that the server is assumed to have if it lists none. */
   readonly fallbackModels?: readonly ListedModel[];
   readonly apiKey?: string | undefined;
-  /** Whether the server gets requests only while no other one has a free slot. */
+  /** Whether the server gets requests only while no other server has a free slot. */
   readonly fallback?: boolean | undefined;
 }
 
-/** What the owner of a server is told. */
+/**
+ * The callbacks through which a {@link ModelServer} reports to the sidecar or gateway that owns it.
+ */
 export interface ServerListener {
-  /** The server has a new state, and these tags for it. */
+  /** Called when the server's state has changed, with the tags that announce the new state. */
   onChange(state: ServerState, tags: Tags): void;
-  /** The server refuses the key that the operator has given, or needs one. */
+  /**
+   * Called when the server rejects the configured API key, or requires a key and none is
+   * configured.
+   */
   onKeyRefused(status: number): void;
 }
 
 interface RelayOptions {
-  /** False for a gateway of commit 2dc8f708. */
+  /**
+   * Whether the response is passed on unchanged. False only for a gateway of the snapshot before
+   * 0.1.0 (commit 2dc8f708): see `VERBATIM_KEY`.
+   */
   readonly isVerbatim: boolean;
-  /** Called once, when the server has no more work with the request. */
+  /**
+   * Called once, when the server has finished the request or the request was cancelled or has
+   * failed.
+   */
   onEnd(error: RpcError | undefined): void;
 }
 
 /**
- * A model server as a worker, whether a sidecar stands for it or a gateway calls it directly: its
- * paths, its state, and its requests.
+ * Represents a model server as a worker, both in a sidecar and in a gateway that calls the server
+ * directly. It knows which paths are exposed, tracks the server's state, and forwards requests to
+ * the server.
  */
 export class ModelServer {
   readonly upstream: Upstream;
-  /** The tags that follow from the options alone. */
+  /** The tags that depend only on the options, and not on the server's state. */
   readonly fixedTags: Tags;
   readonly #options: ModelServerOptions;
   readonly #paths: readonly string[];
   /**
-   * The paths that were given by name, and whose requests a gateway may pass on without reading
-   * them.
+   * The paths that the operator has listed explicitly, except for chats, completions and
+   * embeddings. A gateway may forward requests for these paths without parsing them.
    */
   readonly #listedPaths: readonly string[];
   readonly #models: readonly ListedModel[] | undefined;
@@ -101,13 +113,15 @@ export class ModelServer {
   }
 
   /**
-   * Begins to ask the server how it is. The tags for each new state fit beside `otherTags`.
-   * Resolves after the first health check.
+   * Starts the periodic health checks, and resolves after the first one. `otherTags` are the node's
+   * remaining tags: the tags that are reported for each state are limited so that both sets fit
+   * within a node's tag limits.
    */
   watch(clock: Clock, otherTags: Tags, listener: ServerListener): Promise<void> {
     const { health = MODELS_PATH, capacity, fallbackModels } = this.#options;
     const listing = this.#listing;
-    // Other programs than model servers may guard every unknown path.
+    // A 401 for `/props` is reported only for a server that must have models. Other kinds of HTTP
+    // server may respond with 401 to every unknown path.
     const onKeyRefused = (status: number): void => (listing === 'needed' ? listener.onKeyRefused(status) : undefined);
     const options = { clock, health, listing, capacity, models: this.#models, fallbackModels, onKeyRefused };
     this.#listener = listener;
@@ -118,31 +132,34 @@ export class ModelServer {
     return this.#watch.firstCheck;
   }
 
-  /** The response of `listMethod`. */
+  /**
+   * Handles `listMethod`: returns the server's models as JSON. A non-empty request refreshes the
+   * list first.
+   */
   async list(request: Uint8Array): Promise<Buffer> {
     if (request.length > 0 && this.#models === undefined && this.#listing !== 'none') await this.#watch?.refresh();
     return this.#list;
   }
 
-  /** Passes a request on. */
+  /** Forwards a request to the model server. */
   relay(request: RelayedRequest, { isVerbatim, onEnd }: RelayOptions): UpstreamCall {
     const { upstream } = this;
     const [path = ''] = request.target.split('?', 1);
-    const fits = (pattern: string): boolean => matchesPath(pattern, path);
+    const matchesRequest = (pattern: string): boolean => matchesPath(pattern, path);
     const isRead = request.method === 'GET' || request.method === 'HEAD';
-    const isInference = request.method === 'POST' && (needsModels(path) || !this.#listedPaths.some(fits));
+    const isInference = request.method === 'POST' && (needsModels(path) || !this.#listedPaths.some(matchesRequest));
     const send = (): ReturnType<Upstream['send']> => {
-      if (!this.#passes(path)) throw unlistedPath(path, this.#paths);
+      if (!this.#exposes(path)) throw unlistedPath(path, this.#paths);
       return upstream.send(request).on('response', ({ statusCode }) => {
         if (statusCode === 401 && isInference && !upstream.passesCredentials(request))
           this.#listener?.onKeyRefused(statusCode);
       });
     };
     return new UpstreamCall(send, {
-      opensAtOnce: isVerbatim && !isInference,
+      sendsHeadEarly: isVerbatim && !isInference,
       refuses503: !isVerbatim && (needsModels(path) || isRead),
       headersOf: (response) => this.#headersOf(response, isVerbatim),
-      onHeard: () => void upstream.heard++,
+      onActivity: () => void upstream.activityCount++,
       onEnd: (error) => {
         if (error?.cause === UNREACHABLE) this.#watch?.setUnreachable(error.message);
         onEnd(error);
@@ -150,20 +167,25 @@ export class ModelServer {
     });
   }
 
-  /** The response of `ollamaStatusMethod`. It is empty if the server has none. */
+  /**
+   * Handles `ollamaStatusMethod`: returns the server's JSON for the requested path, or an empty
+   * buffer if that is not available.
+   */
   async ollamaStatus(request: Uint8Array): Promise<Buffer> {
     const path = Buffer.from(request).toString();
-    if (!OLLAMA_STATUS_PATHS.includes(path) || !this.#passes('/api/chat')) return Buffer.alloc(0);
-    // The health check reports a server that does not respond.
+    if (!OLLAMA_STATUS_PATHS.includes(path) || !this.#exposes('/api/chat')) return Buffer.alloc(0);
+    // An error is ignored here, because the health check already reports a server that does not
+    // respond.
     const response = await this.upstream.get(path).catch(() => undefined);
     return Buffer.from(response?.status === 200 ? JSON.stringify(response.body ?? null) : '');
   }
 
   /**
-   * Whether it takes neither chats, completions nor embeddings, and was given no models by name.
+   * Whether the server exposes neither chats, completions nor embeddings, and has no explicitly
+   * configured models.
    */
   get hasOnlyOtherRoutes(): boolean {
-    return this.#models === undefined && ![...ROUTES.keys()].some((path) => needsModels(path) && this.#passes(path));
+    return this.#models === undefined && ![...ROUTES.keys()].some((path) => needsModels(path) && this.#exposes(path));
   }
 
   close(): void {
@@ -172,10 +194,10 @@ export class ModelServer {
 
   get #listing(): WatchOptions['listing'] {
     if (this.#paths.some(needsModels)) return 'needed';
-    return [...ROUTES.keys()].some((path) => this.#passes(path)) ? 'wanted' : 'none';
+    return [...ROUTES.keys()].some((path) => this.#exposes(path)) ? 'wanted' : 'none';
   }
 
-  #passes(path: string): boolean {
+  #exposes(path: string): boolean {
     return this.#paths.some((pattern) => matchesPath(pattern, path));
   }
 
@@ -189,7 +211,7 @@ export class ModelServer {
     return length === undefined ? passed : [...passed, ['content-length', length]];
   }
 
-  #tagsOf({ models, fault, isSilent, isGone, continues }: ServerState, otherTags: Tags): Tags {
+  #tagsOf({ models, fault, isSilent, isGone, canContinueMessage }: ServerState, otherTags: Tags): Tags {
     const listTag = listTagOf(this.#list);
     return {
       ...modelTags(models, otherTags),
@@ -197,17 +219,21 @@ export class ModelServer {
       ...(fault !== undefined && { [FAULT_TAG]: fault.slice(0, MAX_FAULT_LENGTH) }),
       ...(isSilent && { [NOT_RESPONDING_TAG]: '' }),
       ...(isGone && { [GONE_TAG]: '' }),
-      ...(continues && { [CONTINUES_TAG]: '' }),
+      ...(canContinueMessage && { [CONTINUES_TAG]: '' }),
     };
   }
 }
 
-/** The tags of as many models as fit. Gateways learn of the others from the list. */
+/**
+ * Returns the tags for as many models as fit within a node's tag limits. Gateways learn about the
+ * remaining models through `listMethod`.
+ */
 function modelTags(models: readonly ListedModel[], otherTags: Tags): Tags {
   const tags: [string, string][] = [];
   let bytes = Buffer.byteLength(JSON.stringify(otherTags));
   for (const { name, ownName, details } of models.slice(0, MAX_TAGS - RESERVED_TAGS - Object.keys(otherTags).length)) {
-    // Gateways of commit 2dc8f708 use only a tag without a value.
+    // The value is left empty where possible, because gateways of the snapshot before 0.1.0 (commit
+    // 2dc8f708) use only model tags without a value.
     const tag: [string, string] = [MODEL_TAG + name, name === ownName || name === details.id ? '' : ownName];
     bytes += Buffer.byteLength(JSON.stringify(tag));
     if (bytes > MAX_TAG_BYTES - RESERVED_BYTES) break;
@@ -217,6 +243,6 @@ function modelTags(models: readonly ListedModel[], otherTags: Tags): Tags {
 }
 
 const MAX_FAULT_LENGTH = 200;
-/** For the tags of the server's state, health and capacity. */
+/** The number of tags that are kept free for the server's state, health and capacity. */
 const RESERVED_TAGS = 8;
 const RESERVED_BYTES = 1_024;

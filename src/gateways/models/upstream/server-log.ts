@@ -7,13 +7,16 @@ import type { ThrottledLog } from '../../../rpc/throttled-log.ts';
 import { type ServerNames, serverNames } from '../relay/relay-method.ts';
 import { KEY_ADVICE } from './server-watch.ts';
 
-/** Tells the operator of a gateway which servers come and go, and why. */
+/** Logs when a gateway's model servers become ready, become unavailable or leave, and why. */
 export class ServerLog {
   readonly #logger: Logger;
   readonly #resumes: boolean;
-  /** What was last logged of each worker, by node id. */
+  /** The state that was last logged for each worker, by node id. */
   readonly #states = new Map<string, string>();
-  /** The names of the servers that `--resume` has warned of. */
+  /**
+   * The names of the servers that have already caused a warning that they may not support
+   * `--resume`.
+   */
   readonly #warned = new Map<string, true>();
 
   constructor(logger: Logger, resumes: boolean) {
@@ -21,17 +24,18 @@ export class ServerLog {
     this.#resumes = resumes;
   }
 
-  /** Logs the present workers of a registry, and each change. */
+  /** Logs the registry's current workers, and every later change. */
   follow(registry: WorkerRegistry): void {
-    for (const worker of registry.workers()) this.#noteState(worker);
-    registry.subscribe((event) => this.#note(event));
+    for (const worker of registry.workers()) this.#logState(worker);
+    registry.subscribe((event) => this.#logEvent(event));
   }
 
-  #note(event: WorkerEvent): void {
+  #logEvent(event: WorkerEvent): void {
     const { worker } = event;
-    if (event.kind === 'workerJoined' || event.kind === 'workerUpdated') return this.#noteState(worker);
+    if (event.kind === 'workerJoined' || event.kind === 'workerUpdated') return this.#logState(worker);
     if (!this.#states.delete(worker.nodeId)) return;
-    // An idle pool of `createPool` forgets its workers, which have not gone.
+    // A pool from `createPool` forgets its workers while it is idle. Those workers are still
+    // running, so nothing is logged.
     if (event.kind === 'workerLeft' && event.reason === 'forgotten') return;
     if (event.kind === 'workerLeft')
       this.#logger.info('a server is gone', { ...fieldsOf(worker), reason: 'its sidecar has shut down' });
@@ -42,11 +46,12 @@ export class ServerLog {
       });
   }
 
-  #noteState(worker: Worker): void {
+  #logState(worker: Worker): void {
     const { tags, nodeId } = worker;
     const fields = fieldsOf(worker);
     const isReady = isServing(tags, MODEL_SERVICE);
-    // A sidecar joins before it has asked its server, and other workers are no servers.
+    // Nothing is logged for a sidecar that has joined but has not checked its server yet, or for a
+    // worker that is not a model server.
     if (tags[FAULT_TAG] === undefined && !(fields.models || fields.paths ? isReady || this.#states.has(nodeId) : false))
       return;
     const state = isReady ? (NOT_RESPONDING_TAG in tags ? 'silent' : `ready ${fields.models}`) : 'fault';
@@ -68,7 +73,7 @@ export class ServerLog {
   }
 }
 
-/** Warns once a minute for each server. */
+/** Warns that a server rejects the API key, at most once a minute for each server. */
 export function warnOfRefusedKey(log: ThrottledLog, names: ServerNames, status: number): void {
   log.note('warn', `a server refuses the key: ${KEY_ADVICE}`, {
     key: names.server,
@@ -76,18 +81,20 @@ export function warnOfRefusedKey(log: ThrottledLog, names: ServerNames, status: 
   });
 }
 
-/** Completes "a server …". */
+/**
+ * The log text for a server that has stopped responding. It completes the sentence "a server …".
+ */
 export const SILENT = 'is not responding, and gets no new requests while another one can take them';
 
 type ServerFields = ServerNames & { readonly models: string | undefined; readonly paths: string | undefined };
 
 function fieldsOf(worker: Worker): ServerFields {
-  const named = (prefix: string): string | undefined =>
+  const namesWithPrefix = (prefix: string): string | undefined =>
     namesText(Object.keys(worker.tags).flatMap((tag) => (tag.startsWith(prefix) ? [tag.slice(prefix.length)] : [])));
-  return { ...serverNames(worker), models: named(MODEL_TAG), paths: named(PATH_TAG) };
+  return { ...serverNames(worker), models: namesWithPrefix(MODEL_TAG), paths: namesWithPrefix(PATH_TAG) };
 }
 
-/** The first few names, for a log line. Undefined without any. */
+/** Joins the first few names for a log line. Returns undefined if the list is empty. */
 export function namesText(names: readonly string[]): string | undefined {
   const more = names.length > MAX_SHOWN ? ` and ${names.length - MAX_SHOWN} more` : '';
   return names.length === 0 ? undefined : names.slice(0, MAX_SHOWN).join() + more;

@@ -3,43 +3,61 @@ import { type ListedModel, modelsOfEntries, withoutLatest } from '../relay/model
 import { isObject, type JsonObject } from '../relay/openai-error.ts';
 import type { Upstream } from './upstream.ts';
 
-/** What is known of a model server. */
+/** The state of a model server, as determined by health checks and requests. */
 export interface ServerState {
   /** Why the server gets no requests; undefined while it is ready. */
   readonly fault: string | undefined;
   /**
-   * The server has answered neither a health check nor a request for ten seconds. It may be frozen,
-   * or only computing.
+   * Whether the server has responded to neither a health check nor a request for ten seconds. The
+   * server may be frozen, or merely busy computing.
    */
   readonly isSilent: boolean;
   /**
-   * The server cannot be reached, and has sent nothing for ten seconds. It may still hold the
-   * connections of its requests open.
+   * Whether the server cannot be reached and has sent nothing for ten seconds. The connections of
+   * its running requests may still be open.
    */
   readonly isGone: boolean;
   readonly models: readonly ListedModel[];
-  /** The models that the server itself has listed; undefined without a list. */
+  /**
+   * The models that the server itself lists in `/v1/models`. Undefined if the server provides no
+   * list.
+   */
   readonly listed: readonly ListedModel[] | undefined;
-  /** The slots that the server has reported. */
+  /** The number of concurrent requests (slots) that the server reports it can run. */
   readonly slots: number | undefined;
-  /** Whether the server is of a kind that continues a last assistant message. */
-  readonly continues: boolean;
+  /**
+   * Whether this kind of server can continue a final assistant message, which resuming a stream
+   * requires.
+   */
+  readonly canContinueMessage: boolean;
 }
 
-/** What the operator has said of a server. */
+/** The operator's settings for the health checks of a server. */
 export interface WatchOptions {
   readonly health: string;
-  /** Whether the server's models are asked for, and whether it is ready without any. */
+  /**
+   * Whether the server is asked for its model list.
+   *
+   * - `needed`: yes, and the server is not ready without a list or configured models.
+   * - `wanted`: yes, but the server is ready even without a list.
+   * - `none`: no.
+   */
   readonly listing: 'needed' | 'wanted' | 'none';
   readonly models?: readonly ListedModel[] | undefined;
-  /** The models of a server that lists none. */
+  /** The models that the server is assumed to have if it lists none. */
   readonly fallbackModels?: readonly ListedModel[] | undefined;
   readonly capacity?: number | 'auto' | undefined;
-  /** Called when a server that passes its health check refuses the key for its slots. */
+  /**
+   * Called when the server passes its health check, but responds with 401 to `/props`, from which
+   * the number of slots is read.
+   */
   readonly onKeyRefused?: (status: number) => void;
 }
 
-/** Asks a model server every second how it is, and reports each change. */
+/**
+ * Runs an active health check against a model server every second, and reports each change of the
+ * server's state.
+ */
 export class ServerWatch {
   /** Resolves when the first health check has ended. */
   readonly firstCheck: Promise<void>;
@@ -47,16 +65,16 @@ export class ServerWatch {
   readonly #clock: Clock;
   readonly #options: WatchOptions;
   readonly #onChange: (state: ServerState) => void;
-  /** What the server listed last: see {@link lastingText}. */
-  #listed = '';
+  /** The server's most recent model list, in the form that {@link comparableListText} returns. */
+  #lastListText = '';
   #state: ServerState;
-  /** The health check that runs, or else the last one. */
+  /** The running health check, or the most recent one if none is running. */
   #check: Promise<void>;
-  /** The check of {@link refresh} that has not begun yet. */
+  /** The health check that {@link refresh} has requested and that has not started yet. */
   #refresh: Promise<void> | undefined;
   #nextPoll: ScheduledTask | undefined;
   #nextTick: ScheduledTask | undefined;
-  #heard = 0;
+  #lastActivityCount = 0;
   #silentTicks = 0;
   #isUnreachable = false;
   #isClosed = false;
@@ -71,13 +89,13 @@ export class ServerWatch {
     this.#options = options;
     this.#onChange = onChange;
     this.#state = {
-      fault: UNASKED,
+      fault: NOT_CHECKED_YET,
       isSilent: false,
       isGone: false,
       listed: undefined,
       models: options.models ?? [],
       slots: undefined,
-      continues: false,
+      canContinueMessage: false,
     };
     this.#tick();
     this.#check = this.#poll();
@@ -85,8 +103,8 @@ export class ServerWatch {
   }
 
   /**
-   * Asks the server now, or after the health check that runs. Resolves when the state has its
-   * answer.
+   * Runs a health check now, or after the running check has ended. Resolves when the state has been
+   * updated with the result.
    */
   refresh(): Promise<void> {
     this.#refresh ??= this.#check.then(() => {
@@ -98,7 +116,7 @@ export class ServerWatch {
     return this.#refresh;
   }
 
-  /** A request has shown that the server is not there. */
+  /** Marks the server as unreachable, after a request or a health check has failed to reach it. */
   setUnreachable(fault: string): void {
     this.#isUnreachable = true;
     this.#change({ fault, isSilent: false });
@@ -118,13 +136,13 @@ export class ServerWatch {
   }
 
   /**
-   * Counts ticks and not time, so that a blocked event loop of this process does not count against
-   * the server.
+   * Updates how long the server has been silent. The silence is measured in timer ticks instead of
+   * elapsed time, so that a blocked event loop in this process does not count against the server.
    */
   #tick(): void {
-    const { heard } = this.#upstream;
-    this.#silentTicks = heard === this.#heard ? this.#silentTicks + 1 : 0;
-    this.#heard = heard;
+    const { activityCount } = this.#upstream;
+    this.#silentTicks = activityCount === this.#lastActivityCount ? this.#silentTicks + 1 : 0;
+    this.#lastActivityCount = activityCount;
     const isQuiet = this.#silentTicks * POLL_MS >= SILENT_MS;
     this.#change({ isSilent: isQuiet && !this.#isUnreachable, isGone: isQuiet && this.#isUnreachable });
     this.#nextTick = this.#clock.schedule(POLL_MS, () => this.#tick(), { unref: true });
@@ -132,47 +150,51 @@ export class ServerWatch {
 
   async #poll(): Promise<void> {
     try {
-      const found = await this.#examine();
+      const found = await this.#checkServer();
       this.#silentTicks = 0;
       this.#isUnreachable = false;
       this.#change({ ...found, isSilent: false, isGone: false });
     } catch (error) {
       const { code, name } = error as NodeJS.ErrnoException;
-      // A server that computes may respond late. Only its silence is noted.
+      // A timeout does not make the server unreachable, because a server that is busy computing may
+      // respond late. The timeout only adds to the silence that `#tick` measures.
       if (code !== 'ABORT_ERR' && name !== 'TimeoutError')
         this.setUnreachable(`The model server cannot be reached (${code})`);
     }
     if (!this.#isClosed) this.#nextPoll = this.#clock.schedule(POLL_MS, () => void this.refresh(), { unref: true });
   }
 
-  async #examine(): Promise<Partial<ServerState>> {
+  async #checkServer(): Promise<Partial<ServerState>> {
     const { health, models, listing, capacity } = this.#options;
-    const checked = await this.#upstream.get(health);
-    if (checked.status >= 300) return { fault: statusText(health, checked.status) };
-    // The server may have been restarted as another program, or with other settings.
-    const isNew = this.#state.fault !== undefined;
-    const slots = capacity === undefined && isNew ? { slots: await this.#readSlots() } : {};
-    if (listing === 'none' || (models !== undefined && !isNew && this.#state.listed === undefined))
+    const healthResponse = await this.#upstream.get(health);
+    if (healthResponse.status >= 300) return { fault: statusText(health, healthResponse.status) };
+    // After a fault, the slots and models are read again, because the server may have been
+    // restarted as a different program or with different settings.
+    const wasFaulty = this.#state.fault !== undefined;
+    const slots = capacity === undefined && wasFaulty ? { slots: await this.#readSlots() } : {};
+    if (listing === 'none' || (models !== undefined && !wasFaulty && this.#state.listed === undefined))
       return { fault: undefined, ...slots };
-    const listed = health === MODELS_PATH ? checked : await this.#upstream.get(MODELS_PATH);
+    const listed = health === MODELS_PATH ? healthResponse : await this.#upstream.get(MODELS_PATH);
     const entries = modelsIn(listed.body);
-    // A server that has listed its models before still has those, and no others, when the list
-    // fails.
-    const hasFailed = this.#listed !== '' && ([401, 403, 429].includes(listed.status) || listed.status >= 500);
-    const named = models ?? (entries === undefined && !hasFailed ? this.#options.fallbackModels : undefined);
-    if (entries === undefined && !named?.length && (listing === 'needed' || hasFailed))
+    // If a server has listed its models before and the request for the list now fails, the server
+    // is assumed to still have exactly those models.
+    const hasListFailed =
+      this.#lastListText !== '' && ([401, 403, 429].includes(listed.status) || listed.status >= 500);
+    const configuredModels =
+      models ?? (entries === undefined && !hasListFailed ? this.#options.fallbackModels : undefined);
+    if (entries === undefined && !configuredModels?.length && (listing === 'needed' || hasListFailed))
       return { fault: `${statusText(MODELS_PATH, listed.status)}. It lists no models: name them with --model` };
-    const text = entries === undefined ? '' : lastingText(entries);
-    if (!isNew && (text === this.#listed || hasFailed)) return { fault: undefined };
-    this.#listed = text;
+    const text = entries === undefined ? '' : comparableListText(entries);
+    if (!wasFaulty && (text === this.#lastListText || hasListFailed)) return { fault: undefined };
+    this.#lastListText = text;
     const own = modelsOfEntries(entries ?? []);
-    const continues = own.some(({ details }) => CONTINUING_OWNERS.includes(details.owned_by));
+    const canContinueMessage = own.some(({ details }) => CONTINUING_OWNERS.includes(details.owned_by));
     return {
       fault: undefined,
       ...slots,
-      continues,
+      canContinueMessage,
       listed: entries && own,
-      models: named?.map((model) => withDetails(model, own)) ?? own,
+      models: configuredModels?.map((model) => withDetails(model, own)) ?? own,
     };
   }
 
@@ -185,20 +207,23 @@ export class ServerWatch {
 }
 
 /**
- * The entries of a list as a text, without the fields that change with each response of vLLM,
- * SGLang and llama.cpp.
+ * Serializes a model list so that two lists can be compared. The fields that change with every
+ * response of vLLM, SGLang and llama.cpp are left out.
  */
-function lastingText(entries: readonly JsonObject[]): string {
+function comparableListText(entries: readonly JsonObject[]): string {
   return `[${entries.map((entry) => JSON.stringify({ ...entry, created: undefined, permission: undefined })).sort()}]`;
 }
 
-/** A model that the operator has named, with what its server says of it. */
+/** Adds the details from the server's own list to a model that the operator has configured. */
 function withDetails(model: ListedModel, listed: readonly ListedModel[]): ListedModel {
   const own = listed.find(({ name }) => withoutLatest(name) === withoutLatest(model.ownName));
   return own === undefined ? model : { ...own, name: model.name };
 }
 
-/** The entries in a response of `/v1/models`. Ollama has `null` for none. */
+/**
+ * Returns the entries in a response of `/v1/models`, or undefined if the response is not a list.
+ * Ollama sends `null` instead of an empty list.
+ */
 function modelsIn(body: unknown): readonly JsonObject[] | undefined {
   const data = isObject(body) && body.data !== undefined ? (body.data ?? []) : undefined;
   return Array.isArray(data) ? data.filter((model) => isObject(model) && typeof model.id === 'string') : undefined;
@@ -214,8 +239,11 @@ export const KEY_ADVICE =
   'give its API key with --api-key-file or RPCNET_SERVER_API_KEY (at a gateway: --server-api-key-file)';
 export const MODELS_PATH = '/v1/models';
 /** The fault of a server before its first health check has ended. */
-const UNASKED = 'The model server has not answered yet';
-/** What llama.cpp, vLLM and SGLang give as `owned_by`. */
+const NOT_CHECKED_YET = 'The model server has not answered yet';
+/**
+ * The `owned_by` values of llama.cpp, vLLM and SGLang, which can all continue a final assistant
+ * message.
+ */
 const CONTINUING_OWNERS: readonly unknown[] = ['llamacpp', 'vllm', 'sglang'];
 const POLL_MS = 1_000;
 export const SILENT_MS = 10_000;

@@ -5,34 +5,41 @@ import { DONE } from '../../../rpc/streams/iteration.ts';
 import { badGateway } from '../relay/openai-error.ts';
 import type { HeaderList, ResponseHead, ResponsePart } from '../relay/relay-method.ts';
 
-/** What a call tells its server's owner, and asks of it. */
+/** The settings and callbacks of an {@link UpstreamCall}. */
 export interface UpstreamCallOptions {
-  /** Whether the head of an event stream leaves at once, without waiting for the first event. */
-  readonly opensAtOnce: boolean;
-  /** Whether a 503 is reported as a refusal. */
+  /**
+   * Whether the status and headers of an event stream are yielded immediately, without waiting for
+   * the first event.
+   */
+  readonly sendsHeadEarly: boolean;
+  /** Whether a 503 response is reported as a `notTaken` error instead of being passed on. */
   readonly refuses503: boolean;
   /** Returns the headers of a response that are passed on. */
   headersOf(response: IncomingMessage): HeaderList;
-  /** The server has sent something. */
-  onHeard(): void;
-  /** Called once, when the server has no more work with the request. */
+  /** Called whenever the server sends something. */
+  onActivity(): void;
+  /**
+   * Called once, when the server has finished the request or the request was cancelled or has
+   * failed.
+   */
   onEnd(error: RpcError | undefined): void;
 }
 
 /**
- * One HTTP request to a model server, as the parts of its response. It fails with `UNAVAILABLE`, as
- * `notTaken` if no connection could be opened. Written by hand, so that a part costs one promise.
- * Ask for one part at a time.
+ * One HTTP request to a model server, as an async iterator over the parts of the response. A
+ * failure of the server rejects with `UNAVAILABLE`, which is marked `notTaken` if no connection
+ * could be opened. The class is used instead of an async generator so that each part costs only one
+ * promise. Do not call `next()` again before the previous call has settled.
  */
 export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   readonly #options: UpstreamCallOptions;
   readonly #queue: ResponsePart[] = [];
   #request: ClientRequest | undefined;
   #response: IncomingMessage | undefined;
-  /** Until it has left with the first bytes. */
+  /** The response's status and headers, until they have been yielded with the first bytes. */
   #head: ResponseHead | undefined;
   #queuedBytes = 0;
-  #waiting: Deferred<IteratorResult<ResponsePart>> | undefined;
+  #pendingNext: Deferred<IteratorResult<ResponsePart>> | undefined;
   #end: { readonly error: RpcError | undefined } | undefined;
 
   /** `send` starts the request. */
@@ -41,7 +48,8 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
     try {
       this.#request = send().on('response', this.#onResponse).on('error', this.#onError);
     } catch (error) {
-      // The owner may not have this call yet.
+      // The error is reported asynchronously, because the `onEnd` callback may refer to this
+      // object, which the caller does not have until the constructor returns.
       queueMicrotask(() => this.#onError(error as Error));
     }
   }
@@ -58,12 +66,12 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
       return Promise.resolve({ done: false, value });
     }
     if (this.#end) return this.#end.error ? Promise.reject(this.#end.error) : Promise.resolve(DONE);
-    this.#waiting = new Deferred();
-    return this.#waiting.promise;
+    this.#pendingNext = new Deferred();
+    return this.#pendingNext.promise;
   }
 
   async return(): Promise<IteratorResult<ResponsePart>> {
-    if (this.#end === undefined) this.cancel(LEFT);
+    if (this.#end === undefined) this.cancel(ABANDONED_ERROR);
     return DONE;
   }
 
@@ -72,8 +80,8 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   }
 
   /**
-   * Ends the call with an error, unless it has ended. A closed connection is how a server learns to
-   * stop.
+   * Ends the call with an error, unless it has already ended. This closes the connection, which
+   * tells the server to stop generating.
    */
   cancel(error: RpcError): void {
     if (this.#end) return;
@@ -82,12 +90,12 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   }
 
   readonly #onResponse = (response: IncomingMessage): void => {
-    this.#options.onHeard();
+    this.#options.onActivity();
     this.#response = response.on('error', this.#onError);
     if (response.statusCode === 503 && this.#options.refuses503)
       return this.cancel(relayRefusal(REFUSED_WITH_503, { retryAfterMs: RETRY_AFTER_MS }));
     this.#head = { status: response.statusCode as number, headers: this.#options.headersOf(response) };
-    if (this.#options.opensAtOnce && /^text\/event-stream/iu.test(response.headers['content-type'] ?? ''))
+    if (this.#options.sendsHeadEarly && /^text\/event-stream/iu.test(response.headers['content-type'] ?? ''))
       this.#onData(NO_BYTES);
     response.on('data', this.#onData).on('end', () => {
       if (this.#head) this.#onData(NO_BYTES);
@@ -98,10 +106,10 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   readonly #onData = (bytes: Uint8Array): void => {
     if (this.#end) return;
     const value = { head: this.#head, bytes };
-    const waiting = this.#waiting;
+    const waiting = this.#pendingNext;
     this.#head = undefined;
-    this.#waiting = undefined;
-    this.#options.onHeard();
+    this.#pendingNext = undefined;
+    this.#options.onActivity();
     if (waiting) return waiting.resolve({ done: false, value });
     this.#queue.push(value);
     this.#queuedBytes += bytes.length;
@@ -109,8 +117,8 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   };
 
   readonly #onError = (error: Error): void => {
-    // A server may send a whole refusal and close the connection while the body is still being
-    // written.
+    // A server may send a complete error response and close the connection while the request's body
+    // is still being written. The write error is then ignored, so that the response is delivered.
     if (this.#response?.complete && !this.#response.destroyed) return;
     this.cancel(error instanceof RpcError ? error : toRelayError(error));
   };
@@ -118,14 +126,17 @@ export class UpstreamCall implements AsyncIterableIterator<ResponsePart> {
   #finish(error: RpcError | undefined): void {
     if (this.#end) return;
     this.#end = { error };
-    if (error) this.#waiting?.reject(error);
-    else this.#waiting?.resolve(DONE);
-    this.#waiting = undefined;
+    if (error) this.#pendingNext?.reject(error);
+    else this.#pendingNext?.resolve(DONE);
+    this.#pendingNext = undefined;
     this.#options.onEnd(error);
   }
 }
 
-/** Only the code is passed on: the text of a parser's error may quote what the server sent. */
+/**
+ * Converts a socket or HTTP parser error to an `RpcError`. Only the error's code is included,
+ * because the message of a parser error may quote what the server sent.
+ */
 function toRelayError({ code = 'unknown', syscall }: NodeJS.ErrnoException): RpcError {
   if (code === 'ECONNREFUSED' || syscall === 'connect' || syscall === 'getaddrinfo')
     return relayRefusal(`The model server cannot be reached (${code})`, {
@@ -136,14 +147,15 @@ function toRelayError({ code = 'unknown', syscall }: NodeJS.ErrnoException): Rpc
 }
 
 /**
- * The message of a refusal that stands for a 503. Gateways recognize it, so it must stay as it is.
+ * The message of the `notTaken` error that replaces a 503 response. Gateways recognize the error by
+ * this text, so it must not change.
  */
 export const REFUSED_WITH_503 = 'The model server responded with 503';
 
-/** The `cause` of a refusal by a server that is not there. */
+/** The `cause` of the error for a server to which no connection could be opened. */
 export const UNREACHABLE: unique symbol = Symbol('unreachable');
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
-const LEFT = new RpcError('CANCELLED', 'The response was not read to its end');
+const ABANDONED_ERROR = new RpcError('CANCELLED', 'The response was not read to its end');
 const RETRY_AFTER_MS = 1_000;
 const MAX_QUEUED_BYTES = 65_536;

@@ -12,8 +12,11 @@ import { NO_BYTES } from './upstream-call.ts';
 
 /** The address of a model server, its credentials, and the connections to it. */
 export class Upstream {
-  /** Grows whenever the server sends anything. */
-  heard = 0;
+  /**
+   * A counter that increases whenever the server sends something. The health check uses it to
+   * detect a silent server.
+   */
+  activityCount = 0;
   readonly #url: URL;
   readonly #basePath: string;
   readonly #authorization: string | undefined;
@@ -21,8 +24,9 @@ export class Upstream {
   readonly #connections: Connections;
 
   /**
-   * A key comes before a password in the URL. Either replaces the client's credentials. @throws
-   * RpcError `INVALID_ARGUMENT`
+   * `apiKey` takes precedence over a user and password in the URL. Either one replaces the client's
+   * credentials.
+   * @throws RpcError `INVALID_ARGUMENT`
    */
   constructor(url: string | URL, apiKey: string | undefined) {
     if (!URL.canParse(String(url)) || !/^https?:$/u.test(new URL(url).protocol))
@@ -39,7 +43,8 @@ export class Upstream {
         ? Buffer.from(`${decodeEscapes(username)}:${decodeEscapes(password)}`).toString('base64')
         : undefined;
     this.#authorization = apiKey === undefined ? login && `Basic ${login}` : `Bearer ${apiKey}`;
-    // People know their server by the base URL of OpenAI clients.
+    // A trailing `/v1` is removed, because users often give the base URL that they use for OpenAI
+    // clients.
     this.#basePath = pathname.replace(/(?:\/v1)?\/*$/u, '');
     const { hostname, port } = urlToHttpOptions(new URL(origin));
     this.#address = { hostname, port };
@@ -47,8 +52,9 @@ export class Upstream {
   }
 
   /**
-   * `host:port` for operators. `ownHost` stands in for a loopback address, which would be the same
-   * for the servers of all machines.
+   * Returns the name under which operators see the server: `host:port`, followed by the base path.
+   * A loopback host is replaced with `ownHost`, because it would otherwise be the same for the
+   * servers of all machines.
    */
   nameOn(ownHost: string | undefined): string {
     const { hostname, port, protocol } = this.#url;
@@ -59,7 +65,7 @@ export class Upstream {
     );
   }
 
-  /** Whether a request goes to the server with credentials of its client. */
+  /** Whether the request is sent to the server with the client's own credentials. */
   passesCredentials({ headers }: RelayedRequest): boolean {
     return (
       this.#authorization === undefined && headers.some(([name]) => name === 'authorization' || name === 'x-api-key')
@@ -67,8 +73,8 @@ export class Upstream {
   }
 
   /**
-   * Returns a `Location` that points at the server as a path, which leads a client back through the
-   * gateway.
+   * Rewrites a `Location` header that points to the server itself into a path, so that the client
+   * follows the redirect through the gateway. Other locations are returned unchanged.
    */
   publicLocation(location: string): string {
     const own = this.#url;
@@ -80,31 +86,33 @@ export class Upstream {
     const path = url.pathname.startsWith(`${this.#basePath}/`)
       ? url.pathname.slice(this.#basePath.length)
       : url.pathname;
-    // Two slashes would name another host.
+    // Leading slashes are collapsed, because a location that starts with two slashes names another
+    // host.
     return path.replace(/^\/+/u, '/') + url.search + url.hash;
   }
 
   /**
-   * The status of a `GET`, and its body if that is JSON. @throws Error with the `code` of the
-   * failure, `ABORT_ERR` after five seconds
+   * Sends a `GET` request, and returns the status and, if the body is JSON, the parsed body.
+   * @throws Error with the `code` of the failure, which is `ABORT_ERR` after five seconds
    */
   async get(path: string): Promise<{ readonly status: number; readonly body: unknown }> {
     const signal = AbortSignal.timeout(GET_TIMEOUT_MS);
     const request = this.send({ method: 'GET', target: path, headers: [], body: NO_BYTES }, signal);
-    // A health check must not keep a process alive that has closed.
+    // A pending health check must not keep the process alive after its node has closed.
     request.on('socket', (socket) => socket.unref());
     const [response] = (await once(request, 'response')) as [IncomingMessage];
-    this.heard++;
+    this.activityCount++;
     const body = await json(response).catch(() => signal.throwIfAborted());
     return { status: response.statusCode as number, body };
   }
 
   /**
-   * Starts a request. Only health checks have a `signal`. @throws Error for a target or a header
-   * that HTTP does not allow
+   * Starts a request. Only health checks and other status requests pass a `signal`.
+   * @throws Error for a target or a header that HTTP does not allow
    */
   send({ method, target, headers, body }: RelayedRequest, signal?: AbortSignal): ClientRequest {
-    // The target is never resolved against the URL, so it cannot name another server.
+    // The target is used only as a path and is never resolved as a URL, so a client cannot direct
+    // the request to another host.
     const { hostname, port } = this.#address;
     const options = { hostname, port, method, path: this.#basePath + target, signal };
     const request = this.#connections.request(options, signal !== undefined);
@@ -118,9 +126,9 @@ export class Upstream {
       request.destroy();
       throw error;
     }
-    // If Node.js knows the length before it writes `Content-Disposition`, it encodes that header
-    // again, which can make a line break of a letter. So the length is the last header, and the
-    // body does not go with `end`.
+    // If Node.js knows the body's length before it writes `Content-Disposition`, it re-encodes that
+    // header, which can turn a non-ASCII character into a line break. To prevent this,
+    // `Content-Length` is set last, and the body is passed to `write` instead of `end`.
     if (body.length > 0) request.write(body);
     return request.end();
   }

@@ -20,16 +20,16 @@ import { namesText, SILENT, warnOfRefusedKey } from '../upstream/server-log.ts';
 import type { ServerState } from '../upstream/server-watch.ts';
 import type { UpstreamCall } from '../upstream/upstream-call.ts';
 
-/** How an HTTP server becomes a worker, besides the options of `joinCluster`. */
+/** The options of `exposeServer`, which include those of `joinCluster`. */
 export interface ExposeOptions extends ModelNodeOptions {
   /**
-   * The path that is asked every second. The server gets requests while it responds with 2xx.
-   * Default `/v1/models`.
+   * The path for the health check, which is requested every second. The server gets requests as
+   * long as this path responds with 2xx. Default `/v1/models`.
    */
   readonly health?: string;
   /**
-   * How many requests the server gets at once, from all gateways. Default: `total_slots` of
-   * llama.cpp's `/props`, else no limit.
+   * How many concurrent requests (slots) the server gets from all gateways together. Default:
+   * `total_slots` of llama.cpp's `/props`, and no limit for other servers.
    */
   readonly capacity?: number | 'auto';
   /**
@@ -38,36 +38,40 @@ export interface ExposeOptions extends ModelNodeOptions {
    */
   readonly fallback?: boolean;
   /**
-   * The only paths that are passed on. `{name}` stands for one segment, and a last `*` for
-   * everything below. `default` stands for all inference routes, and is the default.
+   * The paths that are forwarded to the server; all others are refused. `{name}` matches one
+   * segment, and a final `*` matches everything below. `default` stands for all inference routes,
+   * and is the default.
    */
   readonly paths?: readonly string[];
   /**
-   * Paths whose requests are safe to repeat at another server, whatever their method. They count
-   * among `paths`. Default: none.
+   * Paths whose requests are safe to retry on another server, whatever their HTTP method. These
+   * paths are exposed as if they were also listed in `paths`. Default: none.
    */
   readonly idempotentPaths?: readonly string[];
   /**
-   * The models that the server gets requests for, each as `NAME` or `PUBLIC=OWN`. Default: those
-   * that its `/v1/models` lists.
+   * The models that the server gets requests for. Each entry is `NAME`, or `PUBLIC=OWN` to expose
+   * the server's model `OWN` as `PUBLIC`. Default: the models that the server's `/v1/models` lists.
    */
   readonly models?: readonly string[];
-  /** Sent to the server as a bearer token, in place of the client's. */
+  /**
+   * The API key that is sent to the server as a bearer token, instead of the client's credentials.
+   */
   readonly apiKey?: string;
   /**
-   * Gets a line when the server becomes ready, at the level `info`, and warnings when it does not.
-   * Default: the logger of the node.
+   * Receives a line at the level `info` when the server becomes ready, and warnings when the server
+   * is not ready. Default: the logger of the node.
    */
   readonly logger?: Logger;
 }
 
 /**
- * Makes the HTTP server at a URL a worker, for the gateways of `startGateway`. The server need not
- * run yet. Closing the node finishes its requests.
+ * Starts a sidecar: a cluster node that exposes the HTTP server at `url` as a worker for the
+ * gateways of `startGateway`. The server does not have to be running yet. Closing the node lets the
+ * running requests finish.
  *
- * A server that answers nothing for ten seconds gets new requests only if no other one can take
- * them. The models of one server share its slots, which the metrics of this node report: the
- * servers of a model are `count(rpcnet_service_capacity{rpc_service="model:NAME"} > 0)`.
+ * A server that sends nothing for ten seconds gets new requests only if no other server can accept
+ * them. The models of one server share its slots, which this node reports in its metrics. To count
+ * the servers of a model, query `count(rpcnet_service_capacity{rpc_service="model:NAME"} > 0)`.
  *
  * @throws RpcError as `joinCluster`
  *
@@ -109,7 +113,7 @@ export async function exposeServer(
     );
   node.server.addCloseTask('connection to the model server', () => server.close());
   showModels(node);
-  follow(
+  mirrorServerState(
     server,
     node,
     resolveRuntime({ runtime: node.server.runtime, ...(options.logger && { logger: options.logger }) }).logger,
@@ -118,46 +122,52 @@ export async function exposeServer(
 }
 
 function relay(server: ModelServer, request: RelayedRequest, context: CallContext): UpstreamCall {
-  let leaveSignal: (() => void) | undefined;
+  let removeAbortListener: (() => void) | undefined;
   const call = server.relay(request, {
     isVerbatim: context.metadata[VERBATIM_KEY] !== undefined,
-    onEnd: () => leaveSignal?.(),
+    onEnd: () => removeAbortListener?.(),
   });
-  // An interceptor may pass a context of its own.
+  // An interceptor may have replaced the context with its own object, which has a signal but no
+  // `whenAborted`.
   if (context instanceof HandlerContext) context.whenAborted((error) => call.cancel(error));
-  else leaveSignal = onAbort(context.signal, () => call.cancel(abortError(relayMethod.name, context.signal)));
+  else removeAbortListener = onAbort(context.signal, () => call.cancel(abortError(relayMethod.name, context.signal)));
   return call;
 }
 
-/** Keeps the health, the tags and the capacity of a node those of its server. */
-function follow(server: ModelServer, { cluster, server: own }: ClusterNode, logger: Logger): void {
+/** Keeps the node's health, tags and capacity in sync with the state of its model server. */
+function mirrorServerState(server: ModelServer, { cluster, server: rpcServer }: ClusterNode, logger: Logger): void {
   const local = cluster.node(cluster.localNodeId());
   const { host, port } = parseAddress(local?.address ?? '') ?? {};
-  // The servers behind the tunnels to one machine differ only in the forwarded port.
-  const name = server.upstream.nameOn(host) + (port === parseAddress(own.address ?? '')?.port ? '' : `@${port}`);
+  // If the node advertises a different port from the one it listens on, that port is added to the
+  // name. Servers behind tunnels to the same machine differ only in this forwarded port.
+  const name = server.upstream.nameOn(host) + (port === parseAddress(rpcServer.address ?? '')?.port ? '' : `@${port}`);
   let before: { readonly state?: ServerState; readonly tags: Tags } = { tags: {} };
   cluster.setTag(SERVER_TAG, name);
   const onChange = (state: ServerState, all: Tags): void => {
     const { fault, slots } = state;
-    // A gateway of commit 2dc8f708 sends chats to every worker with the tag of their model, so this
-    // one names its models only in its list.
+    // A gateway of the snapshot before 0.1.0 (commit 2dc8f708) sends chats to every worker that has
+    // the model's tag. So a server that cannot handle chats announces its models only through
+    // `listMethod`, and not in tags.
     const tags = server.hasOnlyOtherRoutes
       ? Object.fromEntries(Object.entries(all).filter(([key]) => !key.startsWith(MODEL_TAG)))
       : all;
     for (const key of Object.keys(before.tags)) if (!(key in tags)) cluster.removeTag(key);
     cluster.updateTags(tags);
-    if (slots !== undefined && slots !== before.state?.slots) own.setCapacity(MODEL_SERVICE, slots);
-    own.health.set('', fault === undefined ? 'SERVING' : 'NOT_SERVING');
+    if (slots !== undefined && slots !== before.state?.slots) rpcServer.setCapacity(MODEL_SERVICE, slots);
+    rpcServer.health.set('', fault === undefined ? 'SERVING' : 'NOT_SERVING');
     logChange(state, before.state, { server: name, logger });
     before = { state, tags };
   };
-  const { clock } = own.runtime;
+  const { clock } = rpcServer.runtime;
   const throttled = new ThrottledLog({ clock, logger });
   const onKeyRefused = (status: number): void => warnOfRefusedKey(throttled, { server: name, node: undefined }, status);
   void server.watch(clock, { ...local?.tags, [SERVER_TAG]: name }, { onChange, onKeyRefused });
 }
 
-/** A change in the details of a model gets no line. */
+/**
+ * Logs a change in the server's readiness or in the names of its models. A change in a model's
+ * details is not logged.
+ */
 function logChange(
   state: ServerState,
   before: ServerState | undefined,
@@ -174,7 +184,10 @@ function logChange(
   if (!hasSameNames) warnOfUnlisted(state, server, logger);
 }
 
-/** Only a warning, because some servers take any name. */
+/**
+ * Warns about configured models that the server does not list. This is not an error, because some
+ * servers accept any model name.
+ */
 function warnOfUnlisted({ models, listed }: ServerState, server: string, logger: Logger): void {
   if (listed === undefined) return;
   const offers = new Offers(listed);

@@ -22,33 +22,33 @@ export interface ChatMessage {
   readonly content: string;
 }
 
-/** What a chat model is asked. */
+/** The request that a chat model's generator receives. */
 export interface ChatRequest {
   readonly model: string;
   readonly messages: readonly ChatMessage[];
   /**
-   * The beginning of the answer, which the client already has: continue it, and yield only the
-   * rest. Empty for a new answer.
+   * The beginning of the reply, which the client has already received. The generator must continue
+   * this text and yield only the rest. Empty for a new reply.
    */
   readonly answered: string;
-  /** The generator is stopped after this many texts. */
+  /** The generator is stopped after it has yielded this many strings. */
   readonly maxTokens: number | undefined;
   readonly temperature: number | undefined;
-  /** The whole request, for all other parameters. */
+  /** The whole request body, for all other parameters. */
   readonly body: Readonly<Record<string, unknown>>;
 }
 
-/** What a generator may return. */
+/** The optional return value of a chat model's generator. */
 export interface ChatEnd {
-  /** For `usage`. Default 0. */
+  /** The number of tokens in the prompt, which is reported in `usage`. Default 0. */
   readonly promptTokens?: number;
-  /** Default `stop`, or `length` after `maxTokens` texts. */
+  /** The reason why the reply ended. Default `stop`, or `length` after `maxTokens` strings. */
   readonly finishReason?: 'stop' | 'length' | 'content_filter';
 }
 
 /**
- * Yields the text of an answer; each text counts as one token. It should stop when `context.signal`
- * aborts.
+ * A generator function that yields the text of a reply. Each yielded string counts as one token.
+ * The generator should stop when `context.signal` aborts.
  */
 export type Generate = (
   request: ChatRequest,
@@ -59,10 +59,10 @@ export type Generate = (
 type Returned = ChatEnd | void;
 
 /**
- * Makes the service of a chat model: the default export of a module that `serveModel` runs in a
- * thread.
+ * Creates the service for a chat model. Use the result as the default export of a module that
+ * `serveModel` runs in a thread.
  *
- * The generator yields only the text after `answered`, and may return `{ promptTokens }` for
+ * The generator yields only the text that follows `answered`, and may return `{ promptTokens }` for
  * `usage`.
  *
  * @example
@@ -73,23 +73,23 @@ export function modelService(generate: Generate): ServiceRegistration {
     throw invalidArgument('generate', 'an async generator function that yields text', generate);
   return relayService((relayed, context) => {
     const request = toChatRequest(relayed);
-    const answer = new Answer(request, generate(request, context));
-    return request.body.stream === true ? answer.asEvents() : answer.asJson();
+    const reply = new GeneratedReply(request, generate(request, context));
+    return request.body.stream === true ? reply.asEvents() : reply.asJson();
   });
 }
 
-/** The answer of a generator, as OpenAI's API has it. */
-class Answer {
+/** Formats the output of a generator as a chat completion of OpenAI's API. */
+class GeneratedReply {
   readonly #request: ChatRequest;
   readonly #source: ReturnType<Generate>;
-  readonly #identity: JsonObject;
+  readonly #idFields: JsonObject;
   #tokens = 0;
-  #end: ChatEnd = {};
+  #result: ChatEnd = {};
 
   constructor(request: ChatRequest, source: ReturnType<Generate>) {
     this.#request = request;
     this.#source = source;
-    this.#identity = {
+    this.#idFields = {
       id: `chatcmpl-${randomUUID()}`,
       created: Math.floor(systemClock.wallNow() / 1_000),
       model: request.model,
@@ -97,12 +97,13 @@ class Answer {
   }
 
   /**
-   * Nothing is sent before the first text, so that an error up to then gets a status of its own.
+   * Yields the reply as server-sent events. Nothing is sent before the first text, so that an error
+   * before that point can still be reported with an HTTP error status.
    */
   async *asEvents(): AsyncGenerator<ResponsePart, void> {
     let head: ResponseHead | undefined = EVENTS;
     const event = (rest: JsonObject): string =>
-      `data: ${JSON.stringify({ ...this.#identity, object: 'chat.completion.chunk', ...rest })}\n\n`;
+      `data: ${JSON.stringify({ ...this.#idFields, object: 'chat.completion.chunk', ...rest })}\n\n`;
     const choice = (delta: JsonObject, reason: string | null): string =>
       event({ choices: [{ index: 0, delta: head ? { role: 'assistant', ...delta } : delta, finish_reason: reason }] });
     for await (const content of this.#texts()) {
@@ -121,17 +122,18 @@ class Answer {
     yield {
       head: JSON_BODY,
       bytes: Buffer.from(
-        JSON.stringify({ ...this.#identity, object: 'chat.completion', choices, usage: this.#usage() }),
+        JSON.stringify({ ...this.#idFields, object: 'chat.completion', choices, usage: this.#usage() }),
       ),
     };
   }
 
   /**
-   * Asks once more after `maxTokens` texts: a generator that heeds the limit then ends, and can
-   * return its count of the prompt.
+   * Yields the generator's non-empty strings, up to `maxTokens`. At the limit, the generator is
+   * advanced once more, so that a generator which respects the limit can finish and return its
+   * `promptTokens`.
    */
   async *#texts(): AsyncGenerator<string, void> {
-    for await (const text of this.#keepingEnd()) {
+    for await (const text of this.#captureResult()) {
       if (typeof text !== 'string') throw new TypeError(`A chat model must yield strings, and yielded ${typeof text}`);
       if (this.#tokens === this.#request.maxTokens) return;
       if (text === '') continue;
@@ -140,16 +142,16 @@ class Answer {
     }
   }
 
-  async *#keepingEnd(): AsyncGenerator<string, void> {
-    this.#end = (yield* this.#source) ?? {};
+  async *#captureResult(): AsyncGenerator<string, void> {
+    this.#result = (yield* this.#source) ?? {};
   }
 
   #finishReason(): string {
-    return this.#end.finishReason ?? (this.#tokens === this.#request.maxTokens ? 'length' : 'stop');
+    return this.#result.finishReason ?? (this.#tokens === this.#request.maxTokens ? 'length' : 'stop');
   }
 
   #usage(): JsonObject {
-    const { promptTokens = 0 } = this.#end;
+    const { promptTokens = 0 } = this.#result;
     return { prompt_tokens: promptTokens, completion_tokens: this.#tokens, total_tokens: promptTokens + this.#tokens };
   }
 }

@@ -10,20 +10,26 @@ import { type ModelNodeOptions, nodeOptions, showModels } from '../model-node.ts
 import { type RelayedRequest, SLOTLESS_TAG, slotlessMethod, unlistedPath } from '../relay/relay-method.ts';
 import { type Generate, modelService } from './model-service.ts';
 
-/** A chat model, besides the options of `joinCluster`. It has either `generate` or `module`. */
+/**
+ * The options of `serveModel`, which include those of `joinCluster`. Set either `generate` or
+ * `module`.
+ */
 export interface ServeModelOptions extends ModelNodeOptions {
-  /** What clients give as `model`. */
+  /** The name that clients pass as `model`. */
   readonly name: string;
-  /** Runs on the event loop, so it should await its tokens and not compute them. */
+  /**
+   * The generator that produces replies. It runs on the main event loop, so it should await its
+   * tokens instead of computing them.
+   */
   readonly generate?: Generate;
   /**
-   * Runs in threads. Its default export is `modelService(generate)`. The worker is ready when it
-   * has loaded.
+   * A module that runs in worker threads, and whose default export is `modelService(generate)`. The
+   * worker becomes ready when the module has loaded.
    */
   readonly module?: URL | string;
   /** How many threads load the `module`. Default 1. */
   readonly threads?: number;
-  /** How many requests it gets at once. Default: one, or one for each thread. */
+  /** How many concurrent requests the model gets. Default: one, or one for each thread. */
   readonly capacity?: number | 'auto';
 }
 
@@ -50,8 +56,9 @@ export async function serveModel(options: AllowUndefined<ServeModelOptions>): Pr
 }
 
 /**
- * A chat model has no route that needs no slot. It says so at once, so that a request for one does
- * not wait here.
+ * Rejects every call of `slotlessMethod`, because a chat model has no route that runs without a
+ * slot. The method exists so that such a request is rejected immediately, instead of first waiting
+ * for a slot.
  */
 function refuseRoute({ target }: RelayedRequest): never {
   throw unlistedPath(target.split('?', 1)[0] as string, [CHAT_PATH]);

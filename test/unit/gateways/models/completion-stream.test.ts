@@ -9,12 +9,12 @@ const CHAT = { messages: [{ role: 'user', content: 'Hi' }], stream: true, stream
 function streamOf(request: AnyJson, resumes = true, previous?: CompletionStream) {
   const body = new JsonBody(Buffer.from(JSON.stringify(request)));
   return new CompletionStream(
-    new CompletionRequest(body, body.skim(1e6) as AnyJson),
+    new CompletionRequest(body, body.parseShortened(1e6) as AnyJson),
     { resumes, maxLength: 10_000 },
     previous,
   );
 }
-const restOf = (stream: CompletionStream): AnyJson => JSON.parse(String(stream.rest()));
+const restOf = (stream: CompletionStream): AnyJson => JSON.parse(String(stream.resumeBody()));
 const event = (delta: object, reason: string | null = null) =>
   Buffer.from(`data: ${JSON.stringify({ id: 'a', choices: [{ delta, finish_reason: reason }] })}\n\n`);
 
@@ -28,7 +28,7 @@ describe('a streamed completion', () => {
       for (let cut = 0; cut < beforeFinish; cut += 7) {
         const stream = streamOf(request);
         let body = stream.pass(Buffer.from(first.join('')).subarray(0, cut));
-        assert.equal(stream.obstacle, undefined);
+        assert.equal(stream.whyNotResumable, undefined);
         const second = streamOf(request, true, stream);
         body += second.pass(Buffer.from(chatEvents(restOf(stream), 'b').slice(0, -3).join('')).subarray(0, cut % 300));
         body += streamOf(request, true, second).pass(Buffer.from(chatEvents(restOf(second), 'c').join('')));
@@ -64,7 +64,7 @@ describe('a streamed completion', () => {
     const stream = streamOf(CHAT);
     for (const delta of [{ content: 'x' }, { content: 'y' }, { content: 'z', reasoning: 'Hm' }])
       stream.pass(event(delta));
-    assert.match(stream.obstacle ?? '', /reasoning/);
+    assert.match(stream.whyNotResumable ?? '', /reasoning/);
   });
 
   it('passes the bytes of one server unchanged, however they are cut', () => {
@@ -74,7 +74,7 @@ describe('a streamed completion', () => {
     assert.deepEqual([stream.tokens, stream.isComplete], [{ input: PROMPT_TOKENS, output: TOKENS.length }, true]);
   });
 
-  for (const [request, delta, obstacle] of [
+  for (const [request, delta, whyNotResumable] of [
     [{ n: 2 }, { content: 'a' }, /n is above 1/],
     [{ response_format: { type: 'json_object' } }, { content: '{' }, /constrained/],
     [{ guided_regex: 'a+' }, { content: 'a' }, /constrained/],
@@ -85,16 +85,16 @@ describe('a streamed completion', () => {
     it(`is repeated, but not continued, with ${JSON.stringify({ ...request, delta })}`, () => {
       const stream = streamOf({ ...CHAT, ...request });
       stream.pass(event({ role: 'assistant' }));
-      assert.equal(stream.obstacle, undefined);
+      assert.equal(stream.whyNotResumable, undefined);
       stream.pass(event(delta));
-      assert.match(stream.obstacle ?? '', obstacle);
+      assert.match(stream.whyNotResumable ?? '', whyNotResumable);
     });
 
   it('holds a tool call back until it is complete, so that another server can begin it again', () => {
     const call = (text: string) => event({ tool_calls: [{ index: 0, function: { arguments: text } }] });
     const stream = streamOf(CHAT);
     let body = stream.pass(event({ content: 'Looking' })) + stream.pass(call('{"cit'));
-    assert.deepEqual([readEvents(body).chunks.length, stream.obstacle], [1, undefined]);
+    assert.deepEqual([readEvents(body).chunks.length, stream.whyNotResumable], [1, undefined]);
     assert.equal(restOf(stream).messages.at(-1).content, 'Looking');
     const next = streamOf(CHAT, true, stream);
     body += [call('{"town"'), call(':1}'), event({}, 'tool_calls')].map((bytes) => next.pass(bytes)).join('');
@@ -114,7 +114,7 @@ describe('a streamed completion', () => {
       assert.match(stream.pass(event({ tool_calls: [{ index: 0 }] })), /tool_calls/);
     });
 
-  it('continues a plain completion behind its prompt', () => {
+  it('continues a plain completion after its prompt', () => {
     const stream = streamOf({ prompt: 'One', max_tokens: 9, min_tokens: 9 });
     stream.pass(Buffer.from('data: {"choices":[{"text":" two "}]}\r\n\r\n'));
     assert.deepEqual(restOf(stream), { prompt: 'One two', max_tokens: 8, min_tokens: 8 });
@@ -189,7 +189,7 @@ for (const field of ['reasoning', 'reasoning_content'])
     const ANSWER = ['\n\n', 'It', ' is', ' four.'];
     const request = { ...CHAT, max_tokens: THOUGHTS.length + ANSWER.length };
 
-    /** The events of a server that continues an answer behind its reasoning. */
+    /** The events of a server that continues a reply after its reasoning. */
     function eventsFor({ messages: [, given], max_tokens: limit }: AnyJson) {
       if (given) assert.deepEqual([given.reasoning, given.reasoning_content], [THOUGHTS.join(''), THOUGHTS.join('')]);
       const all = [...THOUGHTS.map((text) => ({ [field]: text })), ...ANSWER.map((content) => ({ content }))];
@@ -210,14 +210,14 @@ for (const field of ['reasoning', 'reasoning_content'])
       ];
     }
 
-    it('has the whole answer and the usage of one run, wherever its first two servers die', () => {
+    it('has the whole reply and the usage of one run, wherever its first two servers die', () => {
       const expected = readEvents(eventsFor(request).join(''));
       for (let firstCut = 1; firstCut <= request.max_tokens; firstCut++)
         for (let secondCut = 0; secondCut <= request.max_tokens; secondCut++) {
           let [stream, asked, body] = [streamOf(request), request, ''];
           for (const cut of [firstCut, secondCut]) {
             body += stream.pass(Buffer.concat(eventsFor(asked).slice(0, -2).slice(0, cut)));
-            assert.equal(stream.obstacle, undefined);
+            assert.equal(stream.whyNotResumable, undefined);
             [asked, stream] = [restOf(stream), streamOf(request, true, stream)];
           }
           const { text, usage, chunks } = readEvents(body + stream.pass(Buffer.concat(eventsFor(asked))));
@@ -234,7 +234,7 @@ for (const field of ['reasoning', 'reasoning_content'])
       const [stream, without] = [streamOf(constrained), streamOf(constrained, false)];
       for (const each of [stream, without]) each.pass(event({ [field]: 'Hm' }));
       assert.deepEqual(
-        [stream.obstacle, restOf(stream), without.obstacle],
+        [stream.whyNotResumable, restOf(stream), without.whyNotResumable],
         [undefined, constrained, 'the gateway runs without --resume'],
       );
     });
@@ -242,6 +242,6 @@ for (const field of ['reasoning', 'reasoning_content'])
     it('holds its tool call back', () => {
       const stream = streamOf(CHAT);
       stream.pass(event({ [field]: 'Hm' }));
-      assert.deepEqual([stream.pass(event({ tool_calls: [{ index: 0 }] })), stream.obstacle], ['', undefined]);
+      assert.deepEqual([stream.pass(event({ tool_calls: [{ index: 0 }] })), stream.whyNotResumable], ['', undefined]);
     });
   });

@@ -27,24 +27,24 @@ describe('a JSON body', () => {
     assert.equal(String(changed), '\uFEFF{ "seed": 9007199254740993, "mod\\u0065l":"b"}');
   });
 
-  it('has the same opening for a list and for the list that goes on from it', () => {
+  it('gives a list an unclosed value that is a prefix of the same list with more items', () => {
     const [first, second] = [[1], [1, 2]].map((messages) =>
-      String(bodyOf(JSON.stringify({ messages }, null, 2)).opening('messages')),
+      String(bodyOf(JSON.stringify({ messages }, null, 2)).unclosedValue('messages')),
     );
     assert.ok(second?.startsWith(`${first},`), `${first} ${second}`);
   });
 
   it('leaves long strings of a large body out of the heap, and refuses a rest that does not fit', () => {
     const body = bodyOf(JSON.stringify({ model: 'm', image: '"’\\'.repeat(100_000), n: 2 }));
-    assert.deepEqual(body.skim(100), { model: 'm', image: '-', n: 2 });
-    assert.throws(() => body.skim(10), { status: 413 });
+    assert.deepEqual(body.parseShortened(100), { model: 'm', image: '-', n: 2 });
+    assert.throws(() => body.parseShortened(10), { status: 413 });
   });
 
   it('leaves long lists of token ids out of the heap, and keeps other lists', () => {
     const ids = Array(5_000).fill(1_234);
     const kept = { short: [1, 2], mixed: [...ids, 'a'], messages: [{ role: 'user' }] };
     const body = bodyOf(JSON.stringify({ prompt: ids, input: [ids, ids], ...kept }, null, 1));
-    assert.deepEqual(body.skim(1e6), { prompt: [0], input: [[0], [0]], ...kept });
+    assert.deepEqual(body.parseShortened(1e6), { prompt: [0], input: [[0], [0]], ...kept });
   });
 
   for (const [text, message] of [
@@ -53,5 +53,5 @@ describe('a JSON body', () => {
     ['{"a":1,}', /not JSON/],
   ] as const)
     it(`is refused with ${message}`, () =>
-      assert.throws(() => bodyOf(text).skim(1e6), { code: 'INVALID_ARGUMENT', message }));
+      assert.throws(() => bodyOf(text).parseShortened(1e6), { code: 'INVALID_ARGUMENT', message }));
 });

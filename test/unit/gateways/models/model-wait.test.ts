@@ -25,9 +25,9 @@ describe('a request for an unknown model', () => {
     return { network, wait, tag, ask };
   }
 
-  it('waits only while the gateway is young', async () => {
+  it('waits only while the gateway has just started', async () => {
     const { network, wait, ask } = setUp();
-    wait.noteStart();
+    wait.recordStart();
     await network.advance(4_000);
     assert.deepEqual([await ask(), await ask()], ['503 after 6000', '404 after 0']);
   });

@@ -8,14 +8,18 @@ describe('the watch of a server', () => {
   async function watched() {
     const network = new TestCluster();
     const upstream = {
-      heard: 0,
+      activityCount: 0,
       isFrozen: false,
       async get() {
         if (this.isFrozen) throw await network.after(5_000, { code: 'ABORT_ERR' });
-        this.heard++;
+        this.activityCount++;
         return {
           status: 200,
-          body: { data: [{ id: 'm', owned_by: 'vllm', created: this.heard, permission: [{ id: this.heard }] }] },
+          body: {
+            data: [
+              { id: 'm', owned_by: 'vllm', created: this.activityCount, permission: [{ id: this.activityCount }] },
+            ],
+          },
         };
       },
     };
@@ -48,7 +52,7 @@ describe('the watch of a server', () => {
 
   it('does not while it answers requests', async () => {
     const { network, upstream, seen } = await watched();
-    for (let i = 0; i < 5; i++, upstream.heard++) {
+    for (let i = 0; i < 5; i++, upstream.activityCount++) {
       await network.advance(8_000);
       assert.equal(seen.state?.isSilent, false);
     }

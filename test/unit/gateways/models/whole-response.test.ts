@@ -2,14 +2,14 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { isObject } from '../../../../src/gateways/models/relay/openai-error.ts';
-import { JsonOutline } from '../../../../src/gateways/models/responses/json-outline.ts';
+import { JsonSummary } from '../../../../src/gateways/models/responses/json-outline.ts';
 import { type WholeOptions, WholeResponse } from '../../../../src/gateways/models/responses/response-reader.ts';
-import { answerOf, outcomeOf } from '../../../../src/gateways/models/responses/server-failure.ts';
+import { outcomeOf, responseOf } from '../../../../src/gateways/models/responses/server-failure.ts';
 
 const LONG = 'a"]}\\'.repeat(20_000);
 const data = Array(20).fill({ embedding: Array(1_000).fill(-0.125), error: 'not of the response' });
 
-describe('the outline of JSON', () => {
+describe('the summary of JSON', () => {
   const strings = fc.string({ unit: fc.constantFrom(...'"\\[]{}é', 'x'.repeat(50)) });
   const values = fc.oneof(strings, fc.jsonValue({ maxDepth: 2 }), fc.array(fc.oneof(strings, fc.array(fc.integer()))));
   const names = fc.constantFrom('choices', 'choices"', 'usage', '[');
@@ -19,7 +19,7 @@ describe('the outline of JSON', () => {
 
   it('lacks only lists and long strings, wherever the chunks end', () => {
     fc.assert(
-      fc.property(texts, sizes, (text, size) => assert.deepEqual(outlineOf(text, size), shortened(JSON.parse(text)))),
+      fc.property(texts, sizes, (text, size) => assert.deepEqual(summaryOf(text, size), shortened(JSON.parse(text)))),
     );
   });
 
@@ -29,7 +29,7 @@ describe('the outline of JSON', () => {
         texts,
         sizes,
         fc.nat(),
-        (text, size, at) => outlineOf(text.slice(0, at % text.length), size) === undefined,
+        (text, size, at) => summaryOf(text.slice(0, at % text.length), size) === undefined,
       ),
     );
   });
@@ -45,7 +45,7 @@ describe('a large whole response', () => {
   it('fails with all of its own error', () => {
     const text = JSON.stringify({ data, error: { message: LONG, code: 503 } });
     const { failure } = read(text);
-    assert.deepEqual([outcomeOf(failure), String(failure && answerOf(failure)?.body)], ['503', text]);
+    assert.deepEqual([outcomeOf(failure), String(failure && responseOf(failure)?.body)], ['503', text]);
   });
 
   const choice = (reason: string) => ({
@@ -71,10 +71,10 @@ function read(text: string, expects: WholeOptions['expects'] = 'object'): WholeR
   return reader;
 }
 
-function outlineOf(text: string, size: number): unknown {
-  const outline = new JsonOutline();
-  for (const chunk of chunksOf(text, size)) outline.add(chunk);
-  return outline.parse();
+function summaryOf(text: string, size: number): unknown {
+  const summary = new JsonSummary();
+  for (const chunk of chunksOf(text, size)) summary.add(chunk);
+  return summary.parse();
 }
 
 function* chunksOf(text: string, size: number): Generator<Uint8Array> {
