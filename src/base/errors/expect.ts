@@ -2,8 +2,8 @@ import { RpcError } from './rpc-error.ts';
 import { hasKeyText } from './secrets.ts';
 
 /**
- * Throws unless `value` is an integer of at least `min`: "Expected probeIntervalMs to be an integer
- * of at least 1, got -5".
+ * Throws unless `value` is an integer of at least `min`. An example of the message is "Expected
+ * probeIntervalMs to be an integer of at least 1, got -5".
  */
 export function expectInteger(name: string, value: unknown, min: number): asserts value is number {
   if (typeof value === 'number' && Number.isInteger(value) && value >= min) return;
@@ -23,14 +23,17 @@ export function expectText(name: string, value: unknown): asserts value is strin
 }
 
 /**
- * Throws unless `value` is an object with keys of `known` only, none of them null: "Unknown option
- * `tuning.probeIntervl`. Known options: probeIntervalMs, …". `path` is where the object stands
- * among the options, such as `tuning`; empty for the options themselves.
+ * Validates the names in an options object. Throws unless `value` is an object, each of its keys is
+ * also a key of `known`, and none of its values is null. An example of the message is "Unknown
+ * option `tuning.probeIntervl`. Known options: probeIntervalMs, …".
+ *
+ * @param path the location of a nested options object, such as `tuning`; empty for the top level
  */
 export function expectNames(path: string, value: unknown, known: object): asserts value is object {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     throw invalidArgument(path || 'the options', 'an object', value);
-  // A promise has no keys, so it would pass for all defaults.
+  // A promise has no keys, so a forgotten `await` would silently select the default of every
+  // option.
   if (value instanceof Promise)
     throw new RpcError(
       'INVALID_ARGUMENT',
@@ -47,12 +50,15 @@ export function expectNames(path: string, value: unknown, known: object): assert
   }
 }
 
-/** The error for a wrong argument: what was expected and what was passed. */
+/**
+ * Creates the error for an invalid argument. The message says what was expected and what was
+ * passed.
+ */
 export function invalidArgument(name: string, expected: string, got: unknown): RpcError {
   return new RpcError('INVALID_ARGUMENT', `Expected ${name} to be ${expected}, got ${describe(got)}`);
 }
 
-/** The error for a wrong argument that may be secret: its value is not shown. */
+/** Creates the error for an invalid argument that may be secret. The message omits the value. */
 export function invalidSecret(name: string, expected: string): RpcError {
   return new RpcError(
     'INVALID_ARGUMENT',
@@ -60,7 +66,10 @@ export function invalidSecret(name: string, expected: string): RpcError {
   );
 }
 
-/** Names a value in an error: strings and numbers as they are, objects and keys by their kind. */
+/**
+ * Describes a value for an error message. Primitive values are shown in full. Objects, functions
+ * and strings that contain a cryptographic key are described only by their kind.
+ */
 export function describe(value: unknown): string {
   if (typeof value === 'string') return hasKeyText(value) ? 'the text of a key or certificate' : JSON.stringify(value);
   if (typeof value === 'function') return 'a function';

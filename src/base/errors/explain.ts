@@ -1,17 +1,17 @@
 import { isError, RpcError, stackOf, textOf } from './rpc-error.ts';
 
 /**
- * Describes anything thrown for a log: its stack, its `code`, and the same for its `cause` and its
- * `errors`. Other properties of an error are left out, because those of HTTP clients hold whole
- * requests with their credentials. Never throws.
+ * Formats a thrown value for a log. The text has the error's stack and `code`, followed by the same
+ * for its `cause` and its `errors`. Other properties are left out, because the errors of HTTP
+ * clients contain whole requests, including credentials. Never throws.
  */
 export function explain(thrown: unknown): string {
   return linesOf(thrown, new Set()).join('\n');
 }
 
 /**
- * The label of the last worker that a failed call tried, also if its error is the `cause` of what
- * was thrown. Never throws.
+ * Returns the label of the last worker that a failed call tried. The call's error may be the thrown
+ * value itself, or anywhere in its chain of `cause` properties. Never throws.
  */
 export function failedWorkerOf(thrown: unknown): string | undefined {
   try {
@@ -29,7 +29,7 @@ function linesOf(thrown: unknown, seen: Set<unknown>): string[] {
   seen.add(thrown);
   try {
     const { code, cause, errors, stack } = thrown as Record<string, unknown>;
-    const below = (label: string, error: unknown): string[] =>
+    const indentedLines = (label: string, error: unknown): string[] =>
       linesOf(error, seen).map((line, i) => `  ${i === 0 ? `${label}: ` : ''}${line}`);
     return [
       ...(typeof stack === 'string' ? stack.split('\n') : [fieldsOf(thrown)]),
@@ -37,19 +37,21 @@ function linesOf(thrown: unknown, seen: Set<unknown>): string[] {
         ? [`  code: ${code}`]
         : []),
       ...(Array.isArray(errors)
-        ? errors.slice(0, MAX_ERRORS).flatMap((error, index) => below(`errors[${index}]`, error))
+        ? errors.slice(0, MAX_ERRORS).flatMap((error, index) => indentedLines(`errors[${index}]`, error))
         : []),
-      ...(cause === undefined ? [] : below('cause', cause)),
+      ...(cause === undefined ? [] : indentedLines('cause', cause)),
     ];
   } catch {
-    // It has a getter that throws.
+    // The thrown object has a getter that throws, so fall back to its stack or its string form.
     return [stackOf(thrown) ?? textOf(thrown)];
   }
 }
 
-/** An object that is no error: its texts and numbers, and those of the objects directly in it. */
+/**
+ * Formats a thrown object that has no stack. Shows its properties, and one level of nested objects.
+ */
 function fieldsOf(value: object, isNested = false): string {
-  const show = (field: unknown): string =>
+  const formatField = (field: unknown): string =>
     typeof field === 'object' && field !== null
       ? isNested
         ? '…'
@@ -59,7 +61,7 @@ function fieldsOf(value: object, isNested = false): string {
   if (fields.length === 0) return textOf(value);
   return `{ ${fields
     .slice(0, MAX_FIELDS)
-    .map(([name, field]) => `${name}: ${show(field)}`)
+    .map(([name, field]) => `${name}: ${formatField(field)}`)
     .join(', ')} }`;
 }
 

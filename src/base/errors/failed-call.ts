@@ -1,12 +1,12 @@
-// The error that the caller of a failed call gets: its own object, which names the method, with a
-// stack that leads to the caller. All of it happens when the call has failed, so a call that
-// succeeds pays nothing.
+// Builds the error that the caller of a failed call receives. Each call gets its own error object,
+// which names the method and has a stack trace that leads to the caller. This work is done only
+// after a call has failed, so it does not slow down successful calls.
 import { callOutcome, changedError, isCallOutcome, RpcError, withoutStack } from './rpc-error.ts';
 
 /**
- * The error of one call, made from one that many calls may share, such as that of their connection.
- * Its stack has the present frames, and in a promise callback or after an `await` also the async
- * functions that wait for the result.
+ * Creates the error of a single call from an error that many calls may share, such as the error of
+ * their lost connection. The stack trace is captured here. In a promise callback or after an
+ * `await`, it also lists the async functions that are waiting for the result.
  */
 export function failedCall(thrown: unknown, method: string): RpcError {
   const error = Object.assign(unsharedError(RpcError.from(thrown)), { method });
@@ -15,21 +15,24 @@ export function failedCall(thrown: unknown, method: string): RpcError {
 }
 
 /**
- * Rejects with {@link failedCall}. For a failure that a socket or timer reports: resolve the
- * caller's promise with this one at once, and the stack has the functions that await it.
+ * Returns a promise that rejects with the error from {@link failedCall}. Use this function when a
+ * socket or timer reports the failure, because the caller is not on the stack then. Resolve the
+ * caller's promise with the returned promise immediately, so that the stack trace lists the async
+ * functions that await the call.
  */
 export async function rejectCall(thrown: unknown, method: string): Promise<never> {
-  // V8 finds them by following promises, and the caller's promise takes a microtask to adopt this
-  // one.
+  // V8 builds an async stack trace by following the chain of promises. The caller's promise needs a
+  // microtask to adopt this function's promise, so wait until the two are linked.
   await undefined;
   await undefined;
   throw failedCall(thrown, method);
 }
 
 /**
- * For layers around a call, such as interceptors and a cluster client. An error that was made there
- * keeps its stack. One from an inner layer gets a new one, because the layers can take up all of
- * its ten frames.
+ * Prepares an error to be rethrown by a layer that wraps a call, such as an interceptor or a
+ * cluster client. An error that the layer created itself keeps its stack trace. An error from an
+ * inner layer gets a new stack trace, because the inner layers can fill all ten frames that V8
+ * records, which would hide the caller.
  */
 export function passedOn(thrown: unknown, method: string): RpcError {
   const error = RpcError.from(thrown);
@@ -39,8 +42,9 @@ export function passedOn(thrown: unknown, method: string): RpcError {
 }
 
 /**
- * A copy that is marked as the outcome of a call, and has no stack yet. An instance of the
- * application's own subclass may have private fields, so it is copied only if it is frozen.
+ * Returns a copy of an error, without a stack trace and marked as the outcome of a call. An
+ * instance of an application's subclass may have private fields that a copy would lose, so it is
+ * marked and returned itself, unless it is frozen.
  */
 export function unsharedError(error: RpcError): RpcError {
   if (error.constructor !== RpcError && Object.isExtensible(error)) return callOutcome(error);

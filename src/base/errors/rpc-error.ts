@@ -1,14 +1,17 @@
 import type { AllowUndefined } from '../util/allow-undefined.ts';
 import { ERROR_CODES, type ErrorCode } from './codes.ts';
 
-/** Shared by every copy of the package in a process. */
+/**
+ * The symbol that identifies an `RpcError`. It is registered globally, so that `instanceof` works
+ * across several copies of the package in one process.
+ */
 const BRAND = Symbol.for('rpcnet.RpcError');
 
-/** What an {@link RpcError} carries besides code and message. */
+/** The optional parts of an {@link RpcError}, in addition to its code and message. */
 export interface RpcErrorOptions {
   /** The application's own error value, typed by the service definition. Sent to the client. */
   readonly details?: unknown;
-  /** Text or bytes by key. Sent to the client. */
+  /** Key-value pairs whose values are text or bytes. Sent to the client. */
   readonly metadata?: Readonly<Record<string, string | Uint8Array>>;
   /**
    * Whether a retry, possibly on another server, may succeed. Default: true for `UNAVAILABLE` and
@@ -30,11 +33,11 @@ export interface RpcErrorOptions {
   readonly attempts?: readonly FailedAttempt[];
 }
 
-/** An attempt of a call to workers of a cluster. */
+/** One failed attempt of a call that a `ClusterClient` sent to a worker. */
 export interface FailedAttempt {
   /** The label of the worker. */
   readonly worker: string;
-  /** How long it took, in milliseconds. */
+  /** How long the attempt took, in milliseconds. */
   readonly ms: number;
   readonly code: ErrorCode;
 }
@@ -57,7 +60,7 @@ export class RpcError extends Error {
   readonly notTaken: boolean;
   readonly retryAfterMs: number | undefined;
   /**
-   * What was tried before the call failed, the latest 10 attempts in order. Empty unless a
+   * The last 10 attempts that were made before the call failed, in order. Empty unless a
    * `ClusterClient` made the call. Never sent to the client.
    */
   readonly attempts: readonly FailedAttempt[];
@@ -66,7 +69,8 @@ export class RpcError extends Error {
 
   constructor(code: ErrorCode, message: string, options: AllowUndefined<RpcErrorOptions> = {}) {
     super(message, options.cause === undefined ? undefined : { cause: options.cause });
-    // A handler may take the code from another service's JSON.
+    // The code may be invalid despite its type, for example if a handler copied it from another
+    // service's JSON response.
     this.code = typeof code === 'string' && Object.hasOwn(ERROR_CODES, code) ? code : 'UNKNOWN';
     this.details = options.details;
     this.metadata = options.metadata ?? NO_METADATA;
@@ -105,8 +109,8 @@ export class RpcError extends Error {
 }
 
 /**
- * Returns a copy with some parts changed. Calls on one connection may share an error, so it never
- * changes itself.
+ * Returns a copy of an error with some properties changed. The original is never modified, because
+ * all calls on one connection may share the same error object.
  */
 export function changedError(error: RpcError, changes: RpcErrorOptions & { readonly message?: string }): RpcError {
   const changed = new RpcError(error.code, changes.message ?? error.message, {
@@ -115,21 +119,23 @@ export function changedError(error: RpcError, changes: RpcErrorOptions & { reado
     ...changes,
   });
   if (!changed.notTaken && isFromNoHandler(error)) FORMER_REFUSALS.add(changed);
-  if (isFromShutdown(error)) SHUTDOWNS.add(changed);
+  if (isFromShutdown(error)) SHUTDOWN_ERRORS.add(changed);
   return changed;
 }
 
 /**
- * Whether an error is a refusal, also one that has lost `notTaken` because an earlier attempt of
- * its call reached a handler.
+ * Whether the attempt that caused this error was refused before it reached a handler. Unlike
+ * `notTaken`, this stays true when `notTaken` was cleared because an earlier attempt of the same
+ * call did reach a handler.
  */
 export function isFromNoHandler(error: RpcError): boolean {
   return error.notTaken || FORMER_REFUSALS.has(error);
 }
 
 /**
- * The error of a handler that only relays its call, when what is behind it has not taken the call.
- * Its caller gets it as `notTaken`, and can send any call elsewhere.
+ * Creates the error for a handler that only forwards its call, when the destination has not
+ * accepted the call. The client receives the error with `notTaken` set, so it can send the call to
+ * another server even if the method is not idempotent.
  */
 export function relayRefusal(message: string, options: RpcErrorOptions & { readonly retryAfterMs: number }): RpcError {
   const error = peerError('UNAVAILABLE', message, { ...options, notTaken: true });
@@ -137,12 +143,12 @@ export function relayRefusal(message: string, options: RpcErrorOptions & { reado
   return error;
 }
 
-/** Whether {@link relayRefusal} has made an error. */
+/** Whether an error was created by {@link relayRefusal}. */
 export function isRelayRefusal(error: RpcError): boolean {
   return RELAY_REFUSALS.has(error);
 }
 
-/** Whether a worker has refused a call because it could not read the request. */
+/** Whether a worker refused a call because it could not decode the request. */
 export function isUnreadable(error: RpcError): boolean {
   const { code, details } = error;
   return (
@@ -152,70 +158,82 @@ export function isUnreadable(error: RpcError): boolean {
   );
 }
 
-/** The reason in the details of such a refusal. */
+/** The value of `details.reason` when a server refuses a request that it cannot decode. */
 export const UNREADABLE = 'unreadable';
 
 /**
- * In the metadata of `DEADLINE_EXCEEDED`: a call that the handler made has timed out, so the stream
- * is not resumed.
+ * A metadata key of `DEADLINE_EXCEEDED` errors. It means that a nested call made by the handler
+ * timed out. The client does not resume a stream after such an error.
  */
 export const INNER_TIMEOUT_KEY = 'rpcnet-inner-timeout';
 
 /**
- * In the metadata of `UNAVAILABLE`: the key of the call has moved, which costs the call as little
- * as a graceful shutdown.
+ * A metadata key of `UNAVAILABLE` errors. It means that the call's `ownerOf` key has moved to
+ * another worker. The retry policy treats this like a graceful shutdown of the server.
  */
 export const KEY_MOVED_KEY = 'rpcnet-key-moved';
 
 /**
- * In the metadata of the refusal of a worker that does not own the call's key: the hash of the key
- * as its handler would have got it.
+ * A metadata key of the error with which a worker refuses a call whose `ownerOf` key it does not
+ * own. The value is the hash of the key as the handler would have received it. The client uses this
+ * hash to find the owner.
  */
 export const KEY_HASH_KEY = 'rpcnet-key-hash';
 
 /**
- * Marks the error of a call whose server had announced its shutdown, and returns it. The mark never
- * leaves the process.
+ * Records that a call failed after its server had announced a graceful shutdown, and returns the
+ * error. The record is local to this process and is never sent.
  */
 export function fromShutdown(error: RpcError): RpcError {
-  if (error.code === 'UNAVAILABLE' && !error.notTaken) SHUTDOWNS.add(error);
+  if (error.code === 'UNAVAILABLE' && !error.notTaken) SHUTDOWN_ERRORS.add(error);
   return error;
 }
 
-/** Whether a graceful shutdown of its server, or the move of its key, has ended a call. */
+/**
+ * Whether a call ended because its server shut down gracefully, or because its `ownerOf` key moved
+ * to another worker.
+ */
 export function isFromShutdown(error: RpcError): boolean {
-  return SHUTDOWNS.has(error) || error.metadata[KEY_MOVED_KEY] !== undefined;
+  return SHUTDOWN_ERRORS.has(error) || error.metadata[KEY_MOVED_KEY] !== undefined;
 }
 
-const SHUTDOWNS = new WeakSet<RpcError>();
+const SHUTDOWN_ERRORS = new WeakSet<RpcError>();
 const RELAY_REFUSALS = new WeakSet<RpcError>();
 const FORMER_REFUSALS = new WeakSet<RpcError>();
 
 /**
- * Marks an error as the outcome of a call, made or received by its client, and returns it. A
- * handler that does not catch it has not meant it for its own caller.
+ * Marks an error as the outcome of an outgoing call, and returns it. The client may have created
+ * the error or received it from the server. If a handler makes a call and does not catch its error,
+ * the mark tells the server that the error was not intended for the handler's own caller.
  */
 export function callOutcome(thrown: unknown): RpcError {
   const error = RpcError.from(thrown);
   if (isCallOutcome(error)) return error;
-  // The reason of a signal may be a frozen constant.
-  return Object.defineProperty(Object.isExtensible(error) ? error : changedError(error, {}), OUTCOME, { value: true });
+  // The error may be the reason of an abort signal, which can be a frozen constant. A frozen error
+  // is copied before it is marked.
+  return Object.defineProperty(Object.isExtensible(error) ? error : changedError(error, {}), CALL_OUTCOME_MARK, {
+    value: true,
+  });
 }
 
-/** Whether an error is the outcome of a call, and was not made by the application. */
+/** Whether an error came from an outgoing call, as opposed to being created by the application. */
 export function isCallOutcome(error: RpcError): boolean {
-  return OUTCOME in error;
+  return CALL_OUTCOME_MARK in error;
 }
 
 /**
- * Makes an error about what a peer did. It has no stack: that says nothing, costs more than the
- * peer's work, and a hostile peer can cause many.
+ * Creates an error for something that a peer did wrong. The error has no stack trace: a local trace
+ * would not explain the peer's behaviour, and capturing it costs more than the peer spends to cause
+ * the error, which a hostile peer could exploit.
  */
 export function peerError(code: ErrorCode, message: string, options?: RpcErrorOptions): RpcError {
   return withoutStack(() => new RpcError(code, message, options));
 }
 
-/** Makes an error without a stack, which is most of what an error costs. */
+/**
+ * Calls `create` with stack traces turned off. Capturing the trace is most of the cost of creating
+ * an error.
+ */
 export function withoutStack(create: () => RpcError): RpcError {
   const { stackTraceLimit } = Error;
   Error.stackTraceLimit = 0;
@@ -227,16 +245,16 @@ export function withoutStack(create: () => RpcError): RpcError {
 }
 
 /**
- * Like `instanceof Error`, but also for errors of another realm. In a test that Jest runs, all
- * errors of Node.js itself are such.
+ * Like `instanceof Error`, but also recognizes errors from another realm (`vm` context). For
+ * example, in a Jest test all errors thrown by Node.js itself come from another realm.
  */
 export function isError(value: unknown): value is Error {
   return value instanceof Error || /^\[object (?:Error|DOMException)\]$/.test(Object.prototype.toString.call(value));
 }
 
 /**
- * The stack of anything thrown, if it has one. V8 may make it only now, and throws for a name or
- * message that is no text.
+ * Returns the stack trace of a thrown value, if it has one. V8 may format the trace only when it is
+ * first read, and throws then if the error's name or message cannot be converted to a string.
  */
 export function stackOf(thrown: unknown): string | undefined {
   try {
@@ -246,12 +264,15 @@ export function stackOf(thrown: unknown): string | undefined {
   }
 }
 
-const OUTCOME = Symbol.for('rpcnet.callOutcome');
+const CALL_OUTCOME_MARK = Symbol.for('rpcnet.callOutcome');
 
 const NO_ATTEMPTS: readonly FailedAttempt[] = Object.freeze([]);
 const NO_METADATA: Readonly<Record<string, string | Uint8Array>> = Object.freeze({});
 
-/** `String` throws for some values, such as `JSON.parse('{"toString":1}')`. */
+/**
+ * Converts a thrown value to a string, and never throws. `String` alone throws for some values,
+ * such as `JSON.parse('{"toString":1}')`.
+ */
 export function textOf(thrown: unknown): string {
   try {
     return String(thrown);

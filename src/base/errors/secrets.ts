@@ -1,9 +1,10 @@
-// People give a key where its path is expected, most often in CI, whose logs many can read. No
-// message may repeat such a value.
+// Keeps secrets out of error messages. Users sometimes pass a private key or token where a file
+// path is expected, most often in CI, whose logs many people can read. An error message must not
+// repeat such a value.
 
 /**
- * Whether a text has PEM in it, or a private key in another usual form: base64 of PEM or of DER, or
- * a JSON Web Key.
+ * Whether a string contains PEM data, or a private key in another common form: base64-encoded PEM
+ * or DER, or a JSON Web Key.
  */
 export function hasKeyText(text: string): boolean {
   if (PEM_OR_JWK.test(text)) return true;
@@ -13,25 +14,33 @@ export function hasKeyText(text: string): boolean {
   });
 }
 
-/** Whether a value that names no file may be a key or a token, and not a mistyped path. */
+/**
+ * Whether a supposed path that matches no file looks like a key or a token, rather than a mistyped
+ * path.
+ */
 export function mayBeSecret(path: string): boolean {
   return hasKeyText(path) || BINARY.test(path) || (!hasFileExtension(path) && TOKEN.test(path));
 }
 
-/** Whether a text ends as `keys.txt` does. The last part of a token with dots is longer. */
+/**
+ * Whether a string ends in a file extension of two to four letters, as `keys.txt` does. A token
+ * that contains dots does not match, because its last part is longer.
+ */
 export function hasFileExtension(path: string): boolean {
   return /\.[a-z]{2,4}$/u.test(path);
 }
 
 /**
- * Returns a message without the keys that are among the arguments of a command. A shell splits a
- * key without quotes into many arguments.
+ * Removes from a message any key material that was passed in the command-line arguments. A shell
+ * splits an unquoted key into many arguments, so all arguments from the first key on are treated as
+ * secret.
  */
 export function withoutKeys(message: string, args: readonly string[]): string {
   const first = args.findIndex(hasKeyText);
   if (first === -1) return message;
   const lines = args.slice(first).flatMap((arg) => base64Runs(arg, 12));
-  // The system may have joined the slashes of what it took for a path.
+  // A key that was mistaken for a path may appear in the message with repeated slashes collapsed,
+  // so also remove the pieces between its slashes.
   const parts = [...lines, ...lines.flatMap((line) => line.split('/').filter(({ length }) => length >= 12))];
   return parts.reduce((text, part) => text.replaceAll(part, '…'), message);
 }
@@ -41,7 +50,10 @@ function base64Runs(text: string, minLength: number): string[] {
 }
 
 const PEM_OR_JWK = /-----(?:BEGIN|END)|PRIVATE KEY-----|"kty"/u;
-/** A sequence that begins with a version: PKCS#1, PKCS#8, SEC 1 and PKCS#12. */
+/**
+ * Matches the start of a DER-encoded private key: an ASN.1 sequence whose first element is a
+ * version number. This covers PKCS#1, PKCS#8, SEC 1 and PKCS#12.
+ */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: DER is binary.
 const DER_KEY = /^0(?:[^\x81\x82]|\x81.|\x82..)\x02\x01[\x00\x01\x03]/su;
 const BINARY = /[\p{Cc}\ufffd]/u;

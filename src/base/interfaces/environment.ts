@@ -1,4 +1,4 @@
-/** Resolves the names of a cluster's seeds. Asks again each time: nothing is cached. */
+/** Resolves the DNS names of a cluster's seeds. Each call makes a new lookup; nothing is cached. */
 export interface NameResolver {
   /**
    * Returns the IP addresses of a host name (A and AAAA records). An IP address is returned as it
@@ -19,49 +19,58 @@ export interface ServiceRecord {
   /** A host name or an IP address. */
   readonly host: string;
   readonly port: number;
-  /** Targets with the lowest number are tried first, the others only when those fail. */
+  /** Targets with the lowest number are tried first. The others are tried only if those fail. */
   readonly priority: number;
-  /** Among targets of the same priority: how often this one is tried first, in proportion. */
+  /**
+   * Among targets of the same priority, the chance of being tried first is proportional to this
+   * weight.
+   */
   readonly weight: number;
 }
 
-/** An unreliable, unordered datagram socket: for gossip. */
+/** An unreliable, unordered datagram socket, used for gossip. */
 export interface DatagramSocket {
-  /** `host:port` with the real port. */
+  /**
+   * The bound address as `host:port`. If port 0 was requested, this has the port that was assigned.
+   */
   readonly address: string;
   /**
    * Sends one datagram, which may get lost. Ignores invalid addresses. The bytes can be reused when
    * this returns.
    */
   send(bytes: Uint8Array, address: string): void;
-  /** Idempotent. No message arrives after it. */
+  /** Closes the socket. Idempotent. No message is delivered afterwards. */
   close(): Promise<void>;
 }
 
+/** Creates datagram sockets and resolves names: the network as the gossip protocol sees it. */
 export interface DatagramNetwork {
   /**
-   * Binds `host:port` (port 0: chosen by the system). @throws RpcError `ALREADY_EXISTS` when the
-   * port is in use.
+   * Binds a socket to `host:port`. With port 0, the system chooses a port.
+   * @throws RpcError `ALREADY_EXISTS` when the port is in use.
    */
   bind(address: string, onMessage: (bytes: Uint8Array, from: string) => void): Promise<DatagramSocket>;
   /** Resolves host names. Default: names are used as they are, and there are no SRV records. */
   readonly names?: NameResolver;
   /**
-   * Returns the IP address of this machine that another one sees, by its own IP address; undefined
-   * when it cannot be reached. Sends nothing.
+   * Returns the local IP address that this machine would use as the source address to reach `ip`,
+   * or undefined if there is no route to `ip`. No packet is sent.
    */
   readonly hostSeenFrom?: (ip: string) => Promise<string | undefined>;
   /** The name of this machine. */
   readonly hostName?: string;
 }
 
-/** The only source of time. Real in `base/system/`, virtual in `testing/`. */
+/**
+ * The library's only source of time. `base/system/` implements the real clock, and `testing/` a
+ * virtual one.
+ */
 export interface Clock {
-  /** Monotonic milliseconds, with fractions; for durations and deadlines. */
+  /** Returns monotonic time in fractional milliseconds. Use it for durations and deadlines. */
   now(): number;
   /**
-   * Milliseconds since 1970. Jumps when the machine's clock is set, so it is only for people to
-   * read and for a node's epoch.
+   * Returns the milliseconds since 1970. The value jumps when the machine's clock is set, so it is
+   * used only for timestamps that people read, and for a node's epoch.
    */
   wallNow(): number;
   /**
@@ -69,7 +78,10 @@ export interface Clock {
    * `unref` is set.
    */
   schedule(delayMs: number, task: () => void, options?: { readonly unref?: boolean }): ScheduledTask;
-  /** Runs `task` once the input that has already arrived was handled (`setImmediate`). */
+  /**
+   * Runs `task` after the event loop has handled the I/O that is already pending, as `setImmediate`
+   * does.
+   */
   afterInput(task: () => void): void;
 }
 
@@ -79,7 +91,7 @@ export interface ScheduledTask {
   cancel(): void;
 }
 
-/** Searchable values of a log line. Never secrets. */
+/** The structured fields of a log line, for searching. They never contain secrets. */
 export type LogFields = Readonly<Record<string, string | number | boolean | undefined>>;
 
 /**
@@ -90,8 +102,8 @@ export type LogFields = Readonly<Record<string, string | number | boolean | unde
  */
 export interface Logger {
   /**
-   * The least important level that is written. With `debug`, there is a line for every call. Read
-   * when a server or client is made.
+   * The least severe level that the logger writes. With `debug`, RpcNet logs a line for every call.
+   * This property is read when a server or client is created.
    */
   readonly level?: string;
   debug(message: string, fields?: LogFields): void;
@@ -100,7 +112,10 @@ export interface Logger {
   error(message: string, fields?: LogFields): void;
 }
 
-/** The only source of randomness. Real in `base/system/`, seeded in `testing/`. */
+/**
+ * The library's only source of randomness. `base/system/` implements the real source, and
+ * `testing/` a seeded one.
+ */
 export interface Random {
   /** Returns a number from 0 (included) to 1 (excluded). */
   next(): number;

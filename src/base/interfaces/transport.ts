@@ -25,7 +25,7 @@
  * simplest implementation.
  */
 export interface Transport {
-  /** `quic`, `tls`, `auto` or `memory`: for messages and logs. */
+  /** The name shown in error messages and logs, such as `quic`, `tls`, `auto` or `memory`. */
   readonly name: string;
   listen(options: ListenOptions): Promise<Listener>;
   connect(address: string, options: ConnectOptions, signal?: AbortSignal): Promise<Connection>;
@@ -35,8 +35,8 @@ export interface Transport {
 export type Pem = string | Uint8Array;
 
 /**
- * Whether a server asks clients for a certificate. With `request` they may have none. A certificate
- * must be signed by `ca`.
+ * Whether a server asks clients for a certificate. With `request`, a client may also connect
+ * without one. A certificate that a client presents must be signed by `ca`.
  */
 export type ClientAuth = 'none' | 'request' | 'require';
 
@@ -49,20 +49,24 @@ export interface ListenOptions {
   readonly cert?: Pem;
   readonly key?: Pem;
   /**
-   * The authorities that may sign client certificates. Required for `require`, and for `request`
-   * unless `cert` is self-signed: then clients that show the same certificate are recognized, and
-   * all others count as having none.
+   * The certificate authorities that may sign client certificates. Required if `clientAuth` is
+   * `require`. Also required for `request`, unless `cert` is self-signed: in that case, clients
+   * that present the same certificate are recognized, and all others are treated as having no
+   * certificate.
    */
   readonly ca?: Pem;
   readonly clientAuth?: ClientAuth;
   /** Connections above this number are refused. Default 10,000. */
   readonly maxConnections?: number;
   /**
-   * Connections from one address above this may be dropped before their handshake. Default: no
-   * limit.
+   * The transport may drop connections from one address that exceed this number, before their
+   * handshake. Default: no limit.
    */
   readonly maxConnectionsPerAddress?: number;
-  /** How much the transport's own buffers may hold for all clients. Default: no limit. */
+  /**
+   * How many bytes the transport's own buffers may hold for all clients together. Default: no
+   * limit.
+   */
   readonly maxBufferedBytes?: number;
   /** The transport closes a connection on which nothing arrives for this long. Default 30,000. */
   readonly idleTimeoutMs?: number;
@@ -72,25 +76,30 @@ export interface ListenOptions {
    */
   readonly reusePort?: boolean;
   /**
-   * The port is for this listener alone, also in a worker of `node:cluster`, as with `exclusive` of
-   * `node:net`. Overrides `reusePort`.
+   * Reserves the port for this listener alone, even in a worker of `node:cluster`, like the option
+   * `exclusive` of `node:net`. Overrides `reusePort`.
    */
   readonly exclusive?: boolean;
-  /** Called for each connection after its TLS handshake. Sets the handler before it returns. */
+  /**
+   * Called for each connection after its TLS handshake. The callback sets the connection's handler
+   * before it returns.
+   */
   readonly onConnection: (connection: Connection) => void;
 }
 
 export interface Listener {
-  /** `host:port` with the real port. */
+  /**
+   * The bound address as `host:port`. If port 0 was requested, this has the port that was assigned.
+   */
   readonly address: string;
   /**
-   * Whether other processes may listen on this port too. A cluster node then warns. Default: with
-   * `reusePort`, and in workers of `node:cluster`.
+   * Whether other processes may listen on this port too. A cluster node logs a warning if so.
+   * Default: true with `reusePort`, and in workers of `node:cluster`.
    */
   readonly isShared?: boolean | undefined;
   /**
-   * The `fingerprint256` that clients see, if it is not that of `cert`. Join tokens are proved for
-   * it.
+   * The `fingerprint256` of the certificate that clients see, if that certificate is not `cert`.
+   * The proof that a node knows the join token is bound to this fingerprint.
    */
   readonly fingerprint?: string | undefined;
   /**
@@ -101,11 +110,15 @@ export interface Listener {
    */
   updateIdentity?(identity: ListenerIdentity): Promise<void>;
   /**
-   * Called when the server begins to close. Leaves new connections to others that listen on the
-   * same port, or that are about to. Open connections continue. Absent when the system sees to it.
+   * Called when the server begins to close. The listener should leave new connections to the other
+   * listeners that share its port, or that are about to bind it. Open connections continue. Omit
+   * this method if the operating system takes care of that.
    */
   handOver?(): void;
-  /** Stops accepting and closes all connections. Idempotent. Resolves when the port is free. */
+  /**
+   * Stops accepting connections and closes all open ones. Idempotent. Resolves when the port is
+   * free.
+   */
   close(): Promise<void>;
 }
 
@@ -134,25 +147,27 @@ export interface ConnectOptions {
   readonly connectTimeoutMs?: number;
   readonly idleTimeoutMs?: number;
   /**
-   * Addresses of the host that are not to be tried, as `ip:port`. If it has no others, connecting
-   * fails.
+   * Resolved addresses of the host that the transport must skip, as `ip:port`. If the host has no
+   * other address, connecting fails.
    */
   readonly excluded?: readonly string[];
   /**
-   * For `auto`: the server has refused this client's certificate over QUIC, so only TLS is tried.
+   * Tells the `auto` transport that the server has refused this client's certificate over QUIC, so
+   * that only TLS is tried.
    */
   readonly isRefusedOverQuic?: boolean;
   /**
-   * Called when bytes can be written before the handshake is complete (TLS 1.3 early data), with
-   * the connection that `connect` will most likely resolve with. If it does not, it closes this
-   * one. Transports without early data never call it.
+   * Called when bytes can be written before the handshake is complete (TLS 1.3 early data). The
+   * argument is the connection that `connect` will most likely resolve with. If `connect` ends in
+   * any other way, the transport closes this early connection. Transports without early data never
+   * call this function.
    */
   readonly onEarly?: (connection: Connection) => void;
 }
 
 export interface Connection {
   readonly peer: Peer;
-  /** `quic` or `tls`: for logs and tests. */
+  /** The protocol in use, `quic` or `tls`, for logs and tests. */
   readonly protocol?: string;
   /**
    * True when TLS resumed an earlier session instead of a full handshake, as far as the transport
@@ -167,8 +182,8 @@ export interface Connection {
    */
   readonly usefulLanes?: number;
   /**
-   * How many bytes are worth writing in one burst, before input is handled. Raise it when large
-   * writes are cheaper than small ones. Default 256 KiB.
+   * How many bytes RpcNet should write in one burst before it yields to handle input. Raise the
+   * value if large writes are cheaper than small ones. Default 256 KiB.
    */
   readonly usefulBurstBytes?: number;
   /**
@@ -178,12 +193,13 @@ export interface Connection {
    */
   openLane(): Lane;
   /**
-   * Sends what was written to the lanes now, and not at the end of the tick. Absent when writes are
-   * sent at once.
+   * Sends the bytes that were written to the lanes immediately, instead of at the end of the tick.
+   * Omit this method if the transport does not batch writes.
    */
   flush?(): void;
   /**
-   * From now on, it does not keep the process alive. Absent when the transport cannot. @internal
+   * Stops the connection from keeping the process alive. Absent if the transport cannot do that.
+   * @internal
    */
   unref?(): void;
   /** Sets the handler. Called once, before control returns to the event loop. */
@@ -196,7 +212,9 @@ export interface Connection {
 }
 
 export interface ConnectionHandler {
-  /** The peer opened a lane. Sets its handler before it returns. */
+  /**
+   * Called when the peer has opened a lane. The callback sets the lane's handler before it returns.
+   */
   onLane(lane: Lane): void;
   onClose(info: CloseInfo): void;
 }
@@ -209,57 +227,63 @@ export interface CloseInfo {
   /** `network` means that the connection was lost: a timeout, a reset, or a peer that died. */
   readonly by: 'local' | 'remote' | 'network';
   /**
-   * True when the server rejected this client's certificate: in TLS 1.3 that happens after
-   * `connect` has resolved. Waiting calls then fail with `UNAUTHENTICATED` and `reason`.
+   * True if the server rejected this client's certificate. In TLS 1.3, the client learns of that
+   * only after `connect` has resolved. Waiting calls then fail with `UNAUTHENTICATED` and the text
+   * of `reason`.
    */
   readonly isTlsRefusal?: boolean;
 }
 
+/**
+ * An ordered, reliable byte stream in both directions: a QUIC stream, or the whole TLS connection.
+ */
 export interface Lane {
   /** Sets the handler. Called once, before control returns to the event loop. */
   setHandler(handler: LaneHandler): void;
   /**
-   * Queues bytes. The lane owns their memory until it calls the lender's `onWritten`, or forever
-   * without a lender. Returns false when the lane's buffer is full: these bytes are still sent, and
-   * the caller waits for `onDrain` before it writes more. Does nothing after the connection closed.
+   * Queues bytes for sending. The lane owns their memory until it calls `lender.onWritten`, or
+   * forever if there is no `lender`. Returns false when the lane's buffer is full. These bytes are
+   * still sent, but the caller waits for `onDrain` before it writes more. Does nothing after the
+   * connection has closed.
    */
   write(bytes: Uint8Array, lender?: MemoryLender): boolean;
   /**
-   * Stops reading, so that the peer has to wait. The handler still takes what was read before.
-   * Absent when the transport cannot.
+   * Stops reading, so that backpressure makes the peer wait. The handler may still receive bytes
+   * that were already read. Omit this method if the transport cannot pause.
    */
   pause?(): void;
-  /** Reads on. */
+  /** Resumes reading after `pause`. */
   resume?(): void;
 }
 
 /**
- * Reuses the memory of bytes that were written. An object and not a function: a new function for
- * each write would be compiled again and again.
+ * The owner of a buffer that a lane borrows for a write. The lane notifies the owner when the
+ * buffer can be reused. This is an object rather than a callback, because V8 would repeatedly
+ * compile a function that is created for each write.
  */
 export interface MemoryLender {
   /**
-   * The lane no longer needs the memory of one write. Not called when the connection closes first,
-   * or when the lane passes the memory on.
+   * Called when the lane no longer needs the buffer of one write. Not called if the connection
+   * closes first, or if the lane hands the buffer over to a new owner.
    */
   onWritten(): void;
 }
 
 export interface LaneHandler {
-  /** The receiver owns the bytes: they stay valid. */
+  /** Called with received bytes. The handler owns them: the lane never overwrites their memory. */
   onData(bytes: Uint8Array): void;
   /**
-   * The same for bytes that the lane overwrites after the call: copy what you keep. If absent,
-   * lanes copy them and call `onData`.
+   * Like `onData`, but the lane overwrites the bytes after this method returns, so the handler must
+   * copy what it keeps. If the method is absent, the lane copies the bytes and calls `onData`.
    */
   onBorrowedData?(bytes: Uint8Array): void;
   /** @deprecated Transports need not call it. */
   onHeldBack?(): void;
-  /** The lane is writable again after `write` returned false. */
+  /** Called when the lane is writable again after `write` returned false. */
   onDrain(): void;
   /**
-   * The peer ended or reset this lane and not the connection. That is a failure: lanes live as long
-   * as their connection.
+   * Called when the peer has ended or reset this lane while the connection is still open. That is
+   * an error, because a lane must stay open as long as its connection.
    */
   onEnd(reason: string): void;
 }
@@ -267,8 +291,8 @@ export interface LaneHandler {
 /** The other side of a connection. */
 export interface Peer {
   /**
-   * `host:port` as this side sees it. Do not authorize by it: a QUIC client may have moved since it
-   * proved this address.
+   * The peer's `host:port` as this side sees it. Do not use it for authorization, because a QUIC
+   * client may have migrated to another address since this one was validated.
    */
   readonly address: string;
   /** Present when the peer sent a certificate and it was verified. */
@@ -285,12 +309,13 @@ export interface PeerCertificate {
    */
   readonly subjectNames: readonly string[];
   /**
-   * SHA-256 of the certificate, as colon-separated upper-case hex. Not for a deny list: the holder
-   * can change the signature, and so this too.
+   * The SHA-256 hash of the certificate, as colon-separated upper-case hex. Do not use it in a deny
+   * list: the certificate's holder can change the signature without invalidating it, which changes
+   * the fingerprint too.
    */
   readonly fingerprint256: string;
-  /** DER bytes. */
+  /** The certificate in DER encoding. */
   readonly raw: Uint8Array;
-  /** True if it is its own authority. */
+  /** True if the certificate is signed with its own key, and not by a separate authority. */
   readonly isSelfSigned?: boolean;
 }

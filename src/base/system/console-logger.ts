@@ -6,20 +6,20 @@ import { systemClock } from './system-clock.ts';
 /** The least important level that is logged; `silent` turns logging off. */
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error' | 'silent';
 
-/** How lines are written. */
+/** The output format of log lines. */
 export type LogFormat = 'text' | 'json';
 
 export interface ConsoleLoggerOptions {
   /** Default: the environment variable `RPCNET_LOG`, or `warn` without it. */
   readonly level?: LogLevel;
   /**
-   * `text` is for people, `json` (one object a line) for programs that collect logs. Default: the
+   * `text` is for people. `json` writes one object per line, for log collectors. Default: the
    * environment variable `RPCNET_LOG_FORMAT`, or `text` without it.
    */
   readonly format?: LogFormat;
   /**
-   * Called with each line, newline included. Default: writes to standard error, and drops lines
-   * that it does not take.
+   * Called with each line, including its newline. Default: writes to standard error, and drops the
+   * line if the write fails.
    */
   readonly write?: (line: string) => void;
   /** Default: the system clock. */
@@ -58,7 +58,7 @@ class ConsoleLogger implements Logger {
   }
 
   get level(): LogLevel {
-    return this.#resolved.level;
+    return this.#resolvedSettings.level;
   }
 
   debug(message: string, fields?: LogFields): void {
@@ -78,10 +78,11 @@ class ConsoleLogger implements Logger {
   }
 
   #log(level: Exclude<LogLevel, 'silent'>, message: string, fields: LogFields | undefined): void {
-    if (LEVEL_RANKS[level] >= LEVEL_RANKS[this.#resolved.level]) this.#writeLine(level, message, shortenFields(fields));
+    if (LEVEL_RANKS[level] >= LEVEL_RANKS[this.#resolvedSettings.level])
+      this.#writeLine(level, message, shortenFields(fields));
   }
 
-  get #resolved(): { readonly level: LogLevel; readonly format: LogFormat } {
+  get #resolvedSettings(): { readonly level: LogLevel; readonly format: LogFormat } {
     if (this.#settings === undefined) {
       const { level, format, environment = process.env } = this.#options;
       const [levelText, formatText] = [environment.RPCNET_LOG, environment.RPCNET_LOG_FORMAT].map(
@@ -111,8 +112,9 @@ class ConsoleLogger implements Logger {
 }
 
 /**
- * A full disk or a closed pipe loses the line, but must not end the process. The stream emits the
- * error after it has called back.
+ * Writes a line to standard error. If the disk is full or the pipe is closed, the line is lost, but
+ * the process must not crash. The stream emits its `error` event after it has called the write
+ * callback, so the callback can still add a listener that ignores the event.
  */
 function writeToStandardError(line: string): void {
   process.stderr.write(line, (error) => {
@@ -131,14 +133,17 @@ function formatFields(fields: LogFields | undefined): string {
   return text;
 }
 
-/** Quotes values whose end would be unclear. */
+/**
+ * Formats a field's value. The value is quoted if it is empty, or contains spaces, quotes, `=` or
+ * control characters.
+ */
 function formatText(value: string): string {
   return /^[^\s"=\p{Cc}\u202a-\u202e\u2066-\u2069]+$/u.test(value) ? value : escapeControls(JSON.stringify(value));
 }
 
 /**
- * Keeps a message on one line, and text from a peer from controlling the terminal or changing the
- * order in which it is shown.
+ * Escapes control characters and Unicode direction marks. This keeps a message on one line, and
+ * prevents text from a peer from controlling the terminal or reordering what is displayed.
  */
 function escapeControls(text: string): string {
   return text.replace(/[\p{Cc}\u2028-\u202e\u2066-\u2069]/gu, (char) => {

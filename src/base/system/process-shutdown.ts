@@ -4,37 +4,42 @@ import { Deferred } from '../util/wait.ts';
 import { systemClock } from './system-clock.ts';
 
 /**
- * Ends the process gracefully. While nothing is added, SIGTERM and SIGINT (Ctrl+C) do what they do
- * without this. States:
+ * Shuts the process down gracefully on SIGTERM and SIGINT (Ctrl+C). While no close task is
+ * registered, both signals keep their usual behaviour. The states are:
  *
- * - *running* until the first signal, which starts to close everything that was added.
- * - *waiting*, if the program listens for that signal too. It may end by itself, until it sends the
- *   signal again or until {@link OWN_SHUTDOWN_MS} after the close.
- * - *ending*: after the close, awaits the `beforeExit` listeners, which `process.exit()` would
- *   skip, and exits.
+ * - *running*: no signal has arrived yet. The first signal starts all registered close tasks.
+ * - *waiting*: the application has its own listener for that signal, so it gets time to exit by
+ *   itself. This state ends when the application sends the signal again, or
+ *   {@link PROGRAM_SHUTDOWN_MS} after the close tasks have finished.
+ * - *ending*: once the close tasks have finished, this class awaits the `beforeExit` listeners,
+ *   which `process.exit()` would skip, and then exits.
  *
- * Any other signal exits at once. A program that only calls gets the status of the signal in place
- * of 0, unless it ends by itself and has lost no call.
+ * Any other signal during the shutdown exits immediately. A program that only makes calls, and
+ * serves none, has been interrupted by the signal. It therefore exits with the signal's status
+ * instead of 0, unless it ends by itself and the shutdown has failed none of its calls.
  */
 export class ProcessShutdown {
-  readonly #process: Target;
+  readonly #process: ProcessLike;
   readonly #clock: Clock;
   readonly #tasks = new Map<CloseTask, () => CallState>();
-  readonly #goodbyes = new Set<() => void>();
+  readonly #leaveSenders = new Set<() => void>();
   readonly #serving = { server: new Set<symbol>(), gateway: new Set<symbol>() };
   readonly #programDone = new Deferred<void>();
-  #started: Shutdown | undefined;
+  #shutdown: Shutdown | undefined;
 
-  constructor(target: Target, clock: Clock) {
+  constructor(target: ProcessLike, clock: Clock) {
     this.#process = target;
     this.#clock = clock;
   }
 
-  /** Has `close` run at a signal. Returns a function that takes it back. */
+  /**
+   * Registers `close` to run when a signal arrives. `calls` reports what has happened to the
+   * program's outgoing calls. Returns a function that removes the registration.
+   */
   add(close: CloseTask, calls: () => CallState = () => 'possible'): () => void {
-    const isUnused = (): boolean => this.#tasks.size === 0 && this.#started === undefined;
-    // In front, so that the listeners which the program has added with `once` are still there to be
-    // counted.
+    const isUnused = (): boolean => this.#tasks.size === 0 && this.#shutdown === undefined;
+    // Node.js removes a `once` listener when it runs. This listener is prepended so that it runs
+    // first, while the application's `once` listeners can still be counted.
     if (isUnused()) for (const signal of SIGNALS) this.#process.prependListener(signal, this.#onSignal);
     this.#tasks.set(close, calls);
     return () => {
@@ -44,8 +49,8 @@ export class ProcessShutdown {
   }
 
   /**
-   * Notes that the program has a server with services, or a gateway, so a signal is its normal end.
-   * Returns a function that takes it back.
+   * Records that the program runs a server with services, or a gateway. A signal is the normal way
+   * to stop such a program, so its exit status stays 0. Returns a function that removes the record.
    */
   noteServing(kind: 'server' | 'gateway'): () => void {
     const token = Symbol(kind);
@@ -54,135 +59,153 @@ export class ProcessShutdown {
   }
 
   /**
-   * Has `sayGoodbye` run synchronously when the process exits, unless a gateway is open: operators
-   * must see that as a failure. Returns a function that takes it back.
+   * Registers `sendLeave` to run synchronously when the process exits, so that a cluster node can
+   * send its leave message. The function is skipped if a gateway is still open, because operators
+   * must see that exit as a failure. Returns a function that removes the registration.
    */
-  addGoodbye(sayGoodbye: () => void): () => void {
-    if (this.#goodbyes.size === 0) this.#process.prependListener('exit', this.#sayGoodbyes);
-    this.#goodbyes.add(sayGoodbye);
+  addGoodbye(sendLeave: () => void): () => void {
+    if (this.#leaveSenders.size === 0) this.#process.prependListener('exit', this.#sendLeaveMessages);
+    this.#leaveSenders.add(sendLeave);
     return () => {
-      this.#goodbyes.delete(sayGoodbye);
-      if (this.#goodbyes.size === 0) this.#process.off('exit', this.#sayGoodbyes);
+      this.#leaveSenders.delete(sendLeave);
+      if (this.#leaveSenders.size === 0) this.#process.off('exit', this.#sendLeaveMessages);
     };
   }
 
-  readonly #sayGoodbyes = (): void => {
-    if (this.#serving.gateway.size === 0) for (const sayGoodbye of this.#goodbyes) sayGoodbye();
+  readonly #sendLeaveMessages = (): void => {
+    if (this.#serving.gateway.size === 0) for (const sendLeave of this.#leaveSenders) sendLeave();
   };
 
   readonly #onSignal = (signal: NodeJS.Signals): void => {
-    const started = this.#started;
-    const hasOwnListener = this.#process.listenerCount(signal) > 1 + countPassiveListeners(this.#process);
-    if (started === undefined) return this.#begin(signal, hasOwnListener);
-    const isLate = this.#clock.now() - started.at > SAME_SIGNAL_MS;
-    const isEcho = started.expectsEcho && !isLate;
-    started.expectsEcho = false;
+    const shutdown = this.#shutdown;
+    const hasProgramListener = this.#process.listenerCount(signal) > 1 + countPassiveListeners(this.#process);
+    if (shutdown === undefined) return this.#begin(signal, hasProgramListener);
+    const isLate = this.#clock.now() - shutdown.stateSince > SAME_SIGNAL_MS;
+    const isEcho = shutdown.expectsEcho && !isLate;
+    shutdown.expectsEcho = false;
     if (isEcho) return;
-    // Vite, NestJS and others stop listening and send the signal again when their own shutdown is
-    // over. Another library may still listen.
-    const isSentAgain = (signal === started.signal && !hasOwnListener) || (signal === 'SIGTERM' && isLate);
-    if (started.state === 'waiting' && isSentAgain) void this.#end(started);
-    else if (isLate) this.#process.exit(statusOf(signal));
+    // Vite, NestJS and other frameworks remove their listener and send the signal again when their
+    // own shutdown is complete. Another library may still be listening at that point, so a late
+    // SIGTERM also counts as sent again.
+    const isSentAgain = (signal === shutdown.signal && !hasProgramListener) || (signal === 'SIGTERM' && isLate);
+    if (shutdown.state === 'waiting' && isSentAgain) void this.#end(shutdown);
+    else if (isLate) this.#process.exit(exitStatusFor(signal));
   };
 
-  #begin(signal: NodeJS.Signals, hasOwnListener: boolean): void {
-    const at = this.#clock.now();
-    // Read first, because closing takes them back.
+  #begin(signal: NodeJS.Signals, hasProgramListener: boolean): void {
+    const stateSince = this.#clock.now();
+    // Read this before the close tasks start, because they remove the records of servers and
+    // gateways.
     const isServing = this.#serving.server.size + this.#serving.gateway.size > 0;
     const listensOnce = this.#process.rawListeners(signal).some((listener) => 'listener' in listener);
     const expectsEcho = listensOnce && this.#process.env.npm_execpath !== undefined;
     const tasks = [...this.#tasks];
-    const closed = Promise.all(tasks.map(([close]) => close(hasOwnListener ? this.#programDone.promise : undefined)));
+    const closed = Promise.all(
+      tasks.map(([close]) => close(hasProgramListener ? this.#programDone.promise : undefined)),
+    );
     const isInterrupted = (): boolean => !isServing && tasks.some(([, calls]) => calls() !== 'none');
-    const started: Shutdown = { signal, at, isInterrupted, closed, expectsEcho, state: 'waiting' };
-    this.#started = started;
-    // A script whose calls are refused may reach its end, or its `process.exit(0)`, before the
-    // close is over.
+    const shutdown: Shutdown = { signal, stateSince, isInterrupted, closed, expectsEcho, state: 'waiting' };
+    this.#shutdown = shutdown;
+    // Set the exit status in an `exit` listener too. A script whose calls are refused may reach its
+    // end, or call `process.exit(0)`, before the close tasks have finished.
     this.#process.prependListener('exit', () => {
-      if (started.state === 'ending' || tasks.some(([, calls]) => calls() === 'lost')) this.#setStatus(started);
+      if (shutdown.state === 'ending' || tasks.some(([, calls]) => calls() === 'lost')) this.#setExitStatus(shutdown);
     });
-    void closed.then(() => this.#clock.schedule(OWN_SHUTDOWN_MS, () => this.#exit(started), { unref: true }));
-    // One more iteration of the event loop delivers a signal that the program has sent as its last
-    // act.
-    if (hasOwnListener)
+    void closed.then(() => this.#clock.schedule(PROGRAM_SHUTDOWN_MS, () => this.#exit(shutdown), { unref: true }));
+    // The application may have sent itself the signal just before it ran out of work. Wait for one
+    // more event-loop iteration, so that this signal is still delivered.
+    if (hasProgramListener)
       this.#process.once('beforeExit', () => this.#clock.afterInput(() => this.#programDone.resolve()));
-    else void this.#end(started);
+    else void this.#end(shutdown);
   }
 
-  async #end(started: Shutdown): Promise<void> {
-    started.state = 'ending';
-    started.at = this.#clock.now();
+  async #end(shutdown: Shutdown): Promise<void> {
+    shutdown.state = 'ending';
+    shutdown.stateSince = this.#clock.now();
     this.#process.prependListener('uncaughtExceptionMonitor', this.#ignoreCancelledCall);
     this.#programDone.resolve();
-    await started.closed;
-    this.#setStatus(started);
+    await shutdown.closed;
+    this.#setExitStatus(shutdown);
     const listeners = this.#process.rawListeners('beforeExit');
     await Promise.allSettled(
       listeners.map(async (listener) => listener.call(this.#process, Number(this.#process.exitCode ?? 0))),
     );
-    this.#exit(started);
+    this.#exit(shutdown);
   }
 
   /**
-   * A closing node fails the calls that it refuses or cuts off with `CANCELLED`. A script that does
-   * not catch that error has been interrupted, not crashed, so the shutdown goes on. Node.js calls
-   * this monitor just before it looks for a handler, so other errors still end the process as
-   * usual. So does every error of a program that would exit with 0, because a crash must not look
-   * like success.
+   * Keeps an uncaught `CANCELLED` error from crashing the process during the shutdown. A closing
+   * node uses that code for the calls that it refuses or cuts off. A script that does not catch the
+   * error has been interrupted and has not crashed, so the shutdown continues.
+   *
+   * Node.js calls this monitor just before it looks for an `uncaughtException` handler, so a
+   * handler can be added for this one error, and other errors still end the process as usual. No
+   * error is ignored in a program that would exit with status 0, because a crash must not look like
+   * success.
    */
   readonly #ignoreCancelledCall = (error: unknown): void => {
     const isCancelledCall = error instanceof RpcError && error.code === 'CANCELLED' && isCallOutcome(error);
-    if (isCancelledCall && this.#started?.isInterrupted()) this.#process.once('uncaughtException', () => undefined);
+    if (isCancelledCall && this.#shutdown?.isInterrupted()) this.#process.once('uncaughtException', () => undefined);
   };
 
-  #exit(started: Shutdown): void {
-    this.#setStatus(started);
+  #exit(shutdown: Shutdown): void {
+    this.#setExitStatus(shutdown);
     this.#process.exit();
   }
 
-  #setStatus({ signal, isInterrupted }: Shutdown): void {
-    if (isInterrupted() && Number(this.#process.exitCode ?? 0) === 0) this.#process.exitCode = statusOf(signal);
+  #setExitStatus({ signal, isInterrupted }: Shutdown): void {
+    if (isInterrupted() && Number(this.#process.exitCode ?? 0) === 0) this.#process.exitCode = exitStatusFor(signal);
   }
 }
 
-type Target = Pick<
+type ProcessLike = Pick<
   NodeJS.Process,
   'env' | 'prependListener' | 'once' | 'off' | 'exit' | 'exitCode' | 'listenerCount' | 'rawListeners'
 >;
 
 /**
- * Must not reject. Gets `programDone` if the program listens for the signal too: that resolves when
- * the program sends the signal again, or when nothing keeps the process alive.
+ * Closes one component when a signal arrives. The returned promise must not reject. `programDone`
+ * is passed only if the application has its own listener for the signal. It resolves when the
+ * application sends the signal again, or when nothing keeps the process alive any more.
  */
 type CloseTask = (programDone: Promise<void> | undefined) => Promise<void>;
 
 /**
- * The program's calls to workers: it has no client for them, it may make some, or the close has
- * refused or cancelled one.
+ * The state of the program's calls to workers.
+ *
+ * - `none`: the program has no client for such calls.
+ * - `possible`: the program has a client, and may be making calls.
+ * - `lost`: the shutdown has refused or cancelled a call.
  */
 type CallState = 'none' | 'possible' | 'lost';
 
 interface Shutdown {
   readonly signal: NodeJS.Signals;
-  /** False if a signal is the normal end of the program, as of a worker or a seed. */
+  /**
+   * Whether the signal has interrupted the program's work. False for programs that are normally
+   * stopped by a signal, such as workers and seeds.
+   */
   readonly isInterrupted: () => boolean;
   readonly closed: Promise<unknown>;
   /**
-   * npm repeats a signal to its process group. After a listener of `once`, that would look as if
-   * the program had sent it again.
+   * Whether a duplicate of the signal is expected from npm, which repeats a signal to its process
+   * group. If the application listened with `once`, its listener is gone by then, and the duplicate
+   * would be mistaken for the application sending the signal again.
    */
   expectsEcho: boolean;
   state: 'waiting' | 'ending';
-  /** When that state began. */
-  at: number;
+  /** When the current `state` began. */
+  stateSince: number;
 }
 
 /**
- * The listeners of the package `signal-exit`, which execa and many others use, do nothing while
- * there is another one. Its versions 3 and 4 publish their number for each other. Stepping aside
- * for them instead would kill subprocesses that calls still need.
+ * Counts the signal listeners of the package `signal-exit`, which execa and many other packages
+ * use. These listeners do nothing while any other listener exists, so they must not be mistaken for
+ * the application's own. Versions 3 and 4 of that package publish their count in the two places
+ * that are read here. Removing our listener to let theirs act is not an option, because they would
+ * kill subprocesses that running calls still need.
  */
-function countPassiveListeners(target: Target): number {
+function countPassiveListeners(target: ProcessLike): number {
   const emitters: ({ readonly count?: unknown } | undefined)[] = [
     Reflect.get(target, '__signal_exit_emitter__'),
     Reflect.get(globalThis, Symbol.for('signal-exit emitter')),
@@ -190,24 +213,34 @@ function countPassiveListeners(target: Target): number {
   return emitters.reduce((sum, emitter) => sum + (typeof emitter?.count === 'number' ? emitter.count : 0), 0);
 }
 
-/** What a shell reports for a process that the signal has killed. */
-function statusOf(signal: NodeJS.Signals): number {
+/** Returns the exit status that a shell reports for a process killed by this signal. */
+function exitStatusFor(signal: NodeJS.Signals): number {
   return signal === 'SIGINT' ? 130 : 143;
 }
 
-const OWN_SHUTDOWN_MS = 30_000;
+/**
+ * How long an application with its own signal listener may keep running after the close tasks have
+ * finished.
+ */
+const PROGRAM_SHUTDOWN_MS = 30_000;
 const SIGNALS = ['SIGINT', 'SIGTERM'] as const;
 
-/** The terminal sends Ctrl+C to all programs, and npm and others pass it on once more. */
+/**
+ * Signals that arrive within this time count as one. On Ctrl+C, the terminal signals every process
+ * in the foreground group, and parents such as npm also forward the signal to their child.
+ */
 const SAME_SIGNAL_MS = 500;
 
-/** Raise the number when the public methods of the class change. */
-const SHARED = Symbol.for('rpcnet.shutdown.1');
-if (!(SHARED in globalThis))
-  Reflect.defineProperty(globalThis, SHARED, { value: new ProcessShutdown(process, systemClock) });
+/**
+ * The global key under which all copies of this package share one `ProcessShutdown`. The copies may
+ * be of different releases, so raise the number whenever the public methods of the class change.
+ */
+const SHARED_INSTANCE_KEY = Symbol.for('rpcnet.shutdown.1');
+if (!(SHARED_INSTANCE_KEY in globalThis))
+  Reflect.defineProperty(globalThis, SHARED_INSTANCE_KEY, { value: new ProcessShutdown(process, systemClock) });
 
 /**
- * Shared by all copies of this package in a process, which would otherwise take each other's
- * listeners for the program's.
+ * The process-wide instance. All copies of this package share it, because separate instances would
+ * mistake each other's signal listeners for those of the application.
  */
-export const systemShutdown: ProcessShutdown = Reflect.get(globalThis, SHARED);
+export const systemShutdown: ProcessShutdown = Reflect.get(globalThis, SHARED_INSTANCE_KEY);

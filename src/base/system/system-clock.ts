@@ -1,6 +1,7 @@
-// The global of this name is a getter, which costs a third as much as reading the clock.
+// The global `performance` is a getter, and calling it adds a third to the cost of reading the
+// clock. The import avoids that.
 import { performance } from 'node:perf_hooks';
-// Fake timers of test runners replace the globals.
+// The timers are imported because test runners replace the global ones with fake timers.
 import { clearTimeout, setImmediate, setTimeout } from 'node:timers';
 import { invalidArgument } from '../errors/expect.ts';
 import type { Clock, Random, ScheduledTask } from '../interfaces/environment.ts';
@@ -15,7 +16,9 @@ export const systemClock: Clock = {
   },
 };
 
-/** Unlike `setTimeout`, it never runs early, and it supports delays of more than 24.8 days. */
+/**
+ * A timer that, unlike `setTimeout`, never fires early and supports delays of more than 24.8 days.
+ */
 class SystemTimer implements ScheduledTask {
   readonly #task: () => void;
   readonly #dueAt: number;
@@ -48,10 +51,14 @@ class SystemTimer implements ScheduledTask {
   }
 }
 
-/** With a longer delay, `setTimeout` warns and runs after 1 ms. */
+/**
+ * The longest delay that `setTimeout` supports. With a longer delay, it warns and fires after 1 ms.
+ */
 const MAX_TIMEOUT_MS = 2 ** 31 - 1;
 
-/** For choices and jitter, not for secrets. */
+/**
+ * Random numbers for load balancing, jitter and similar choices. They are not suitable for secrets.
+ */
 export const systemRandom: Random = {
   next: () => Math.random(),
 };

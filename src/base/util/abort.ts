@@ -1,13 +1,15 @@
-/** What the library listens to. Applications get only an `AbortSignal`. */
+/**
+ * A signal that code inside the library can listen to. Applications only ever see an `AbortSignal`.
+ */
 export type AnySignal = AbortSignal | LazySignal;
 
 /**
- * Runs `task` once when the signal aborts. Returns a function that calls it off.
+ * Runs `task` once when the signal aborts. Returns a function that unregisters the task.
  *
- * A program may give one signal, such as that of its shutdown, to every call it ever makes. So
- * however many tasks wait, the signal has one listener (Node.js warns of a leak above ten), and
- * none when none waits. `AbortSignal.any` would leave up to 200 bytes at such a signal for each use
- * (measured on Node 20 and 22).
+ * A program may pass one long-lived signal, such as its shutdown signal, to every call that it
+ * makes. All tasks for a signal therefore share one event listener, because Node.js warns of a leak
+ * above ten listeners. The listener is removed when no task is left. `AbortSignal.any` is not used,
+ * because each use leaks up to 200 bytes on a long-lived signal (measured on Node 20 and 22).
  */
 export function onAbort(signal: AnySignal, task: () => void): () => void {
   if (signal instanceof LazySignal) return signal.add(task);
@@ -22,27 +24,28 @@ export function onAbort(signal: AnySignal, task: () => void): () => void {
 }
 
 /**
- * The cancellation of one call. Its `AbortSignal` is created only when an application asks for it:
- * on Node.js 20, that signal and one listener cost more than a whole call.
+ * A lightweight abort signal for one call. The real `AbortSignal` is created only when the
+ * application asks for it, because on Node.js 20 an `AbortSignal` with one listener costs more than
+ * a whole call.
  *
- * It listens to its parent only while a task waits for it, or something {@link hold}s it. So each
- * layer of a call leaves the layer above when the call is over, and the caller's signal keeps
- * nothing of an abandoned stream.
+ * A `LazySignal` listens to its parent signal only while it has a registered task, or while
+ * {@link hold} is in effect. Each layer of a call therefore unsubscribes from the layer above when
+ * the call is over, and the caller's signal does not keep an abandoned stream in memory.
  */
 export class LazySignal {
   #isAborted = false;
   #reason: unknown = undefined;
   #tasks: Set<() => void> | undefined;
-  #holds = 0;
+  #holdCount = 0;
   #controller: AbortController | undefined;
   #scope: ListenerScope | undefined;
   #parent: AnySignal | undefined;
-  #leaveParent: (() => void) | undefined;
+  #removeParentListener: (() => void) | undefined;
   readonly #hooks: LazySignalHooks | undefined;
 
   /**
-   * The new signal also aborts when `parent` does. JavaScript programs may pass null for none, as
-   * `fetch` allows.
+   * Creates a signal that also aborts when `parent` does. `parent` may be null, because JavaScript
+   * programs can pass null for "no signal", as `fetch` allows.
    */
   constructor(parent?: AnySignal | null, hooks?: LazySignalHooks) {
     this.#parent = parent || undefined;
@@ -67,50 +70,58 @@ export class LazySignal {
     return this.#controller.signal;
   }
 
-  /** As {@link onAbort}. */
+  /** Runs `task` once when this signal aborts. Returns a function that unregisters the task. */
   add(task: () => void): () => void {
-    // Each registration gets its own wrapper, so that the same task can wait twice.
+    // Each registration gets its own wrapper, so that the same task can be registered twice.
     const entry = (): void => task();
     this.#tasks ??= new Set();
     this.#tasks.add(entry);
-    // The caller may have asked the `AbortSignal`, which has missed the abort.
+    // The parent may have aborted while this signal was not listening to it. The caller may then
+    // have checked the real `AbortSignal` and found it not aborted, so deliver the abort in a
+    // microtask.
     if (this.#parent?.aborted) void Promise.resolve().then(() => this.abort());
     else this.#followParent();
     return () => {
       this.#tasks?.delete(entry);
-      this.#leaveIfUnused();
+      this.#unfollowIfUnused();
     };
   }
 
   /**
-   * Keeps the `AbortSignal` up to date until {@link release}, for code of the application that may
-   * listen to it meanwhile.
+   * Listens to the parent until {@link release} is called, so that the real `AbortSignal` aborts on
+   * time. Use it while application code runs that may listen to the `AbortSignal`.
    */
   hold(): void {
-    this.#holds++;
+    this.#holdCount++;
     if (this.#parent?.aborted) this.abort();
     else this.#followParent();
   }
 
   release(): void {
-    this.#holds--;
-    this.#leaveIfUnused();
+    this.#holdCount--;
+    this.#unfollowIfUnused();
   }
 
-  /** Stops following the parent for good. */
+  /**
+   * Permanently disconnects this signal from its parent. An abort that has already happened still
+   * takes effect.
+   */
   detach(): void {
     if (this.#parent?.aborted) this.abort();
     this.#parent = undefined;
-    this.#leave();
+    this.#unfollowParent();
   }
 
-  /** The reason of a parent that has aborted goes before `reason`. */
+  /**
+   * Aborts the signal. If the parent has already aborted, the parent's reason is used instead of
+   * `reason`.
+   */
   abort(reason?: unknown): void {
     if (this.#isAborted) return;
     this.#reason = this.#parent?.aborted ? this.#parent.reason : reason;
     this.#isAborted = true;
     this.#parent = undefined;
-    this.#leave();
+    this.#unfollowParent();
     const tasks = this.#tasks;
     this.#tasks = undefined;
     this.#hooks?.onAborted?.();
@@ -120,37 +131,42 @@ export class LazySignal {
   }
 
   #followParent(): void {
-    if (this.#parent !== undefined) this.#leaveParent ??= onAbort(this.#parent, () => this.abort());
+    if (this.#parent !== undefined) this.#removeParentListener ??= onAbort(this.#parent, () => this.abort());
   }
 
-  #leaveIfUnused(): void {
-    if (this.#leaveParent === undefined || this.#holds > 0 || this.#tasks?.size) return;
-    if (this.#controller === undefined || !this.#hooks?.hasListeners?.(this.#controller.signal)) this.#leave();
+  #unfollowIfUnused(): void {
+    if (this.#removeParentListener === undefined || this.#holdCount > 0 || this.#tasks?.size) return;
+    if (this.#controller === undefined || !this.#hooks?.hasListeners?.(this.#controller.signal)) this.#unfollowParent();
   }
 
-  #leave(): void {
-    this.#leaveParent?.();
-    this.#leaveParent = undefined;
+  #unfollowParent(): void {
+    this.#removeParentListener?.();
+    this.#removeParentListener = undefined;
   }
 }
 
 export interface LazySignalHooks {
   /**
-   * Called when the `AbortSignal` is first asked for. Its listeners run in the scope that this
-   * returns.
+   * Called when the real `AbortSignal` is created. The listeners of that signal run in the async
+   * context that this function returns.
    */
   readonly createScope?: () => ListenerScope;
   /**
-   * Whether the application listens to the `AbortSignal`, which is a reason to go on listening to
-   * the parent.
+   * Returns whether the application has listeners on the real `AbortSignal`. As long as it does,
+   * the `LazySignal` keeps listening to its parent.
    */
   readonly hasListeners?: (signal: AbortSignal) => boolean;
-  /** Called before the tasks. Unlike those, it is no reason to listen to the parent. */
+  /**
+   * Called on abort, before the registered tasks. Unlike a task, this hook does not make the
+   * `LazySignal` listen to its parent.
+   */
   readonly onAborted?: () => void;
 }
 
 /**
- * The library's listeners to an `AbortSignal` count at the {@link LazySignal} that has created it.
+ * The property that links an `AbortSignal` to the {@link LazySignal} that created it. `onAbort`
+ * follows the link and registers its task on the `LazySignal`, which then knows that it must listen
+ * to its parent.
  */
 const OWNER: unique symbol = Symbol('owner');
 type OwnedSignal = AbortSignal & { readonly [OWNER]?: LazySignal };
@@ -160,8 +176,8 @@ interface ListenerScope {
 }
 
 /**
- * Aborts the controller when the signal aborts, with its reason. Returns a function that separates
- * them.
+ * Aborts `controller` when `signal` aborts, with the same reason. Returns a function that removes
+ * this link.
  */
 export function followSignal(controller: Pick<AbortController, 'abort'>, signal: AnySignal): () => void {
   if (signal.aborted) controller.abort(signal.reason);
@@ -169,8 +185,9 @@ export function followSignal(controller: Pick<AbortController, 'abort'>, signal:
 }
 
 /**
- * Has no field for its signal: only a full garbage collection frees a key of a `WeakMap` that its
- * own value refers to.
+ * The tasks that wait for one `AbortSignal`, behind a single event listener. The group deliberately
+ * does not store its signal. The signal is the group's key in a `WeakMap`, and only a full garbage
+ * collection frees a key that its own value refers to.
  */
 class AbortGroup {
   readonly #tasks = new Set<() => void>();
@@ -182,7 +199,7 @@ class AbortGroup {
 
   add(signal: AbortSignal, task: () => void): () => void {
     if (this.#tasks.size === 0) signal.addEventListener('abort', this.#run, { once: true });
-    // Each registration gets its own wrapper, so that the same task can wait twice.
+    // Each registration gets its own wrapper, so that the same task can be registered twice.
     const entry = (): void => task();
     this.#tasks.add(entry);
     return () => {
@@ -191,5 +208,8 @@ class AbortGroup {
   }
 }
 
-/** By signal; weak, so that an entry goes with its signal. */
+/**
+ * The task group of each signal. The map is weak, so that a group is freed together with its
+ * signal.
+ */
 const groups = new WeakMap<AbortSignal, AbortGroup>();

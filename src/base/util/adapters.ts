@@ -1,11 +1,14 @@
 /**
- * The only place where the core meets `src/deprecated`. Methods can be added to a class from
- * outside, but the arguments of its constructor cannot be translated there. So constructors pass
- * them through {@link adapt}, and the entry points fill in {@link ADAPTERS} when they are loaded.
+ * The hook through which `src/deprecated` converts the arguments of earlier releases. It is the
+ * only link between the core and that folder. Deprecated methods can be added to a class from
+ * outside, but constructor arguments cannot be converted that way. Constructors therefore pass
+ * their arguments through {@link adapt}, and the entry points fill in {@link ADAPTERS} when they
+ * are loaded.
  */
 
 /**
- * Returns the current form of a value that may have a deprecated one. Not for the path of a call.
+ * Converts a value that may be in a deprecated form to its current form. Use it during setup only,
+ * not for each call.
  * @internal
  */
 export function adapt<T>(what: Adaptable, value: T): T {
@@ -13,14 +16,20 @@ export function adapt<T>(what: Adaptable, value: T): T {
   return adapter === undefined ? value : (adapter(value as never) as T);
 }
 
-/** @internal */
+/** The converter for each kind of value, registered by `src/deprecated`. @internal */
 export const ADAPTERS: Partial<Record<Adaptable, (value: never) => unknown>> = {};
 
 type Adaptable = 'clientOptions' | 'serverOptions' | 'channel' | 'strategy' | 'worker';
 
-/** A form that only earlier releases used. @deprecated Use the type that stands beside it. */
+/**
+ * The form that a value had in earlier releases. @deprecated Use the other type that is accepted in
+ * the same place.
+ */
 export type Deprecated<TName extends string> = DeprecatedForms[TName & keyof DeprecatedForms];
 
-/** Empty in the sources. The published types fill it in, from `deprecated/members.d.ts`. */
+/**
+ * The deprecated forms by name. The interface is empty in the sources. In the published types,
+ * `deprecated/members.d.ts` adds its members.
+ */
 // biome-ignore lint/suspicious/noEmptyInterface: only an interface can be extended from another file
 export interface DeprecatedForms {}

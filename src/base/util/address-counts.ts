@@ -1,16 +1,19 @@
 /**
- * Counts connections by where they come from: an IPv4 address, or the /64 network of an IPv6
- * address, because one host usually has all of it.
+ * Counts connections by their source. An IPv4 source is a single address. An IPv6 source is a /64
+ * network, because one host usually controls a whole /64.
  */
 export class AddressCounts {
   readonly #counts = new Map<string, number>();
 
-  /** How many there are from the network of this IP address or host. */
+  /** Returns the number of connections from the same source as this IP address or host. */
   of(host: string): number {
     return this.#counts.get(networkOf(host)) ?? 0;
   }
 
-  /** Adds one. Returns what removes it again; call that once. */
+  /**
+   * Counts one more connection from the host. Returns a function to call exactly once when that
+   * connection ends.
+   */
   add(host: string): () => void {
     const network = networkOf(host);
     const change = (by: number): void => {
@@ -28,7 +31,7 @@ function networkOf(host: string): string {
   if (mapped !== undefined || !host.includes(':')) return mapped ?? host;
   const [before = '', after = ''] = host.split('::');
   const groups = before === '' ? [] : before.split(':');
-  const last = after === '' ? [] : after.split(':');
-  const zeros = host.includes('::') ? Array<string>(8 - groups.length - last.length).fill('0') : [];
-  return [...groups, ...zeros, ...last].slice(0, 4).join(':');
+  const trailingGroups = after === '' ? [] : after.split(':');
+  const zeros = host.includes('::') ? Array<string>(8 - groups.length - trailingGroups.length).fill('0') : [];
+  return [...groups, ...zeros, ...trailingGroups].slice(0, 4).join(':');
 }

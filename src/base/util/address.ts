@@ -21,16 +21,16 @@ export function formatAddress(host: string, port: number): string {
 }
 
 /**
- * Whether a server that listens on this host takes connections on every address of its machine.
- * Others cannot connect to it.
+ * Whether the host is a wildcard address, which makes a server listen on every interface of its
+ * machine. Other machines cannot use a wildcard address to connect.
  */
 export function isWildcard(host: string): boolean {
   return host === '0.0.0.0' || host === '::';
 }
 
 /**
- * Calls `listen` with the address. For `[::]` on a system whose IPv6 is turned off, calls it again
- * with `0.0.0.0`, so that `[::]` means every address everywhere.
+ * Calls `listen` with the address. If the host is `[::]` and the system has IPv6 turned off, calls
+ * `listen` again with `0.0.0.0`. As a result, `[::]` means "all interfaces" on every system.
  */
 export async function listenWithIpv4Fallback<T>(address: string, listen: (address: string) => Promise<T>): Promise<T> {
   try {

@@ -1,6 +1,7 @@
 /**
- * The options `T`, where each optional one may also be `undefined`, which is the same as leaving it
- * out. This matters only with the compiler option `exactOptionalPropertyTypes`.
+ * The options type `T`, in which each optional property may also be `undefined`. Passing
+ * `undefined` is the same as leaving the option out. This matters only with the compiler option
+ * `exactOptionalPropertyTypes`.
  */
 export type AllowUndefined<T> = {
   [K in keyof T]:
@@ -8,12 +9,15 @@ export type AllowUndefined<T> = {
     | (undefined extends T[K] ? undefined : never);
 };
 
-/** The options that hold further options. */
+/** The names of the options whose values are nested options objects. */
 type OptionGroup = 'closeOnSignal' | 'connection' | 'identity' | 'phi' | 'server' | 'tls' | 'tuning' | 'workers';
 
 type InEach<TList> = TList extends readonly (infer Item)[] ? readonly AllowUndefined<Item>[] : never;
 
-/** Returns the options that have a value, so that they can be spread over defaults. @internal */
+/**
+ * Returns the options without those that are `undefined`, so that spreading the result over the
+ * defaults does not erase a default. @internal
+ */
 export function withoutUndefined<T extends object>(
   options: T | undefined,
 ): { [K in keyof T]?: Exclude<T[K], undefined> } {

@@ -1,61 +1,67 @@
 /**
- * A cursor over received bytes. Every read checks what is left, so no input makes it read beyond
- * the end. Decoded values can take much more memory than their bytes, so code that decodes
- * collections and objects charges a budget: see {@link take}.
+ * A cursor for decoding received bytes. Every read is bounds-checked, so no input can make the
+ * reader go past the end.
  *
- * @throws {MalformedBytesError} from every `read…` method when the bytes end too soon or cannot be
- * what they claim.
+ * Decoded values can use far more memory than their encoded bytes. Each message therefore has a
+ * *decode budget*: code that decodes collections and objects reports their estimated memory with
+ * {@link take}, and decoding fails when the budget is exceeded.
+ *
+ * @throws {MalformedBytesError} from every `read…` method if the input is truncated or invalid.
  */
 export class ByteReader {
-  /** Replaced by {@link reset} only. */
+  /** The input. Only {@link reset} replaces it. */
   bytes: Buffer;
   position: number;
   /**
-   * One past the last readable byte. A struct reader narrows it for the length of the struct and
-   * restores it after.
+   * The position after the last readable byte. While a nested struct is decoded, this is set to the
+   * end of that struct, and restored afterwards.
    */
   end: number;
   /**
-   * The same memory for floats and short copies, made once there are many: it halves the time of a
-   * read, and making it costs as much as forty reads without it (measured on Node 20).
+   * A DataView of the input, for reading floats and making short copies. It halves the time of a
+   * read, but creating it costs as much as forty reads without it (measured on Node 20). It is
+   * therefore created only after many such reads.
    */
   #view: DataView | undefined;
-  #slowReads = 0;
+  #readsWithoutView = 0;
   /**
-   * Part of the input as Latin-1, from {@link latin1Start} to {@link latin1End}: many short strings
-   * are cut out of it for the price of one native call.
+   * A cached part of the input, from {@link latin1Start} to {@link latin1End}, decoded as Latin-1.
+   * Short ASCII strings are sliced from this cache, so that many strings need only one native call.
    */
   latin1 = '';
   latin1Start = 0;
   latin1End = 0;
-  /** What the values read so far take in memory, in bytes. @internal */
+  /** The estimated memory of the values decoded so far, in bytes. @internal */
   memoryTaken = 0;
   /**
-   * How much more than its bytes the text read so far takes in memory. No part of the budget: it is
-   * at most the size of the message.
+   * How many more bytes the strings decoded so far use in memory than on the wire. V8 stores some
+   * strings with two bytes per character. This is not charged to the decode budget, because it
+   * never exceeds the size of the message.
    * @internal
    */
   wideTextBytes = 0;
   /**
-   * The combinations of optional fields seen in a large message, each with its number. @internal
+   * The combinations of present optional fields that have been seen in a large message, each with
+   * an id. @internal
    */
   combinations: Map<string, number> | undefined = undefined;
-  /** The number of the combination that the latest presence word ended. @internal */
+  /** The id in `combinations` of the presence bits that were read last. @internal */
   lastCombination = 0;
   /**
-   * Whether short byte values may share memory with those of other messages. That is faster, but
-   * each of them keeps all of it.
+   * Whether short decoded byte arrays may share a buffer with those of other messages. Sharing is
+   * faster, but any one of the arrays keeps the whole buffer in memory.
    * @internal
    */
   isSharing = true;
   /**
-   * Keeps the application from transferring memory of which it gets a view of `length` bytes.
-   * Returns whether it did. @internal
+   * Called before the application gets a view of `length` bytes of `memory`. The function may mark
+   * the memory as untransferable, so that the application cannot detach a buffer that other
+   * messages still use. Returns whether it did so. @internal
    */
   protect: ((memory: Buffer, length: number) => boolean) | undefined = undefined;
   #isProtected = false;
   #chunkBytes = -1;
-  /** The budget grows with it. */
+  /** The size of the current message. The decode budget grows with this size. */
   #messageBytes: number;
 
   constructor(bytes: Uint8Array, start = 0, end: number = bytes.length) {
@@ -67,13 +73,14 @@ export class ByteReader {
 
   /** Points the reader at other bytes, so that one reader serves many frames. */
   reset(bytes: Buffer, start: number, end: number): this {
-    // Frames come many to a chunk, and a pointer that is not written needs no write barrier.
+    // One chunk of input usually holds many frames. Skipping the assignment for the same chunk
+    // avoids the garbage collector's write barrier.
     if (this.bytes !== bytes) {
       this.bytes = bytes;
       this.#view = undefined;
       this.#isProtected = false;
       this.#chunkBytes = -1;
-      this.#slowReads = 0;
+      this.#readsWithoutView = 0;
     }
     this.position = start;
     this.end = end;
@@ -87,11 +94,13 @@ export class ByteReader {
   }
 
   /**
-   * Charges the decode budget of the message. Call it before making the value. The budget is
-   * counted, so a message that is accepted once is accepted always.
+   * Charges memory to the decode budget of the message. Call it before creating the value. The
+   * budget uses estimates and not the actual state of the heap, so the same message is always
+   * either accepted or rejected.
    *
-   * @param bytes roughly what the value takes in V8's heap, without the content of text and bytes
-   * @param _unused passed by code of earlier generators
+   * @param bytes the approximate size of the value in V8's heap, excluding the content of strings
+   * and byte arrays
+   * @param _unused passed by code from earlier versions of the generator
    */
   take(bytes: number, _unused?: number): void {
     this.memoryTaken += bytes;
@@ -106,8 +115,8 @@ export class ByteReader {
   }
 
   /**
-   * The size of the memory behind the input. Finding that out is a call into the runtime, so it is
-   * done once for all its frames.
+   * The size of the `ArrayBuffer` that underlies the input. Reading that size is a call into the
+   * runtime, so the result is cached for all frames of a chunk.
    * @internal
    */
   get chunkBytes(): number {
@@ -146,20 +155,25 @@ export class ByteReader {
 
   readFloat64(): number {
     const start = this.skip(8);
-    const floats = this.viewIfOften();
+    const floats = this.dataViewIfHot();
     return floats === undefined ? this.#readFloat(start) : floats.getFloat64(start, true);
   }
 
   /**
-   * A faster way to read the input, once it has been asked for often enough to be worth making.
+   * Returns a DataView of the input, which is faster to read from. Returns undefined until this
+   * method has been called often enough to justify creating the view.
    * @internal
    */
-  viewIfOften(): DataView | undefined {
-    if (this.#view === undefined && ++this.#slowReads === MANY_READS) this.#view = viewOf(this.bytes);
+  dataViewIfHot(): DataView | undefined {
+    if (this.#view === undefined && ++this.#readsWithoutView === READS_BEFORE_DATA_VIEW)
+      this.#view = viewOf(this.bytes);
     return this.#view;
   }
 
-  /** Moves {@link latin1} to a position that was checked to be within the input. */
+  /**
+   * Refills the {@link latin1} cache from `start`. The caller has checked that `start` is within
+   * the input.
+   */
   moveLatin1(start: number): void {
     const { bytes } = this;
     const end = Math.min(start + LATIN1_BYTES, bytes.length);
@@ -206,9 +220,10 @@ export class ByteReader {
   }
 
   /**
-   * Reads a count of items that are at least `minItemBytes` long: a count the rest of the input
-   * cannot hold is malformed. Charges for their collection: `itemMemory` bytes for each item, and
-   * some for the collection itself. Code of earlier generators passes a third argument.
+   * Reads the item count of a collection whose items each take at least `minItemBytes` on the wire.
+   * A count that cannot fit into the remaining input is malformed. Charges the decode budget
+   * `itemMemory` bytes per item, plus a small amount for the collection itself. Code from earlier
+   * versions of the generator passes a third argument, which is ignored.
    */
   readCount(minItemBytes = 1, itemMemory = 8, _unused?: number): number {
     const count = this.readVarint();
@@ -219,8 +234,9 @@ export class ByteReader {
   }
 
   /**
-   * Reads text of the protocol itself. It is limited before it is decoded, because megabytes that
-   * are not UTF-8 take hundreds of milliseconds.
+   * Reads a length-prefixed string that belongs to the protocol, such as a method name. The length
+   * is checked before decoding, because decoding megabytes of invalid UTF-8 takes hundreds of
+   * milliseconds.
    */
   readString(maxBytes: number = MAX_STRING_BYTES): string {
     const length = this.readVarint();
@@ -248,15 +264,16 @@ export class ByteReader {
   readRest(): Buffer {
     const rest = this.readRawView(this.remaining);
     if (!this.isSharing) return unshared(rest);
-    this.lend(rest.length);
+    this.protectInput(rest.length);
     return rest;
   }
 
   /**
-   * A decoded value is a view of `length` bytes of the input, which may hold other messages too.
+   * Call this when a decoded value is a view of `length` bytes of the input. The input may also
+   * hold other messages, so {@link protect} gets the chance to make it untransferable.
    * @internal
    */
-  lend(length: number): void {
+  protectInput(length: number): void {
     this.#isProtected ||= this.protect?.(this.bytes, length) ?? false;
   }
 
@@ -280,21 +297,24 @@ export class ByteReader {
 }
 
 /**
- * Received bytes are malformed. The layer above turns it into a protocol error or an `RpcError`.
+ * Thrown when received bytes cannot be decoded. The calling layer converts it to a protocol error
+ * or an `RpcError`.
  */
 export class MalformedBytesError extends Error {
   override readonly name = 'MalformedBytesError';
 }
 
 /**
- * The bytes have a literal, a member of a union or an integer that only a newer definition has.
+ * Thrown when a message contains a literal, a union member or an integer that the receiver's type
+ * does not allow. The sender may have a newer service definition.
  * @internal
  */
 export class UnknownValueError extends MalformedBytesError {}
 
 /**
- * Returns the bytes, or a copy if they would keep much other memory. The copy avoids Node's pool,
- * which is shared too. @internal
+ * Returns `bytes` if the view covers most of its underlying buffer. Otherwise returns a copy, so
+ * that a small value does not keep a large buffer in memory. The copy is not taken from Node's
+ * buffer pool, because that memory is shared too. @internal
  */
 export function unshared(bytes: Buffer): Buffer {
   if (bytes.length * 1.25 >= bytes.buffer.byteLength) return bytes;
@@ -307,35 +327,44 @@ function viewOf(bytes: Buffer): DataView {
   return new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
-/** The 4 bytes at a position as a signed integer. */
+/** Returns the 4 bytes at a position as a signed little-endian integer. */
 export function wordAt(bytes: Buffer, at: number): number {
   const low = (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
   return low | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24);
 }
 
-/** The decode budget of a message of up to 4 MiB. That of a larger one grows in proportion. */
+/**
+ * The decode budget for a message of up to 4 MiB. A larger message gets `BUDGET_PER_BYTE` times its
+ * size.
+ */
 const BUDGET_BYTES = 64 * 1024 * 1024;
 const BUDGET_PER_BYTE = 16;
 
-/** From this many reads on a DataView is worth making. */
-const MANY_READS = 16;
+/** The number of reads from one input after which the reader creates a DataView. */
+const READS_BEFORE_DATA_VIEW = 16;
 
-/** A float and its two halves in the same memory. */
+/** Scratch memory for converting two 32-bit words to a float. Both arrays view the same 8 bytes. */
 const FLOAT = new Float64Array(1);
 const WORDS = new Int32Array(FLOAT.buffer);
 
-/** Which half of 8 bytes in memory is the low one: the second on big-endian machines. */
+/**
+ * The index of the low 32-bit word of a 64-bit value in memory: 0 on little-endian machines, 1 on
+ * big-endian machines.
+ */
 export const LOW: 0 | 1 = new Uint8Array(new Uint16Array([1]).buffer)[0] === 1 ? 0 : 1;
 
 const MAX_VARINT_BYTES = 8;
 
 /**
- * A string that is cut out of a longer one may keep that in memory, so this is also how much memory
- * a short string can hold.
+ * The size of the reader's Latin-1 cache. In V8, a substring can keep its parent string alive, so
+ * this is also the most memory that one short decoded string can retain.
  */
 const LATIN1_BYTES = 256;
 
 const MAX_STRING_BYTES = 65_536;
 
-/** Below this many bytes the loop is faster than `utf8Slice` (measured on Node 20 and 26). */
+/**
+ * Below this many bytes, a JavaScript loop decodes a string faster than `utf8Slice` (measured on
+ * Node 20 and 26).
+ */
 const SHORT_STRING = 16;

@@ -1,41 +1,53 @@
 import { MIN_SPARE_BYTES, takeSpare } from './spare-buffer.ts';
 
 /**
- * A growing byte buffer. Frames, gossip messages and generated codecs are written with it.
+ * A growable byte buffer. Frames, gossip messages and generated codecs all write into one.
  *
- * Integers are little endian. A varint has 7 bits a byte, least significant first, and at most 8
- * bytes (53 bits). A writer can be reused for many messages: {@link reset} keeps the memory,
- * {@link take} copies the content.
+ * Integers are little endian. A varint holds 7 bits per byte, least significant first, in at most 8
+ * bytes (53 bits). A writer can be reused for many messages: {@link take} copies the content out,
+ * and {@link reset} empties the writer but keeps its memory.
  */
 export class ByteWriter {
-  /** The memory of the writer. Its content ends at {@link position}. Replaced when it grows. */
+  /**
+   * The writer's memory. The content ends at {@link position}. The buffer is replaced when the
+   * writer grows.
+   */
   buffer: Buffer;
-  /** Where the next byte goes. Setting it back drops what was written after it. */
+  /**
+   * The offset of the next byte to write. Setting it to an earlier offset discards everything after
+   * that offset.
+   */
   position = 0;
   /**
-   * The same memory for floats: a DataView writes one in a quarter of the time that copying from a
-   * scratch array takes (measured on Node 20).
+   * A DataView of `buffer` for writing floats. It takes a quarter of the time of copying each float
+   * from a scratch array (measured on Node 20).
    */
-  #floats: DataView | undefined;
-  /** The buffer that {@link #floats} looks into: the buffer may have been replaced since. */
-  #floatsOf: Buffer | undefined;
+  #floatView: DataView | undefined;
+  /**
+   * The buffer that {@link #floatView} was created for. If `buffer` has been replaced since, the
+   * view is out of date.
+   */
+  #floatViewBuffer: Buffer | undefined;
 
   constructor(initialBytes = 1024) {
     this.buffer = Buffer.allocUnsafeSlow(initialBytes);
   }
 
-  /** Makes room for `extra` more bytes. */
+  /** Grows the buffer if necessary, so that `extra` more bytes fit. */
   ensure(extra: number): void {
     const needed = this.position + extra;
     if (needed > this.buffer.length) this.#grow(needed);
   }
 
-  /** Goes on in other memory, and lets go of the present one. @internal */
+  /**
+   * Continues writing in another buffer at `position`, and drops all references to the current
+   * buffer. @internal
+   */
   moveTo(buffer: Buffer, position: number): void {
     this.buffer = buffer;
     this.position = position;
-    this.#floats = undefined;
-    this.#floatsOf = undefined;
+    this.#floatView = undefined;
+    this.#floatViewBuffer = undefined;
   }
 
   reset(): void {
@@ -86,11 +98,11 @@ export class ByteWriter {
   writeFloat64(value: number): void {
     this.ensure(8);
     const { buffer } = this;
-    if (this.#floats === undefined || this.#floatsOf !== buffer) {
-      this.#floats = new DataView(buffer.buffer, buffer.byteOffset, buffer.length);
-      this.#floatsOf = buffer;
+    if (this.#floatView === undefined || this.#floatViewBuffer !== buffer) {
+      this.#floatView = new DataView(buffer.buffer, buffer.byteOffset, buffer.length);
+      this.#floatViewBuffer = buffer;
     }
-    this.#floats.setFloat64(this.position, value, true);
+    this.#floatView.setFloat64(this.position, value, true);
     this.position += 8;
   }
 
@@ -115,8 +127,8 @@ export class ByteWriter {
   }
 
   /**
-   * Writes the byte length as a varint, then UTF-8. A lone surrogate becomes U+FFFD: callers that
-   * must refuse it check first.
+   * Writes the byte length as a varint, then the string as UTF-8. A lone surrogate becomes U+FFFD,
+   * so a caller that must reject such strings has to check first.
    */
   writeString(value: string): void {
     const { length } = value;
@@ -142,8 +154,8 @@ export class ByteWriter {
   }
 
   /**
-   * For short ASCII text a loop beats the native call; on the first other character the caller
-   * starts over.
+   * Writes a short ASCII string with a loop, which is faster than the native call. Returns false at
+   * the first character that is not ASCII, and the caller then starts over with the native call.
    */
   #writeShortAscii(value: string, length: number): boolean {
     const { buffer, position } = this;
@@ -173,5 +185,8 @@ export function varintBytes(value: number): number {
   return value < 0x1000_0000 ? 4 : 5;
 }
 
-/** Below this many characters the loop is faster than `utf8Write` (measured on Node 20 and 26). */
+/**
+ * Below this many characters, a JavaScript loop encodes a string faster than `utf8Write` (measured
+ * on Node 20 and 26).
+ */
 const SHORT_STRING = 24;

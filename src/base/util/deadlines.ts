@@ -1,13 +1,13 @@
 import { TIME_SLICE_MS } from './scheduler.ts';
 
 /**
- * An entry of a {@link DeadlineHeap}. The heap owns both fields while the entry is in it, so that
- * it finds entries without a lookup.
+ * An entry of a {@link DeadlineHeap}. The entry stores its own index, so that the heap can find it
+ * without a lookup. While the entry is in a heap, the heap owns both fields.
  */
 export interface HeapEntry {
   /** Milliseconds on the monotonic clock; `Infinity` is never due. */
   deadlineAt: number;
-  /** Its position in the heap; initially {@link NOT_IN_HEAP}. */
+  /** The entry's position in the heap. Initialize it with {@link NOT_IN_HEAP}. */
   heapIndex: number;
 }
 
@@ -15,8 +15,8 @@ export interface HeapEntry {
 export const NOT_IN_HEAP = -1;
 
 /**
- * A binary min-heap of deadlines: the earliest in O(1), adding and removing any entry in O(log n),
- * no allocation per operation.
+ * A binary min-heap of deadlines. Finding the earliest deadline takes O(1), adding or removing any
+ * entry takes O(log n), and no operation allocates an object.
  *
  * An entry is in at most one heap at a time. Entries with equal deadlines come out in any order.
  */
@@ -39,16 +39,16 @@ export class DeadlineHeap<T extends HeapEntry> {
       throw new Error('This entry is in another heap; remove it there first');
     }
     entry.deadlineAt = at;
-    this.#settle(entry, index);
+    this.#restoreOrder(entry, index);
   }
 
-  /** Removes an entry. False when it was not in this heap. */
+  /** Removes an entry. Returns false if the entry was not in this heap. */
   remove(entry: T): boolean {
     const index = entry.heapIndex;
     if (index === NOT_IN_HEAP || this.#entries[index] !== entry) return false;
     entry.heapIndex = NOT_IN_HEAP;
     const last = this.#entries.pop();
-    if (last !== undefined && last !== entry) this.#settle(last, index);
+    if (last !== undefined && last !== entry) this.#restoreOrder(last, index);
     return true;
   }
 
@@ -65,8 +65,8 @@ export class DeadlineHeap<T extends HeapEntry> {
     return first;
   }
 
-  /** Moves an entry to its place, starting from a free position. */
-  #settle(entry: T, from: number): void {
+  /** Restores the heap order by moving `entry` up or down, starting at index `from`. */
+  #restoreOrder(entry: T, from: number): void {
     const index = this.#siftUp(entry, from);
     if (index === from) this.#siftDown(entry, from);
   }
@@ -111,11 +111,13 @@ export class DeadlineHeap<T extends HeapEntry> {
   }
 }
 
-/** Something that ends at `deadlineAt`. */
+/**
+ * An object with a deadline, such as a call, that a {@link DeadlineTimer} notifies at `deadlineAt`.
+ */
 export interface DeadlineEntry extends HeapEntry {
   /**
-   * The deadline has passed. The entry was removed and may be added again with a new one. `now` is
-   * at or after `deadlineAt`.
+   * Called when the deadline has passed, so `now` is at or after `deadlineAt`. The entry has
+   * already been removed from the timer, and may be added again with a new deadline.
    */
   onDeadline(now: number): void;
 }
@@ -127,18 +129,22 @@ export interface DeadlineClock {
 }
 
 /**
- * One timer for all deadlines of a process.
+ * Serves all deadlines of a process with a single timer.
  *
- * It is set again only when it fires or when a new entry comes before all others. Removing an entry
- * does not touch it: a timer that finds nothing due is set for the next entry. It never keeps the
- * process alive: open connections do that.
+ * The timer is rescheduled only when it fires, or when a new deadline is earlier than all others.
+ * Removing an entry leaves the timer as it is: if nothing is due when the timer fires, it is
+ * rescheduled for the next entry. The timer never keeps the process alive, because open connections
+ * already do that.
  */
 export class DeadlineTimer {
   readonly #clock: DeadlineClock;
   readonly #heap = new DeadlineHeap<DeadlineEntry>();
   readonly #onTimer = (): void => this.#fire();
   #task: { cancel(): void } | undefined;
-  /** When the timer fires; `Infinity` when it is not set, `-Infinity` when it must not be set. */
+  /**
+   * The time for which the timer is set. `Infinity` means that it is not set. `-Infinity` prevents
+   * `add` from setting it, while callbacks run and after `close`.
+   */
   #armedAt = Number.POSITIVE_INFINITY;
   #closed = false;
 
@@ -151,19 +157,21 @@ export class DeadlineTimer {
     return this.#heap.size;
   }
 
-  /** Waits for `entry.deadlineAt`. To change a deadline, add the entry again. */
+  /**
+   * Schedules `entry.onDeadline` for `entry.deadlineAt`. To change a deadline, add the entry again.
+   */
   add(entry: DeadlineEntry): void {
     const at = entry.deadlineAt;
     this.#heap.add(entry, at);
     if (at < this.#armedAt) this.#arm(at);
   }
 
-  /** Stops waiting. False when the entry was not waiting. */
+  /** Cancels the entry's deadline. Returns false if the entry was not scheduled. */
   remove(entry: DeadlineEntry): boolean {
     return this.#heap.remove(entry);
   }
 
-  /** Stops the timer. No `onDeadline` follows. Idempotent. */
+  /** Stops the timer. No `onDeadline` is called afterwards. Idempotent. */
   close(): void {
     this.#closed = true;
     this.#task?.cancel();
@@ -179,7 +187,8 @@ export class DeadlineTimer {
 
   #fire(): void {
     this.#task = undefined;
-    // Entries that onDeadline adds must not set the timer each: it is set once at the end.
+    // The `onDeadline` callbacks may add entries. Keep each of those from rescheduling the timer,
+    // which is rescheduled once at the end.
     this.#armedAt = Number.NEGATIVE_INFINITY;
     const errors = this.#runDue(this.#clock.now());
     if (!this.#closed) this.#rearm();
@@ -188,12 +197,14 @@ export class DeadlineTimer {
   }
 
   /**
-   * Runs what is due, or after {@link TIME_SLICE_MS} leaves the rest to the next timer. An entry
-   * that throws does not stop the others.
+   * Calls `onDeadline` for the entries that are due, and returns the errors that they threw. Stops
+   * after {@link TIME_SLICE_MS}, and leaves the remaining entries for the next time the timer
+   * fires.
    */
   #runDue(now: number): unknown[] {
     const errors: unknown[] = [];
-    // At most as many as there were: an entry that adds itself again runs at the next timer.
+    // The loop is bounded by the initial number of entries, so that an entry that keeps adding
+    // itself again cannot make it run forever.
     for (let remaining = this.#heap.size; remaining > 0 && !this.#closed; remaining -= 1) {
       const entry = this.#heap.popDue(now);
       if (entry === undefined) break;

@@ -1,6 +1,6 @@
 /**
- * FNV-1a over the UTF-16 code units, finished with a mixer so that similar ids spread: an unsigned
- * 32-bit number.
+ * Hashes a string to an unsigned 32-bit number. This is FNV-1a over the UTF-16 code units, followed
+ * by the MurmurHash3 finalizer so that similar ids get very different hashes.
  */
 export function hashText(text: string): number {
   let hash = 0x811c9dc5;
@@ -11,8 +11,9 @@ export function hashText(text: string): number {
 }
 
 /**
- * The `crc32` of `node:zlib` (RFC 1952, section 8), for pure code. `before` is the result for the
- * preceding bytes.
+ * Computes the same checksum as `crc32` of `node:zlib` (RFC 1952, section 8), for folders that may
+ * not import Node.js modules. To checksum data in pieces, pass the result for the preceding bytes
+ * as `before`.
  */
 export function crc32(bytes: Uint8Array, before = 0): number {
   let crc = ~before;

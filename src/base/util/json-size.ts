@@ -1,12 +1,12 @@
-/** What makes JSON text expensive to parse, apart from its length. */
+/** The properties of a JSON text, other than its length, that make it expensive to parse. */
 export interface JsonSize {
-  /** Objects and arrays. */
+  /** The number of objects and arrays. */
   readonly containers: number;
-  /** Commas and colons: about one for each array item and two for each property. */
+  /** The number of commas and colons: about one for each array item and two for each property. */
   readonly separators: number;
-  /** Properties of all objects. */
+  /** The total number of properties in all objects. */
   readonly keys: number;
-  /** The most properties of one object. Exact up to a depth of 31. */
+  /** The largest number of properties in one object. Exact up to a nesting depth of 31. */
   readonly width: number;
   /** The deepest nesting. */
   readonly depth: number;
@@ -15,8 +15,9 @@ export interface JsonSize {
 }
 
 /**
- * Measures JSON text without parsing or validating it. Stops at the end of the outermost value, or
- * at a string too many, as a parser does.
+ * Measures JSON text without parsing or validating it. Like a parser, it stops at the end of the
+ * outermost value, or when there are more strings than the commas, colons and brackets so far
+ * allow.
  */
 export function measureJson(bytes: Uint8Array): JsonSize {
   const size = { containers: 0, separators: 0, keys: 0, width: 0, depth: 0, keyBytes: 0 };

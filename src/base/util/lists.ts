@@ -1,4 +1,7 @@
-/** An item of a {@link LinkedList}. It can be in one list at a time, which owns the fields. */
+/**
+ * An item of a {@link LinkedList}. An item can be in only one list at a time, and that list manages
+ * these fields.
+ */
 export interface Linked<T extends Linked<T>> {
   list: LinkedList<T> | undefined;
   previous: T | undefined;
@@ -6,9 +9,10 @@ export interface Linked<T extends Linked<T>> {
 }
 
 /**
- * A doubly linked list: any item can be removed in constant time. For items that come and go all
- * the time: a `Set` that is emptied again and again gets new memory each time, in the part of the
- * heap that only a full garbage collection cleans up.
+ * An intrusive doubly linked list, from which any item can be removed in constant time. Use it
+ * instead of a `Set` for items that are added and removed constantly. A `Set` that is emptied
+ * repeatedly allocates new memory each time, in the part of the heap that only a full garbage
+ * collection frees.
  */
 export class LinkedList<T extends Linked<T>> {
   first: T | undefined;
@@ -35,7 +39,7 @@ export class LinkedList<T extends Linked<T>> {
     item.next = undefined;
   }
 
-  /** A copy of the items, which stays valid while the list changes. */
+  /** Returns the items in a new array, which is safe to iterate while the list changes. */
   toArray(): T[] {
     const items: T[] = [];
     for (let item = this.first; item; item = item.next) items.push(item);
@@ -63,7 +67,7 @@ export class Queue<T> {
     this.#items.push(item);
   }
 
-  /** The oldest item; it stays in the queue. */
+  /** Returns the oldest item without removing it. */
   peek(): T | undefined {
     return this.#items[this.#head];
   }
@@ -91,7 +95,10 @@ export class Queue<T> {
 
 const COMPACT_ABOVE = 1_024;
 
-/** Sets an entry of a map as its newest, and removes the oldest entries above the limit. */
+/**
+ * Uses a map as a bounded cache: stores the entry as the newest one, and evicts the oldest entries
+ * until the map has at most `limit` entries.
+ */
 export function keepRecent<T>(
   map: Map<string, T>,
   entry: { readonly key: string; readonly value: T; readonly limit: number },

@@ -1,28 +1,30 @@
 /**
- * The subject name that makes a certificate that of a node: `rpcnet:node:worker-7`. With `*` it
- * fits every node. So does a self-signed certificate, which is its own authority. Any other
- * certificate is not a node's, so its holder can call services but not take part in a cluster.
+ * Returns the subject alternative name that marks a certificate as belonging to a node, for example
+ * `rpcnet:node:worker-7`. A certificate with the id `*` is valid for every node, and so is a
+ * self-signed certificate. The holder of a certificate without such a name can call services, but
+ * cannot join a cluster.
  */
 export function nodeName(nodeId: string): string {
   return PREFIX + encodeURIComponent(nodeId).replaceAll('%3A', ':').replaceAll("'", '%27');
 }
 
-/** Whether a certificate with these subject names belongs to the node. */
-export function namesNode(certificate: Named, nodeId: string): boolean {
+/** Whether the certificate is valid for this node, either by its id or by the wildcard. */
+export function namesNode(certificate: CertificateNames, nodeId: string): boolean {
   return nodeNamesIn(certificate).some(
     (name) => name === `URI:${nodeName(nodeId)}` || name === `URI:${nodeName(ANY_NODE)}`,
   );
 }
 
-/** Whether a certificate with these subject names belongs to any node at all. */
-export function namesAnyNode(certificate: Named): boolean {
+/** Whether the certificate is valid for at least one node. */
+export function namesAnyNode(certificate: CertificateNames): boolean {
   return nodeNamesIn(certificate).length > 0;
 }
 
 /**
- * Whether a certificate with these subject names belongs to some of these nodes, and to no other.
+ * Whether the certificate is valid for at least one of `nodeIds`, and for no node outside that
+ * list.
  */
-export function namesOnly(certificate: Named, nodeIds: readonly string[]): boolean {
+export function namesOnly(certificate: CertificateNames, nodeIds: readonly string[]): boolean {
   const names = nodeNamesIn(certificate);
   return (
     names.length > 0 &&
@@ -31,34 +33,34 @@ export function namesOnly(certificate: Named, nodeIds: readonly string[]): boole
 }
 
 /**
- * The node that a certificate with these subject names belongs to; undefined when it is not a
- * node's.
+ * Returns the first node id in the certificate, which may be `*`. Returns undefined if the
+ * certificate does not belong to a node.
  */
-export function nodeIdIn(certificate: Named): string | undefined {
+export function nodeIdIn(certificate: CertificateNames): string | undefined {
   const [name] = nodeNamesIn(certificate);
   return name === undefined ? undefined : decodeURIComponent(name.slice(`URI:${PREFIX}`.length));
 }
 
 /**
- * The node that a certificate with these subject names belongs to; undefined unless it fits exactly
- * one.
+ * Returns the id of the node that the certificate belongs to, or undefined unless the certificate
+ * is valid for exactly one node.
  */
-export function soleNodeIdIn(certificate: Named): string | undefined {
+export function soleNodeIdIn(certificate: CertificateNames): string | undefined {
   const nodeId = nodeIdIn(certificate);
   return nodeId !== undefined && namesOnly(certificate, [nodeId]) ? nodeId : undefined;
 }
 
-function nodeNamesIn({ subjectNames, isSelfSigned }: Named): readonly string[] {
+function nodeNamesIn({ subjectNames, isSelfSigned }: CertificateNames): readonly string[] {
   return isSelfSigned ? [`URI:${nodeName(ANY_NODE)}`] : subjectNames.filter((name) => name.startsWith(`URI:${PREFIX}`));
 }
 
-/** In place of a name: the certificate fits every node. */
+/** The wildcard node id. A certificate with this id is valid for every node. */
 export const ANY_NODE = '*';
 
 const PREFIX = 'rpcnet:node:';
 
-interface Named {
-  /** As in `PeerCertificate`. */
+interface CertificateNames {
+  /** The subject alternative names, in the format of `PeerCertificate.subjectNames`. */
   readonly subjectNames: readonly string[];
   readonly isSelfSigned?: boolean;
 }

@@ -7,27 +7,28 @@ import { Queue } from './lists.ts';
 export class Scheduler {
   readonly clock: SchedulerClock;
   readonly #queue = new Queue<Task>();
-  #isDue = false;
-  #until = 0;
+  #isRunScheduled = false;
+  #sliceEndsAt = 0;
 
   constructor(clock: SchedulerClock) {
     this.clock = clock;
   }
 
-  /** Resumes the task once, after those that are queued already. */
+  /** Calls `task.resume` once, after the tasks that are already queued. */
   schedule(task: Task): void {
     this.#queue.push(task);
     this.#runLater();
   }
 
   /**
-   * Resolves in a later event-loop iteration. The clock cannot see what follows a promise, so only
-   * one resolves in each.
+   * Resolves in a later event-loop iteration. The code that awaits the promise runs after the
+   * scheduler has returned, so the scheduler cannot measure its time. For that reason, only one
+   * such promise is resolved per iteration.
    */
   yield(): Promise<void> {
     return new Promise((resolve) => {
       const resume = (): void => {
-        this.#until = 0;
+        this.#sliceEndsAt = 0;
         resolve();
       };
       this.schedule({ resume });
@@ -35,68 +36,74 @@ export class Scheduler {
   }
 
   #runLater(): void {
-    if (this.#isDue) return;
-    this.#isDue = true;
+    if (this.#isRunScheduled) return;
+    this.#isRunScheduled = true;
     this.clock.afterInput(this.#run);
   }
 
   readonly #run = (): void => {
-    this.#until = this.clock.now() + TIME_SLICE_MS;
-    let left = this.#queue.length;
+    this.#sliceEndsAt = this.clock.now() + TIME_SLICE_MS;
+    let remainingTasks = this.#queue.length;
     do this.#queue.shift()?.resume();
-    while (--left > 0 && this.clock.now() < this.#until);
-    this.#isDue = false;
+    while (--remainingTasks > 0 && this.clock.now() < this.#sliceEndsAt);
+    this.#isRunScheduled = false;
     if (this.#queue.length > 0) this.#runLater();
   };
 }
 
 /**
- * Makes loops yield to the event loop whose steps follow each other as promises settle, such as the
- * items of a stream. They yield after {@link MAX_STEPS}, or sooner if those take longer than a time
- * slice.
+ * Keeps an async loop from starving the event loop. A loop whose promises are always ready, such as
+ * one over the buffered items of a stream, runs only microtasks and never lets I/O in. This counter
+ * tells the loop to yield after {@link MAX_STEPS} steps, or sooner if the steps take longer than a
+ * time slice.
  */
 export class YieldCounter {
   readonly #clock: SchedulerClock;
   #steps = 0;
-  #until = 0;
-  #isSpent = false;
-  /** Resolves in the next event-loop iteration; made at the first look at the clock. */
-  #next: Promise<void> | undefined;
+  #sliceEndsAt = 0;
+  #mustYield = false;
+  /**
+   * Resolves in the next event-loop iteration, and resets the counter. It is created when the clock
+   * is first checked.
+   */
+  #nextIteration: Promise<void> | undefined;
 
   constructor(clock: SchedulerClock) {
     this.#clock = clock;
   }
 
-  /** Counts a step. False when the next one has to {@link wait}. */
+  /** Counts one step. Returns false if the loop must await {@link wait} before its next step. */
   take(): boolean {
     if (++this.#steps % STEPS_PER_CHECK === 0) this.#checkElapsed();
-    return !this.#isSpent;
+    return !this.#mustYield;
   }
 
   /** Resolves in the next event-loop iteration. */
   wait(): Promise<void> {
-    this.#next ??= new Promise((resolve) =>
+    this.#nextIteration ??= new Promise((resolve) =>
       this.#clock.afterInput(() => {
-        this.#next = undefined;
+        this.#nextIteration = undefined;
         this.#steps = 0;
-        this.#isSpent = false;
+        this.#mustYield = false;
         resolve();
       }),
     );
-    return this.#next;
+    return this.#nextIteration;
   }
 
   #checkElapsed(): void {
     const now = this.#clock.now();
-    if (this.#next === undefined) {
-      this.#until = now + TIME_SLICE_MS;
+    if (this.#nextIteration === undefined) {
+      this.#sliceEndsAt = now + TIME_SLICE_MS;
       void this.wait();
-    } else if (now >= this.#until || this.#steps >= MAX_STEPS) this.#isSpent = true;
+    } else if (now >= this.#sliceEndsAt || this.#steps >= MAX_STEPS) this.#mustYield = true;
   }
 }
 
 export interface Task {
-  /** Works for {@link TIME_SLICE_MS} at most, and schedules itself again if that was not enough. */
+  /**
+   * Does at most {@link TIME_SLICE_MS} of work. A task that has work left schedules itself again.
+   */
   resume(): void;
 }
 

@@ -1,20 +1,21 @@
-// The text of an error often quotes a request, which can have megabytes. Logs and traces must
-// neither process nor keep all of that.
+// Truncates text for logs and traces. An error message often quotes a request, which can be
+// megabytes long, and logs and traces must neither process nor retain that much text.
 
 /**
- * Returns a copy of a text, without the middle if it is long. Of a stack, the start of the message
- * and the frames remain.
+ * Returns a copy of a string, with the middle removed if the string is long. For a stack trace,
+ * this keeps the start of the message and the frames at the end.
  */
 export function shorten(text: string): string {
   const short =
     text.length <= MAX_LENGTH
       ? text
-      : `${text.slice(0, KEPT)}… (${text.length - 2 * KEPT} more characters) …${text.slice(-KEPT)}`;
-  // Even a short text can be a slice, which keeps the whole request in memory.
+      : `${text.slice(0, KEPT_PER_END)}… (${text.length - 2 * KEPT_PER_END} more characters) …${text.slice(-KEPT_PER_END)}`;
+  // Copy even a short string. In V8, it can be a slice of a longer string, and would then keep the
+  // whole request in memory.
   return Buffer.from(short).toString();
 }
 
-/** Applies {@link shorten} to each text of a log line. */
+/** Applies {@link shorten} to each string field of a log line. */
 export function shortenFields<T>(
   fields: Readonly<Record<string, T>> | undefined,
 ): Record<string, T | string> | undefined {
@@ -27,5 +28,5 @@ export function shortenFields<T>(
 }
 
 const MAX_LENGTH = 4_096;
-/** At each end. */
-const KEPT = 2_000;
+/** The number of characters that are kept at each end of a long string. */
+const KEPT_PER_END = 2_000;

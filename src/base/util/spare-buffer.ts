@@ -1,71 +1,80 @@
 /**
- * Reused memory for large messages: it is expensive to get from the system, and throwing it away
- * makes the garbage collector run sooner. One store for the process.
+ * A process-wide buffer pool for large messages. Large buffers are expensive to allocate, and
+ * discarding them makes the garbage collector run more often.
  *
- * V8 starts a full collection when its heap is above 8 MB and memory outside of it has grown by 8
- * MB, or 0.7 times the heap if that is more. Each message needs twice its size in such memory. For
- * the same reason, an entry point loads no code that it does not need.
+ * V8 starts a full collection when its heap is above 8 MB and external memory, such as buffers, has
+ * grown by 8 MB, or by 0.7 times the heap size if that is more. Each message needs twice its size
+ * in external memory. The heap threshold is also the reason why an entry point loads no code that
+ * it does not need.
  */
-const spares: ArrayBufferLike[] = [];
-let spareBytes = 0;
+const pooledBuffers: ArrayBufferLike[] = [];
+let pooledBytes = 0;
 
 /**
- * Returns memory of at least `bytes` bytes, not cleared: a piece from {@link leaveSpare} if one
- * fits and is not far too large, otherwise a new one.
+ * Returns an uninitialized buffer of at least `bytes` bytes. It is the smallest pooled buffer that
+ * fits and is not much too large, or a newly allocated buffer if there is none.
  */
 export function takeSpare(bytes: number): Buffer {
   let best = -1;
-  for (let i = 0; i < spares.length; i++) {
-    const { byteLength } = spares[i] as ArrayBufferLike;
-    if (byteLength < bytes || byteLength > bytes * MAX_EXCESS) continue;
-    // Of equal ones the latest, which may still be in the processor's cache.
-    if (best < 0 || byteLength <= (spares[best] as ArrayBufferLike).byteLength) best = i;
+  for (let i = 0; i < pooledBuffers.length; i++) {
+    const { byteLength } = pooledBuffers[i] as ArrayBufferLike;
+    if (byteLength < bytes || byteLength > bytes * MAX_OVERSIZE_FACTOR) continue;
+    // Among buffers of equal size, prefer the most recently released, which may still be in the CPU
+    // cache.
+    if (best < 0 || byteLength <= (pooledBuffers[best] as ArrayBufferLike).byteLength) best = i;
   }
   if (best < 0) return Buffer.allocUnsafeSlow(roundUp(bytes));
-  const [memory] = spares.splice(best, 1) as [ArrayBufferLike];
-  spareBytes -= memory.byteLength;
+  const [memory] = pooledBuffers.splice(best, 1) as [ArrayBufferLike];
+  pooledBytes -= memory.byteLength;
   return Buffer.from(memory);
 }
 
 /**
- * Offers all the memory behind a buffer for reuse; it must not be read or written any more. Keeps
- * the last 8 MiB, in pieces from {@link MIN_SPARE_BYTES} to 2 MiB.
+ * Gives the whole `ArrayBuffer` that underlies `buffer` to the pool. The caller must not read or
+ * write that memory afterwards. The pool accepts buffers from {@link MIN_POOLED_BYTES} to 2 MiB,
+ * and keeps the most recent 8 MiB.
  */
 export function leaveSpare(buffer: Buffer): void {
   const memory = buffer.buffer;
-  if (memory.byteLength < MIN_SPARE_BYTES || memory.byteLength > MAX_SPARE_BYTES) return;
-  spares.push(memory);
-  spareBytes += memory.byteLength;
-  while (spareBytes > MAX_TOTAL_BYTES) spareBytes -= (spares.shift() as ArrayBufferLike).byteLength;
+  if (memory.byteLength < MIN_SPARE_BYTES || memory.byteLength > MAX_POOLED_BYTES) return;
+  pooledBuffers.push(memory);
+  pooledBytes += memory.byteLength;
+  while (pooledBytes > MAX_TOTAL_BYTES) pooledBytes -= (pooledBuffers.shift() as ArrayBufferLike).byteLength;
 }
 
-const blocks: Buffer[] = [];
+const freeBlocks: Buffer[] = [];
 
 /**
- * Returns a block of {@link BLOCK_BYTES} bytes from a free list, not cleared. Blocks hold data
- * whose final size is unknown: they all have the same size, so less than one block is ever unused.
+ * Returns an uninitialized block of {@link BLOCK_BYTES} bytes from a free list. Blocks hold data
+ * whose final size is not known yet. Growing block by block wastes less than one block.
  */
 export function takeBlock(): Buffer {
-  return blocks.pop() ?? Buffer.allocUnsafeSlow(BLOCK_BYTES);
+  return freeBlocks.pop() ?? Buffer.allocUnsafeSlow(BLOCK_BYTES);
 }
 
 /** Returns a block to the free list, which keeps up to 4 MiB. The caller must not use it again. */
 export function leaveBlock(block: Buffer): void {
-  if (blocks.length < MAX_BLOCKS) blocks.push(block);
+  if (freeBlocks.length < MAX_BLOCKS) freeBlocks.push(block);
 }
 
-/** By a sixteenth at most, so that messages of similar size can use the same piece. */
+/**
+ * Rounds a size up by at most a sixteenth, so that messages of similar size can reuse the same
+ * buffer.
+ */
 function roundUp(bytes: number): number {
   const step = 2 ** (Math.floor(Math.log2(bytes)) - 4);
   return Math.ceil(bytes / step) * step;
 }
 
-/** From this size on, memory comes from the system. */
+/**
+ * The smallest buffer that is pooled. From this size on, an allocation gets its memory from the
+ * operating system, which is expensive.
+ */
 export const MIN_SPARE_BYTES = 65_536;
-const MAX_SPARE_BYTES = 2_097_152;
-/** How much a process keeps after it has sent many large messages at once. */
+const MAX_POOLED_BYTES = 2_097_152;
+/** The most memory that the pool retains, for example after a burst of large messages. */
 const MAX_TOTAL_BYTES = 8_388_608;
-const MAX_EXCESS = 4;
+const MAX_OVERSIZE_FACTOR = 4;
 
 /** The size of every block from {@link takeBlock}. */
 export const BLOCK_BYTES = 16_384;

@@ -1,6 +1,6 @@
 import { type AnySignal, onAbort } from './abort.ts';
 
-/** A promise together with what settles it. */
+/** A promise together with its `resolve` and `reject` functions. */
 export class Deferred<T> {
   readonly promise: Promise<T>;
   resolve!: (value: T | PromiseLike<T>) => void;
@@ -14,10 +14,13 @@ export class Deferred<T> {
   }
 }
 
-/** What ends a wait early. */
+/** The timeout and the abort signal that can end a {@link waitFor} early. */
 export interface WaitLimits {
   readonly clock: { schedule(ms: number, task: () => void): { cancel(): void } };
-  /** Milliseconds; below 0 counts as 0. Default: Infinity, which is no limit. */
+  /**
+   * The timeout in milliseconds. A negative value counts as 0. Default: Infinity, which is no
+   * limit.
+   */
   readonly ms?: number;
   readonly signal?: AnySignal | undefined;
 }
@@ -37,7 +40,7 @@ export async function waitFor(
   const { clock, ms = Number.POSITIVE_INFINITY, signal } = limits;
   const outcome = new Deferred<'done' | 'timeout' | 'aborted'>();
   if (signal?.aborted) outcome.resolve('aborted');
-  const callOff = signal && onAbort(signal, () => outcome.resolve('aborted'));
+  const removeAbortListener = signal && onAbort(signal, () => outcome.resolve('aborted'));
   promise?.then(() => outcome.resolve('done'), outcome.reject);
   const timer =
     ms === Number.POSITIVE_INFINITY ? undefined : clock.schedule(Math.max(0, ms), () => outcome.resolve('timeout'));
@@ -45,11 +48,11 @@ export async function waitFor(
     return await outcome.promise;
   } finally {
     timer?.cancel();
-    callOff?.();
+    removeAbortListener?.();
   }
 }
 
-/** How the delays between attempts grow. */
+/** The parameters of exponential backoff with jitter. */
 export interface BackoffSettings {
   /** The delay after the first failure. */
   readonly firstMs: number;
@@ -58,8 +61,8 @@ export interface BackoffSettings {
   /** The longest delay, before jitter. */
   readonly maxMs: number;
   /**
-   * Random variation as a fraction: 0.2 is 20 % either way. Clients that failed together then do
-   * not retry together.
+   * The random variation of the delay, as a fraction: 0.2 means up to 20 % shorter or longer. It
+   * keeps clients that failed at the same time from retrying at the same time.
    */
   readonly jitter: number;
 }
@@ -71,9 +74,12 @@ export function backoffMs(failures: number, settings: BackoffSettings, random: {
   return base * (1 + jitter * (2 * random.next() - 1));
 }
 
-/** The pause that a server asked for with an error, as far as it is granted. */
+/**
+ * Returns the retry delay that a server requested in an error's `retryAfterMs`, capped at 10
+ * seconds.
+ */
 export function askedPauseMs({ retryAfterMs }: { readonly retryAfterMs: number | undefined }): number | undefined {
-  return retryAfterMs === undefined ? undefined : Math.min(retryAfterMs, MAX_ASKED_PAUSE_MS);
+  return retryAfterMs === undefined ? undefined : Math.min(retryAfterMs, MAX_RETRY_DELAY_MS);
 }
 
-const MAX_ASKED_PAUSE_MS = 10_000;
+const MAX_RETRY_DELAY_MS = 10_000;

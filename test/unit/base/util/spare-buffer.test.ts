@@ -4,7 +4,7 @@ import { leaveSpare, takeSpare } from '../../../../src/base/util/spare-buffer.ts
 
 const MB = 1_048_576;
 
-describe('spare memory', () => {
+describe('the buffer pool', () => {
   it('is taken once, by whoever it is large enough for', () => {
     const left = takeSpare(2 * MB);
     leaveSpare(left);
