@@ -11,10 +11,13 @@ import {
 } from './frame.ts';
 
 /**
- * Cuts the bytes of one lane into frames, however they were split on the way. A frame within a
- * chunk is a view of it. A frame that crosses chunks is copied, except for the fragments of large
- * messages: they are copied anyway when the message is joined, so they are passed on in pieces
- * where chunks end.
+ * Splits the byte stream of one lane (a QUIC stream or TLS connection) into frames. The bytes
+ * arrive in chunks of any size.
+ *
+ * A frame that lies within one chunk is delivered as a view of that chunk. A frame that spans
+ * chunks is copied into one buffer. The exception is a fragment of a large message, which is
+ * delivered in pieces that end where the chunks end, because message reassembly copies the
+ * fragments anyway.
  */
 export class FrameDecoder {
   readonly #sink: (frame: Frame) => void;
@@ -28,39 +31,55 @@ export class FrameDecoder {
     start: 0,
     end: 0,
   };
-  /** A frame that crosses chunks is joined here: its header first, then all of it. */
+  /**
+   * The buffer that collects a frame that spans chunks. It has the size of a header until the
+   * frame's length is known.
+   */
   #partial: Buffer = EMPTY;
   #partialLength = 0;
   /**
-   * The missing bytes of a fragment that was passed on in part. Type and call are still in the
-   * frame.
+   * How many bytes are still missing from a fragment that is being delivered in pieces. `#frame`
+   * still holds the fragment's type and call id.
    */
-  #pieceLeft = 0;
+  #fragmentBytesLeft = 0;
   /**
-   * The flags in the header of that fragment. Its last piece gets them, and the others also MORE.
+   * The header flags of the fragment that is being delivered in pieces. The last piece gets exactly
+   * these flags, and the earlier pieces get MORE in addition.
    */
-  #pieceFlags = 0;
+  #fragmentFlags = 0;
   /**
-   * The call of the last MESSAGE frame if that had MORE, otherwise -1. Its next frame is a
-   * fragment.
+   * The call id of the last MESSAGE frame if that frame had the flag MORE, otherwise -1. The next
+   * MESSAGE frame of that call is then known to be a fragment.
    */
   #continuedCallId = -1;
-  /** The joined frame is the rest of a fragment that was already charged. */
-  #isRest = false;
-  /** Also when it is stopped. */
+  /**
+   * Whether `#partial` holds the remainder of a fragment whose first piece was already delivered.
+   * That piece has paid the fixed credit charge per frame.
+   */
+  #isFragmentRest = false;
+  /** True while the decoder is paused, and also after it was stopped. */
   #isPaused = false;
   #stopped = false;
-  /** What came while it was paused, after the rest of the chunk in which that happened. */
+  /**
+   * The chunks that were pushed while the decoder was paused. They are decoded after `#unread`,
+   * which is the rest of the chunk during which the pause began.
+   */
   #waiting: Queue<WaitingInput> | undefined;
   #unread: WaitingInput | undefined;
   #waitingBytes = 0;
 
-  /** `sink` takes the frames. The frame object is reused: read it before returning. */
+  /**
+   * `sink` is called with each frame. The frame object is reused, so `sink` must read it before
+   * returning.
+   */
   constructor(sink: (frame: Frame) => void) {
     this.#sink = sink;
   }
 
-  /** No frame follows, also when the sink calls this. */
+  /**
+   * Stops the decoder permanently. No further frame is delivered, even if the sink itself calls
+   * this method.
+   */
   stop(): void {
     this.#stopped = true;
     this.#isPaused = true;
@@ -70,7 +89,7 @@ export class FrameDecoder {
     this.#waitingBytes = 0;
   }
 
-  /** The memory of the input that waits because it is paused. */
+  /** The bytes of memory held by input that is waiting for the decoder to resume. */
   get heldBytes(): number {
     return this.#waitingBytes + (this.#unread?.bytes.buffer.byteLength ?? 0);
   }
@@ -80,97 +99,110 @@ export class FrameDecoder {
   }
 
   /**
-   * No frame follows before {@link resume}, also when the sink calls this. What is pushed meanwhile
-   * waits.
+   * Delivers no further frame until {@link resume}, even if the sink itself calls this method.
+   * Chunks that are pushed in the meantime are queued.
    */
   pause(): void {
     this.#isPaused = true;
   }
 
-  /** Cuts what waits, until it is paused again. Returns as {@link push}. */
+  /**
+   * Decodes the queued input until none is left or the decoder is paused again. Like {@link push},
+   * returns a description of a protocol violation, if there is one.
+   */
   resume(): string | undefined {
     this.#isPaused = this.#stopped;
     while (!this.#isPaused) {
       const input = this.#unread ?? this.#waiting?.shift();
       if (input === undefined) return undefined;
       if (this.#unread === undefined) this.#waitingBytes -= waitingBytesOf(input);
-      else if (input.bytes.length === 0) return this.#detached();
+      else if (input.bytes.length === 0) return this.#failDetached();
       this.#unread = undefined;
-      const violation = this.#cut(input.bytes, input.isSpare);
-      if (input.isSpare) leaveSpare(input.bytes);
+      const violation = this.#decodeChunk(input.bytes, input.isPooled);
+      if (input.isPooled) leaveSpare(input.bytes);
       if (violation !== undefined) return violation;
     }
     return undefined;
   }
 
   /**
-   * Takes the next bytes. Returns how the peer broke the protocol, if it did; nothing may be pushed
-   * after that. Borrowed bytes are overwritten after the call, so they are copied, except for the
-   * fragments of large messages, which are copied later anyway.
+   * Decodes the next chunk. If the peer has violated the protocol, returns a description of the
+   * violation, and nothing may be pushed afterwards.
+   *
+   * `isBorrowed` means that the transport overwrites the chunk after this call. Borrowed frames are
+   * therefore copied, except for the fragments of large messages, which are copied during
+   * reassembly anyway.
    */
   push(chunk: Buffer, isBorrowed = false): string | undefined {
-    if (this.#isPaused) return this.#wait(toWaitingInput(chunk, isBorrowed));
-    const mayHaveLargeFrames = chunk.length >= LARGE_FRAME_BYTES || this.#pieceLeft > 0 || this.#isFragment(chunk, 0);
-    return isBorrowed && !mayHaveLargeFrames ? this.#cut(Buffer.from(chunk), false) : this.#cut(chunk, isBorrowed);
+    if (this.#isPaused) return this.#enqueue(toWaitingInput(chunk, isBorrowed));
+    const mayHaveLargeFrames =
+      chunk.length >= LARGE_FRAME_BYTES || this.#fragmentBytesLeft > 0 || this.#isFragment(chunk, 0);
+    return isBorrowed && !mayHaveLargeFrames
+      ? this.#decodeChunk(Buffer.from(chunk), false)
+      : this.#decodeChunk(chunk, isBorrowed);
   }
 
-  #cut(chunk: Buffer, isBorrowed: boolean): string | undefined {
+  #decodeChunk(chunk: Buffer, isBorrowed: boolean): string | undefined {
     let position = 0;
     let copies = 0;
     const size = chunk.length;
     this.#frame.isBorrowed = isBorrowed;
-    if (this.#pieceLeft > 0) {
-      position = this.#goOn(chunk);
-      if (this.#pieceLeft > 0) return this.#forget();
+    if (this.#fragmentBytesLeft > 0) {
+      position = this.#continueFragment(chunk);
+      if (this.#fragmentBytesLeft > 0) return this.#dropChunk();
     } else if (this.#partialLength > 0) {
-      position = this.#complete(chunk);
-      if (position < 0) return this.#tooLong();
+      position = this.#completePartialFrame(chunk);
+      if (position < 0) return this.#failTooLong();
       if (this.#partialLength > 0) return undefined;
     }
     while (chunk.length - position >= FRAME_HEADER_BYTES && !this.#isPaused) {
       const needsCopy = isBorrowed && !this.#isFragment(chunk, position);
       const length = (chunk[position] as number) | ((chunk[position + 1] as number) << 8);
       const isSmallCopy = needsCopy && length < LARGE_FRAME_BYTES;
-      if (isSmallCopy && ++copies > MAX_SINGLE_COPIES) return this.#cut(Buffer.from(chunk.subarray(position)), false);
+      if (isSmallCopy && ++copies > MAX_SINGLE_COPIES)
+        return this.#decodeChunk(Buffer.from(chunk.subarray(position)), false);
       if (length > MAX_FRAME_PAYLOAD_BYTES) {
         this.#frame.end = length;
-        return this.#tooLong();
+        return this.#failTooLong();
       }
       const next = position + FRAME_HEADER_BYTES + length;
       if (next > chunk.length) {
-        if (!this.#isDivisible(chunk, position)) break;
-        this.#pieceLeft = next - chunk.length;
+        if (!this.#canDeliverInPieces(chunk, position)) break;
+        this.#fragmentBytesLeft = next - chunk.length;
         this.#emit(chunk, position, chunk.length);
-        return this.#forget();
+        return this.#dropChunk();
       }
-      if (needsCopy) this.#emitOwn(copyFrame(chunk.subarray(position, next)));
+      if (needsCopy) this.#emitCopy(copyFrame(chunk.subarray(position, next)));
       else this.#emit(chunk, position, next);
       position = next;
     }
-    if (chunk.length < size && position < size) return this.#detached();
+    if (chunk.length < size && position < size) return this.#failDetached();
     if (position < chunk.length && !this.#stopped) {
       const rest = chunk.subarray(position);
       if (this.#isPaused) this.#unread = toWaitingInput(rest, isBorrowed);
-      else this.#keep(chunk, position);
+      else this.#bufferPartialFrame(chunk, position);
     }
-    return this.#forget();
+    return this.#dropChunk();
   }
 
-  #wait(input: WaitingInput): undefined {
+  #enqueue(input: WaitingInput): undefined {
     if (this.#stopped) return;
     this.#waiting ??= new Queue();
     this.#waiting.push(input);
     this.#waitingBytes += waitingBytesOf(input);
   }
 
-  /** An idle lane keeps no input in memory. */
-  #forget(): undefined {
+  /** Drops the reference to the last chunk, so that an idle lane keeps no input in memory. */
+  #dropChunk(): undefined {
     this.#frame.bytes = EMPTY;
     return undefined;
   }
 
-  /** Passes on a frame that has memory of its own, whether or not the chunk is borrowed. */
-  #emitOwn(bytes: Buffer): void {
+  /**
+   * Delivers a frame that has been copied into its own buffer. Such a frame is not borrowed, even
+   * if the current chunk is.
+   */
+  #emitCopy(bytes: Buffer): void {
     const { isBorrowed } = this.#frame;
     this.#frame.isBorrowed = false;
     this.#emit(bytes, 0, bytes.length);
@@ -182,19 +214,19 @@ export class FrameDecoder {
     frame.type = bytes[position + 2] as number;
     frame.flags = bytes[position + 3] as number;
     frame.callId = callIdAt(bytes, position);
-    if (frame.type === FrameType.MESSAGE) this.#noteMessage(frame);
+    if (frame.type === FrameType.MESSAGE) this.#recordMessageFrame(frame);
     if (frame.bytes !== bytes) frame.bytes = bytes;
     frame.start = position + FRAME_HEADER_BYTES;
     frame.end = end;
     frame.charge = end - frame.start + MESSAGE_CHARGE_BYTES;
-    if (this.#isRest) this.#endRest();
+    if (this.#isFragmentRest) this.#endFragmentRest();
     this.#sink(frame);
   }
 
-  #noteMessage(frame: Frame): void {
+  #recordMessageFrame(frame: Frame): void {
     this.#continuedCallId = (frame.flags & FrameFlag.MORE) === 0 ? -1 : frame.callId;
-    if (this.#pieceLeft === 0) return;
-    this.#pieceFlags = frame.flags;
+    if (this.#fragmentBytesLeft === 0) return;
+    this.#fragmentFlags = frame.flags;
     frame.flags |= FrameFlag.MORE;
   }
 
@@ -207,23 +239,23 @@ export class FrameDecoder {
   }
 
   /**
-   * Whether the frame that crosses the end of the chunk can be passed on in pieces, and enough of
-   * it has arrived.
+   * Whether the frame that extends past the end of the chunk is a fragment, and enough of it has
+   * arrived to deliver as a first piece.
    */
-  #isDivisible(chunk: Buffer, position: number): boolean {
+  #canDeliverInPieces(chunk: Buffer, position: number): boolean {
     return this.#isFragment(chunk, position) && chunk.length - position - FRAME_HEADER_BYTES >= MIN_PIECE_BYTES;
   }
 
   /**
-   * Passes on the next piece of a fragment. A small one waits for the rest. Returns the position
-   * after it.
+   * Delivers the next piece of a fragment, and returns the position in the chunk after that piece.
+   * A piece that is too small is buffered until the rest of the fragment has arrived.
    */
-  #goOn(chunk: Buffer): number {
+  #continueFragment(chunk: Buffer): number {
     const frame = this.#frame;
-    const size = Math.min(this.#pieceLeft, chunk.length);
-    if (size < this.#pieceLeft && size < MIN_PIECE_BYTES) return this.#keepRest(chunk);
-    this.#pieceLeft -= size;
-    if (this.#pieceLeft === 0) frame.flags = this.#pieceFlags;
+    const size = Math.min(this.#fragmentBytesLeft, chunk.length);
+    if (size < this.#fragmentBytesLeft && size < MIN_PIECE_BYTES) return this.#bufferFragmentRest(chunk);
+    this.#fragmentBytesLeft -= size;
+    if (this.#fragmentBytesLeft === 0) frame.flags = this.#fragmentFlags;
     frame.bytes = chunk;
     frame.start = 0;
     frame.end = size;
@@ -232,30 +264,33 @@ export class FrameDecoder {
     return size;
   }
 
-  /** Joins the rest of a fragment as if it were a frame. */
-  #keepRest(chunk: Buffer): number {
+  /**
+   * Starts to buffer the remainder of a fragment behind a synthetic header, so that the remainder
+   * is completed and delivered like an ordinary frame.
+   */
+  #bufferFragmentRest(chunk: Buffer): number {
     const { type, callId } = this.#frame;
-    const partial = Buffer.allocUnsafeSlow(FRAME_HEADER_BYTES + this.#pieceLeft);
-    partial.writeUInt16LE(this.#pieceLeft, 0);
+    const partial = Buffer.allocUnsafeSlow(FRAME_HEADER_BYTES + this.#fragmentBytesLeft);
+    partial.writeUInt16LE(this.#fragmentBytesLeft, 0);
     partial[2] = type;
-    partial[3] = this.#pieceFlags;
+    partial[3] = this.#fragmentFlags;
     partial.writeUInt32LE(callId, 4);
     this.#partial = partial;
     this.#partialLength = FRAME_HEADER_BYTES + chunk.copy(partial, FRAME_HEADER_BYTES);
-    this.#pieceLeft = 0;
-    this.#isRest = true;
+    this.#fragmentBytesLeft = 0;
+    this.#isFragmentRest = true;
     return chunk.length;
   }
 
-  #endRest(): void {
-    this.#isRest = false;
+  #endFragmentRest(): void {
+    this.#isFragmentRest = false;
     this.#frame.charge -= MESSAGE_CHARGE_BYTES;
   }
 
-  #keep(chunk: Buffer, position: number): void {
+  #bufferPartialFrame(chunk: Buffer, position: number): void {
     const rest = chunk.length - position;
-    const known = rest >= FRAME_HEADER_BYTES;
-    const size = known ? FRAME_HEADER_BYTES + chunk.readUInt16LE(position) : FRAME_HEADER_BYTES;
+    const hasHeader = rest >= FRAME_HEADER_BYTES;
+    const size = hasHeader ? FRAME_HEADER_BYTES + chunk.readUInt16LE(position) : FRAME_HEADER_BYTES;
     this.#partial = Buffer.allocUnsafeSlow(size);
     chunk.copy(this.#partial, 0, position);
     this.#partialLength = rest;
@@ -265,10 +300,10 @@ export class FrameDecoder {
    * Continues a frame that began in an earlier chunk. Returns the position after it, or -1 when the
    * frame is too long.
    */
-  #complete(chunk: Buffer): number {
+  #completePartialFrame(chunk: Buffer): number {
     let position = 0;
     if (this.#partialLength < FRAME_HEADER_BYTES) {
-      position = this.#fill(chunk, 0, FRAME_HEADER_BYTES);
+      position = this.#fillPartial(chunk, 0, FRAME_HEADER_BYTES);
       if (this.#partialLength < FRAME_HEADER_BYTES) return position;
     }
     const length = this.#partial.readUInt16LE(0);
@@ -282,32 +317,33 @@ export class FrameDecoder {
       this.#partial.copy(whole, 0, 0, this.#partialLength);
       this.#partial = whole;
     }
-    position = this.#fill(chunk, position, size);
+    position = this.#fillPartial(chunk, position, size);
     if (this.#partialLength < size) return position;
     const whole = this.#partial;
     this.#partial = EMPTY;
     this.#partialLength = 0;
-    this.#emitOwn(whole);
+    this.#emitCopy(whole);
     return position;
   }
 
-  #fill(chunk: Buffer, position: number, upTo: number): number {
-    const taken = Math.min(upTo - this.#partialLength, chunk.length - position);
-    chunk.copy(this.#partial, this.#partialLength, position, position + taken);
-    this.#partialLength += taken;
-    return position + taken;
+  #fillPartial(chunk: Buffer, position: number, upTo: number): number {
+    const copiedBytes = Math.min(upTo - this.#partialLength, chunk.length - position);
+    chunk.copy(this.#partial, this.#partialLength, position, position + copiedBytes);
+    this.#partialLength += copiedBytes;
+    return position + copiedBytes;
   }
 
   /**
-   * Some versions of Node.js detach even memory that is marked as untransferable. The next frame
-   * cannot be found then.
+   * Stops the decoder because the application has detached the buffer of a chunk, for example by
+   * transferring it to another thread. Some versions of Node.js allow that even for memory that is
+   * marked as untransferable. The rest of the chunk is lost, so the next frame cannot be found.
    */
-  #detached(): string {
+  #failDetached(): string {
     this.stop();
     return 'input was lost because the application detached the buffer of received bytes: copy them before transferring them';
   }
 
-  #tooLong(): string {
+  #failTooLong(): string {
     this.stop();
     return `a frame claims a payload of ${this.#frame.end} bytes, the limit is ${MAX_FRAME_PAYLOAD_BYTES}`;
   }
@@ -316,24 +352,31 @@ export class FrameDecoder {
 /** Input that waits while the decoder is paused. */
 interface WaitingInput {
   readonly bytes: Buffer;
-  /** Whether the bytes are in a spare buffer. They are then decoded as borrowed bytes. */
-  readonly isSpare: boolean;
-}
-
-/** Copies borrowed bytes. Bulk transfers pause the decoder often, so large copies reuse memory. */
-function toWaitingInput(bytes: Buffer, isBorrowed: boolean): WaitingInput {
-  if (!isBorrowed) return { bytes, isSpare: false };
-  if (bytes.length < MIN_SPARE_BYTES) return { bytes: Buffer.from(bytes), isSpare: false };
-  const spare = takeSpare(bytes.length);
-  return { bytes: spare.subarray(0, bytes.copy(spare)), isSpare: true };
-}
-
-function waitingBytesOf({ bytes, isSpare }: WaitingInput): number {
-  return isSpare ? bytes.buffer.byteLength : bytes.length;
+  /**
+   * Whether the bytes are in a buffer from the buffer pool. They are then decoded as borrowed
+   * bytes, so that the buffer can return to the pool afterwards.
+   */
+  readonly isPooled: boolean;
 }
 
 /**
- * A large frame avoids the buffer pool of Node.js, because a kept message would pin a whole slab.
+ * Prepares a chunk for the queue, and copies it if it is borrowed. Large copies use the buffer
+ * pool, because bulk transfers pause the decoder often.
+ */
+function toWaitingInput(bytes: Buffer, isBorrowed: boolean): WaitingInput {
+  if (!isBorrowed) return { bytes, isPooled: false };
+  if (bytes.length < MIN_SPARE_BYTES) return { bytes: Buffer.from(bytes), isPooled: false };
+  const pooled = takeSpare(bytes.length);
+  return { bytes: pooled.subarray(0, bytes.copy(pooled)), isPooled: true };
+}
+
+function waitingBytesOf({ bytes, isPooled }: WaitingInput): number {
+  return isPooled ? bytes.buffer.byteLength : bytes.length;
+}
+
+/**
+ * Copies a frame. A large frame does not use the buffer pool of Node.js, because a message that the
+ * application keeps would then hold a whole slab of that pool in memory.
  */
 function copyFrame(frame: Buffer): Buffer {
   if (frame.length < LARGE_FRAME_BYTES) return Buffer.from(frame);
@@ -346,18 +389,22 @@ function callIdAt(chunk: Buffer, position: number): number {
   return wordAt(chunk, position + 4) >>> 0;
 }
 
-/** Pieces of this size are no more work than the fragments that a message may have. */
+/**
+ * The smallest piece of a fragment that is delivered on its own. Pieces of this size cause no more
+ * work than the small fragments that a sender may use anyway.
+ */
 const MIN_PIECE_BYTES = 1_024;
 
 /**
- * A few other frames come between the fragments of large messages. Where there are more, one copy
- * of the whole chunk is cheaper.
+ * How many small frames of a borrowed chunk are copied one by one. A few small frames between the
+ * fragments of a large message are normal. If there are more, copying the rest of the chunk at once
+ * is cheaper.
  */
 const MAX_SINGLE_COPIES = 6;
 
 /**
- * A borrowed frame of this size gets its own copy, which need not be copied again for a slow
- * reader.
+ * A borrowed frame of at least this size is copied into a buffer of its own. If its message then
+ * has to wait for a slow reader, no second copy is needed.
  */
 const LARGE_FRAME_BYTES = 8_192;
 

@@ -2,110 +2,132 @@ import { ByteWriter } from '../../base/util/byte-writer.ts';
 import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../../base/util/spare-buffer.ts';
 
 /**
- * The types of frames. Everything on a lane travels in frames: a header of 8 bytes and a payload of
- * at most 16 KiB. Integers are little endian.
+ * The frame types of RpcNet's length-prefixed framing. Everything on a lane (a QUIC stream or TLS
+ * connection) travels in frames, which have a header of 8 bytes and a payload of at most 16 KiB.
+ * Integers are little endian.
  *
  *     0      2      3       4         8
  *     length  type   flags   call id   payload …
  *
- * The folder `rpc/wire/` turns frames and messages into bytes and back. It knows no calls, lanes,
- * sockets or clocks.
+ * *Credit* is the unit of flow control: the number of bytes that a receiver allows a sender to
+ * send.
+ *
+ * The folder `rpc/wire/` converts frames and messages to bytes and back. It has no state for calls
+ * or lanes, and uses no sockets or clocks.
  */
 export const FrameType = {
-  /** First frame of each side, on the first lane. See hello.ts. */
+  /** The first frame that each side sends, on the first lane. See hello.ts. */
   HELLO: 1,
   /**
-   * Starts a call: a head (see payloads.ts), then, with DATA, the first message or its first
-   * fragment. Needs no credit.
+   * Starts a call. The payload is a request head (see payloads.ts). With the flag DATA, the first
+   * message or its first fragment follows. This frame needs no flow-control credit.
    */
   REQUEST: 2,
   /**
-   * A message of a stream, or another fragment of any message. Uses credit of the call and of the
-   * connection.
+   * Carries a message of a stream, or a further fragment of any message. It uses the flow-control
+   * credit of both the call and the connection.
    */
   MESSAGE: 3,
   /** The sender's stream is complete. */
   END: 4,
   /**
-   * The result of a unary or client-streaming call, or its first fragment. Needs no credit. Ends
-   * the call when complete.
+   * Carries the result of a unary or client-streaming call, or the first fragment of that result.
+   * It needs no flow-control credit. The call ends when the result is complete.
    */
   RESPONSE: 5,
   /** Ends the call with an error. See payloads.ts. */
   ERROR: 6,
   /** The client no longer wants the call. */
   CANCEL: 7,
-  /** Grants credit: a varint of bytes that may be sent. Call id 0 is the connection's credit. */
+  /**
+   * Grants flow-control credit. The payload is a varint with the number of further bytes that the
+   * peer may send. Call id 0 grants credit for the whole connection.
+   */
   CREDIT: 8,
-  /** Answered with PONG and the same 8 bytes. */
+  /** Checks that the peer is alive. The peer responds with a PONG that has the same 8 bytes. */
   PING: 9,
   PONG: 10,
-  /** The server accepts no more calls: u32 id of the last accepted call, then the reason. */
+  /**
+   * The server accepts no more calls. The payload is the id of the last accepted call as a u32,
+   * then the reason.
+   */
   GOAWAY: 11,
   /** The server's metadata before or between the items of a stream. */
   METADATA: 12,
   /**
-   * A reader waits, and other calls hold the connection's credit. Two varints: how many messages of
-   * the call have arrived, and a bonus in bytes for those after the next.
+   * Asks for the next message of a call whose reader is waiting, while unread messages of other
+   * calls hold all credit of the connection. The payload is two varints: the number of this call's
+   * messages that have arrived, and extra credit in bytes for the messages after the next one.
    */
   PULL: 13,
   /**
-   * Tells a cluster client that its call with a stream of requests was accepted, so it need not
-   * keep them for another worker.
+   * Tells a cluster client that the server has accepted its call with a request stream. The client
+   * can then drop the requests that it kept for a retry on another worker.
    */
   CONFIRM: 14,
   /**
-   * Makes its lane the bulk lane, on which both sides send the messages that do not fit one frame.
+   * Designates the lane on which it is sent as the bulk lane. Both sides use that lane for messages
+   * that do not fit into one frame.
    */
   BULK: 15,
   /**
-   * The sender's stream will go on on the bulk lane. Answered with MOVED, which proves that all its
-   * earlier frames have arrived.
+   * Announces that the sender's stream will continue on the bulk lane. The peer responds with
+   * MOVED, which proves that the stream's earlier frames have arrived and cannot be overtaken.
    */
   MOVE: 16,
   MOVED: 17,
 } as const;
 
+/** The bits of the flags byte in a frame header. */
 export const FrameFlag = {
   /**
-   * The message continues in the next MESSAGE frame of this call; a HELLO in the next HELLO frame.
+   * The message continues in the next MESSAGE frame of this call. On a HELLO frame, the payload
+   * continues in the next HELLO frame.
    */
   MORE: 1,
   /**
-   * REQUEST: the client passes the stream on to a reader of its own, and calls for many such
-   * readers.
+   * On REQUEST: the client is a relay, such as a gateway. It forwards the stream to a downstream
+   * reader, and makes calls on behalf of many such readers.
    */
   RELAYED: 2,
   /** The payload begins with a metadata block. */
   METADATA: 4,
-  /** REQUEST: the method is identified by name and not by its index in the server's HELLO. */
+  /** On REQUEST: the method is identified by name, and not by its index in the server's HELLO. */
   NAMED: 8,
-  /** REQUEST: the head has the remaining time. */
+  /** On REQUEST: the head contains the time that remains until the call's deadline. */
   DEADLINE: 16,
-  /** REQUEST: a message, or its first fragment, follows the head. */
+  /** On REQUEST: a message, or its first fragment, follows the head. */
   DATA: 32,
-  /** ERROR: the call never reached a handler, so it is safe to send again. */
+  /** On ERROR: the call never reached a handler, so it is safe to send again. */
   NOT_TAKEN: 64,
-  /** MESSAGE: a PULL asked for it, so it uses no credit of the connection. */
+  /**
+   * On MESSAGE: the frame was requested by a PULL frame, so it uses none of the connection's
+   * flow-control credit.
+   */
   PULLED: 128,
 } as const;
 
 /**
- * A received frame. All frames of a lane reuse one object. The payload is `bytes` from `start` to
- * `end`.
+ * A received frame. The decoder reuses one object for all frames of a lane. The payload is `bytes`
+ * from `start` to `end`.
  *
- * A large message is sent as several frames, its fragments. The decoder may pass a fragment on in
- * pieces, each of which looks like a fragment itself: it has MORE unless it ends the message.
+ * A large message is sent as several frames, called fragments. The decoder may deliver one fragment
+ * in several pieces. Each piece looks like a fragment itself: it has the flag MORE unless it ends
+ * the message.
  */
 export interface Frame {
   type: number;
   flags: number;
   callId: number;
-  /** The bytes are overwritten after the call. Only true for the fragments of a message. */
+  /**
+   * Whether `bytes` is overwritten after the frame has been handled, so that the receiver must copy
+   * what it keeps. This is true only for the fragments of a large message.
+   */
   isBorrowed: boolean;
   /**
-   * How much of the sender's credit a MESSAGE uses: its bytes and, once a frame,
-   * {@link MESSAGE_CHARGE_BYTES}.
+   * How much flow-control credit a MESSAGE frame uses: its payload size plus
+   * {@link MESSAGE_CHARGE_BYTES}. If a frame is delivered in pieces, only the first piece includes
+   * that fixed charge.
    */
   charge: number;
   bytes: Buffer;
@@ -119,34 +141,38 @@ export function frameName(type: number): string {
 }
 
 /**
- * The outgoing frames of one lane, written straight into memory that is sent in one piece.
- * {@link take} returns what was written since the last call and never touches that memory again, so
- * the transport can keep it.
+ * The output buffer of one lane. Frames are written directly into a larger buffer, called a slab,
+ * so that many frames can be sent in one write without copying. {@link take} returns the bytes
+ * written since its last call, and never touches that memory again, so the transport can keep it.
  */
 export class FrameBuffer {
   /** Write payloads here, between {@link begin} and {@link finish}. */
   readonly writer: ByteWriter = new ByteWriter(FIRST_SLAB_BYTES);
-  /** Where the bytes that were not taken begin. */
-  #taken = 0;
+  /** The offset of the first byte that {@link take} has not returned yet. */
+  #pendingStart = 0;
   #slabBytes = FIRST_SLAB_BYTES;
   /**
-   * The memory that holds the bytes before {@link #taken}. The writer may have outgrown it since.
+   * The slab that holds the bytes before {@link #pendingStart}. The writer may have moved to a
+   * larger buffer since.
    */
   #slab: Buffer = this.writer.buffer;
 
-  /** Bytes waiting to be taken. */
+  /** The number of bytes that have been written but not yet returned by {@link take}. */
   get pendingBytes(): number {
-    return this.writer.position - this.#taken;
+    return this.writer.position - this.#pendingStart;
   }
 
-  /** Whether it has more memory than usual, because a large message was written. */
+  /**
+   * Whether the writer's buffer has grown beyond the slab size, because a large message was
+   * written.
+   */
   get isGrown(): boolean {
     return this.writer.buffer.length > MAX_SLAB_BYTES;
   }
 
   /**
-   * Starts a frame and returns its position: pass it to {@link finish}, or set it as the writer's
-   * position to drop the frame.
+   * Starts a frame and returns its position. Pass the position to {@link finish} to complete the
+   * frame, or assign it to `writer.position` to discard the frame.
    */
   begin(type: number, flags: number, callId: number): number {
     const { writer } = this;
@@ -180,8 +206,9 @@ export class FrameBuffer {
   }
 
   /**
-   * Returns bytes that were written and removed again, in memory that the caller may keep. A large
-   * message takes its memory along.
+   * Takes a view of bytes that were encoded here and then removed by rewinding the writer, and
+   * returns them in memory that the caller may keep. If a large message fills most of the grown
+   * buffer, the caller gets that buffer without a copy, and the writer returns to a slab.
    */
   keep(bytes: Buffer): Buffer {
     if (this.#canShrink && bytes.length * 1.25 >= bytes.buffer.byteLength) {
@@ -197,8 +224,8 @@ export class FrameBuffer {
   }
 
   /**
-   * Call it after a large message was written and removed again: moves what is left into memory of
-   * the usual size.
+   * Moves the pending bytes back into a slab, and gives the grown buffer to the buffer pool. Call
+   * it after a large message was written and then removed by rewinding the writer.
    */
   shrink(): void {
     if (this.#canShrink) leaveSpare(this.#moveToSlab());
@@ -208,31 +235,34 @@ export class FrameBuffer {
     return this.isGrown && this.pendingBytes <= MAX_SLAB_BYTES;
   }
 
-  /** Returns the memory that it has left. */
+  /**
+   * Copies the pending bytes into a slab and continues writing there. Returns a view of the old,
+   * grown buffer.
+   */
   #moveToSlab(): Buffer {
     const { writer } = this;
-    const pending = writer.buffer.subarray(this.#taken, writer.position);
+    const pending = writer.buffer.subarray(this.#pendingStart, writer.position);
     if (writer.position > this.#slab.length) {
       this.#slab = Buffer.allocUnsafeSlow(MAX_SLAB_BYTES);
-      this.#taken = 0;
+      this.#pendingStart = 0;
     }
-    writer.moveTo(this.#slab, this.#taken + pending.copy(this.#slab, this.#taken));
+    writer.moveTo(this.#slab, this.#pendingStart + pending.copy(this.#slab, this.#pendingStart));
     return pending;
   }
 
   /**
-   * Gives up the memory of a large message that was removed again. Call it only while it
-   * {@link isGrown} and no bytes wait to be taken.
+   * Gives the grown buffer to the buffer pool after a large message was removed from it. Call this
+   * method only while {@link isGrown} is true and no bytes are pending.
    */
   release(): void {
     leaveSpare(this.writer.buffer);
     this.#returnToSlab();
   }
 
-  /** Gives up its memory, with what was not taken. */
+  /** Frees the buffer's memory, and drops any pending bytes. */
   discard(): void {
     this.#slab = Buffer.allocUnsafeSlow(FRAME_HEADER_BYTES);
-    this.#taken = 0;
+    this.#pendingStart = 0;
     this.writer.moveTo(this.#slab, 0);
   }
 
@@ -240,16 +270,20 @@ export class FrameBuffer {
   take(): Buffer {
     const { writer } = this;
     const { buffer, position } = writer;
-    const view = buffer.subarray(this.#taken, position);
-    if (buffer.length > MAX_SLAB_BYTES) return this.#leaveLargeMemory(view);
+    const view = buffer.subarray(this.#pendingStart, position);
+    if (buffer.length > MAX_SLAB_BYTES) return this.#takeFromGrownBuffer(view);
     this.#slab = buffer;
-    this.#taken = position;
+    this.#pendingStart = position;
     if (buffer.length - position < buffer.length >> 2) this.#beginSlab();
     return view;
   }
 
-  /** A view keeps all of its memory until the peer has read it. So a few bytes are copied out. */
-  #leaveLargeMemory(view: Buffer): Buffer {
+  /**
+   * Switches from the grown buffer back to a slab, and returns the pending bytes in `view`. A view
+   * keeps its whole buffer in memory until the peer has read it, so a view that covers less than a
+   * sixteenth of the buffer is copied.
+   */
+  #takeFromGrownBuffer(view: Buffer): Buffer {
     const large = this.writer.buffer;
     this.#returnToSlab();
     if (view.length >= large.length >> 4) return view;
@@ -260,69 +294,85 @@ export class FrameBuffer {
   }
 
   /**
-   * Only a slab that is nearly empty is used further: the next message may be large too, and
-   * growing copies all that was written.
+   * Continues writing in a slab after a large message. The previous slab is reused only if it is
+   * nearly empty, because the next message may be large too, and growing the buffer copies
+   * everything that the slab already holds.
    */
   #returnToSlab(): void {
-    if (this.#slab.length < MAX_SLAB_BYTES || this.#taken > MAX_SLAB_BYTES >> 3) this.#beginSlab();
-    else this.writer.moveTo(this.#slab, this.#taken);
+    if (this.#slab.length < MAX_SLAB_BYTES || this.#pendingStart > MAX_SLAB_BYTES >> 3) this.#beginSlab();
+    else this.writer.moveTo(this.#slab, this.#pendingStart);
   }
 
   #beginSlab(): void {
     this.#slabBytes = Math.min(MAX_SLAB_BYTES, this.#slabBytes * 2);
     this.#slab = Buffer.allocUnsafeSlow(this.#slabBytes);
     this.writer.moveTo(this.#slab, 0);
-    this.#taken = 0;
+    this.#pendingStart = 0;
   }
 }
 
-/** An idle connection keeps little memory; a busy one soon works in slabs of 64 KiB. */
+/**
+ * The size of a lane's first slab. It is small so that an idle connection uses little memory. Each
+ * new slab doubles in size, up to 64 KiB.
+ */
 const FIRST_SLAB_BYTES = 1_024;
 const MAX_SLAB_BYTES = 65_536;
 
 /** Bytes before each payload: length (2), type (1), flags (1), call id (4). */
 export const FRAME_HEADER_BYTES = 8;
 
-/** Longer messages are cut into fragments of this size. */
+/** The largest payload of a frame. Longer messages are split into fragments of this size. */
 export const MAX_FRAME_PAYLOAD_BYTES = 16_384;
 
 /**
- * The largest HELLO of a server, all fragments together: about 20,000 methods. That of a client
- * fits one frame.
+ * The size limit for a server's HELLO, counting all of its frames. It is enough for about 20,000
+ * methods. A client's HELLO fits into one frame.
  */
 export const MAX_HELLO_BYTES = 1_048_576;
 
 /** Default limit for the encoded metadata of a call in one direction: 8 KiB. */
 export const DEFAULT_MAX_METADATA_BYTES = 8_192;
 
-/** Many small pairs would take much longer to read than a few large ones. */
+/**
+ * The most key-value pairs in one metadata block. The byte limit alone is not enough, because many
+ * small pairs take much longer to decode than a few large ones.
+ */
 export const MAX_METADATA_PAIRS = 128;
 
 /**
- * The highest possible metadata limit: such a block still fits a frame, together with the head of a
- * REQUEST.
+ * The highest value to which the metadata limit can be set. A metadata block of this size still
+ * fits into one frame together with the head of a REQUEST.
  */
 export const MAX_METADATA_BYTES = 15_360;
 
-/** The largest layout of a method that a server sends: 64 KiB, thousands of fields. */
+/**
+ * The size limit for the layout (wire schema) of a method that a server sends. 64 KiB is enough for
+ * thousands of fields.
+ */
 export const MAX_LAYOUT_BYTES = 65_536;
 
-/** A method's full name, in UTF-8. */
+/** The size limit for a method's full name, in UTF-8 bytes. */
 export const MAX_METHOD_NAME_BYTES = 256;
 
 /**
- * Longer error messages are cut on the wire: an ERROR with the largest details and metadata must
- * fit a frame.
+ * Longer error messages are truncated on the wire, so that an ERROR frame can also hold details and
+ * metadata of the maximum size.
  */
 export const MAX_ERROR_MESSAGE_CHARACTERS = 1_024;
 
-/** Larger error details are not sent, and the message says so. */
+/** Larger error details are not sent, and the error message then says that they were dropped. */
 export const MAX_ERROR_DETAILS_BYTES = 4_096;
 
-/** The smallest window: it must hold a full fragment and its charge. */
+/**
+ * The smallest flow-control window that a peer may announce. A window must hold at least a full
+ * fragment plus the fixed charge per frame.
+ */
 export const MIN_CREDIT_BYTES = 65_536;
 
-/** Charged for each MESSAGE frame besides its payload, so that empty messages are limited too. */
+/**
+ * The flow-control credit that each MESSAGE frame uses in addition to its payload. Without this
+ * fixed charge, a sender could send unlimited empty messages.
+ */
 export const MESSAGE_CHARGE_BYTES = 32;
 
 /** With this much credit, any frame can be sent. */

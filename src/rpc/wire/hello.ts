@@ -11,13 +11,16 @@ import {
 } from './frame.ts';
 import type { MethodKind } from './method.ts';
 
-/** The protocol name offered in TLS. */
+/** The protocol name that both sides offer in the TLS handshake (ALPN, RFC 7301). */
 export const ALPN = 'rpcnet/1';
 
 /** The protocol versions this library speaks, within `rpcnet/1`. */
 export const VERSIONS = { min: 1, max: 1 } as const;
 
-/** The first thing that each side sends: its versions and limits, and a server's methods. */
+/**
+ * The handshake message that each side sends first. It has the side's protocol versions and limits,
+ * and a server's list of methods.
+ */
 export interface Hello {
   readonly minVersion: number;
   readonly maxVersion: number;
@@ -29,13 +32,21 @@ export interface Hello {
   readonly maxCalls: number;
   /** How many lanes this side accepts. */
   readonly maxLanes: number;
-  /** How many bytes the peer may send in one call before it gets more credit. */
+  /**
+   * The initial flow-control window of each call: how many bytes the peer may send before it needs
+   * more credit.
+   */
   readonly callCreditBytes: number;
-  /** The same for all calls of the connection together. */
+  /** The initial flow-control window of the connection, which all calls share. */
   readonly connectionCreditBytes: number;
-  /** Ordered by index; empty from a client. */
+  /**
+   * The server's methods. A request refers to a method by its index in this list. Empty in a
+   * client's HELLO.
+   */
   readonly methods: readonly HelloMethod[];
-  /** From a client: the cluster whose worker it wants to reach. */
+  /**
+   * The name of the cluster to which the client expects the server to belong. Only clients send it.
+   */
   readonly clusterName?: string | undefined;
 }
 
@@ -51,7 +62,7 @@ export function writeHello(hello: Hello, writer: ByteWriter): void {
   writer.writeUint32(MAGIC);
   writer.writeUint8(hello.minVersion);
   writer.writeUint8(hello.maxVersion);
-  writer.writeVarint(hello.clusterName === undefined ? hello.features : hello.features | NAMES_CLUSTER);
+  writer.writeVarint(hello.clusterName === undefined ? hello.features : hello.features | HAS_CLUSTER_NAME);
   writer.writeVarint(hello.maxMessageBytes);
   writer.writeVarint(hello.maxCalls);
   writer.writeVarint(hello.maxLanes);
@@ -62,7 +73,9 @@ export function writeHello(hello: Hello, writer: ByteWriter): void {
   if (hello.clusterName !== undefined) writer.writeString(hello.clusterName);
 }
 
-/** Writes a HELLO as frames: one with many methods takes several. */
+/**
+ * Writes a HELLO into the output buffer. A HELLO with many methods is split into several frames.
+ */
 export function writeHelloFrames(hello: Hello, out: FrameBuffer): void {
   const { writer } = out;
   const start = out.begin(FrameType.HELLO, 0, 0);
@@ -77,7 +90,7 @@ export function writeHelloFrames(hello: Hello, out: FrameBuffer): void {
   }
 }
 
-/** Appends name, kind and fingerprint. */
+/** Appends a method's name, kind and fingerprint. */
 export function writeMethod(method: HelloMethod, writer: ByteWriter): void {
   writer.writeString(method.name);
   writer.writeUint8(KINDS.indexOf(method.kind));
@@ -85,8 +98,9 @@ export function writeMethod(method: HelloMethod, writer: ByteWriter): void {
 }
 
 /**
- * Reads a HELLO; fields appended by later versions are ignored, and so are methods of a client,
- * which has none. @throws MalformedBytesError
+ * Reads a HELLO. Fields that later protocol versions append are ignored. The method list of a
+ * client is not read, because clients serve no methods.
+ * @throws MalformedBytesError
  */
 export function readHello(reader: ByteReader, isFromServer = true): Hello {
   if (reader.readUint32() !== MAGIC) throw new MalformedBytesError('the peer does not speak the protocol of RpcNet');
@@ -101,20 +115,20 @@ export function readHello(reader: ByteReader, isFromServer = true): Hello {
     connectionCreditBytes: readCredit(reader, 'connection'),
     methods: isFromServer ? readMethods(reader) : [],
   };
-  const hasName = !isFromServer && (hello.features & NAMES_CLUSTER) !== 0 && reader.readVarint() === 0;
+  const hasName = !isFromServer && (hello.features & HAS_CLUSTER_NAME) !== 0 && reader.readVarint() === 0;
   return hasName ? { ...hello, clusterName: reader.readString() } : hello;
 }
 
-/** The version that both sides speak; undefined when there is none. */
+/** Returns the highest protocol version that both sides support, or undefined if there is none. */
 export function commonVersion(peer: Hello): number | undefined {
   const version = Math.min(VERSIONS.max, peer.maxVersion);
   return version >= VERSIONS.min && version >= peer.minVersion ? version : undefined;
 }
 
-function readCredit(reader: ByteReader, of: string): number {
+function readCredit(reader: ByteReader, scope: string): number {
   const bytes = reader.readVarint();
   if (bytes < MIN_CREDIT_BYTES)
-    throw new MalformedBytesError(`the ${of} credit of ${bytes} bytes is below ${MIN_CREDIT_BYTES}`);
+    throw new MalformedBytesError(`the ${scope} credit of ${bytes} bytes is below ${MIN_CREDIT_BYTES}`);
   return bytes;
 }
 
@@ -142,16 +156,19 @@ function hexOf(word: number): string {
 const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
 
 /**
- * The bit in `features` with which a server says that it confirms each accepted stream of requests,
- * with a CONFIRM frame.
+ * A bit in a server's `features`. It means that the server sends a CONFIRM frame whenever it
+ * accepts a call with a request stream.
  */
 export const CONFIRMS_STREAMS = 4;
 
-/** A feature of servers: the client may open a bulk lane. */
+/**
+ * A bit in a server's `features`. It means that the client may open a bulk lane, a separate lane
+ * for large messages.
+ */
 export const TAKES_BULK_LANE = 8;
 
-/** The bit in `features` which says that the name of a cluster follows the methods. */
-const NAMES_CLUSTER = 2;
+/** A bit in a client's `features`. It means that a cluster name follows the method list. */
+const HAS_CLUSTER_NAME = 2;
 
-/** "RPCN", little endian. */
+/** The first four bytes of every HELLO: "RPCN" as a little-endian integer. */
 const MAGIC = 0x4e_43_50_52;

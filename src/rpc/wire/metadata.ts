@@ -7,19 +7,22 @@ import { isBytes } from './values/built-ins.ts';
 import { setEntry } from './values/containers.ts';
 import { readText } from './values/text.ts';
 
-/** Text, or bytes as they are. */
+/** The value of a metadata entry: a string or raw bytes. */
 export type MetadataValue = string | Uint8Array;
 
 /**
- * Sent along with a call or its response. Keys are lower-case ASCII, values text or bytes. At most
- * 8 KiB encoded, unless `maxMetadataBytes` is set.
+ * Key-value pairs that are sent along with a call or its response. Keys are lower-case ASCII, and
+ * values are text or bytes. The encoded size is limited to 8 KiB, unless `maxMetadataBytes` is set.
  */
 export type Metadata = Readonly<Record<string, MetadataValue>>;
 
 /** The metadata of a call that has none. */
 export const NO_METADATA: Metadata = Object.freeze({});
 
-/** Returns the text of a key; undefined when there is none, or when it is bytes. */
+/**
+ * Returns the value of a metadata key if it is a string. Returns undefined if the key is missing or
+ * its value is bytes.
+ */
 export function metadataText(metadata: Metadata, key: string): string | undefined {
   const value = metadata[key];
   return typeof value === 'string' ? value : undefined;
@@ -47,7 +50,8 @@ export function writeMetadata(
     } else {
       writer.writeUint8(BYTES);
       writer.writeVarint(value.length);
-      // Bytes that were transferred to another thread are empty, and copying them throws.
+      // An array whose buffer was transferred to another thread has length 0, and copying from it
+      // would throw.
       if (value.length > 0) writer.writeRaw(value);
     }
   }
@@ -66,7 +70,7 @@ export function readMetadata(reader: ByteReader, maxBytes: number = DEFAULT_MAX_
   const metadata: Record<string, MetadataValue> = Object.create(null) as Record<string, MetadataValue>;
   for (let i = 0; i < count; i++) {
     const key = reader.readString();
-    if (!KEY.test(key))
+    if (!KEY_PATTERN.test(key))
       throw new MalformedBytesError(`${JSON.stringify(key.slice(0, 128))} is not a valid metadata key`);
     if (metadata[key] !== undefined) throw new MalformedBytesError(`the metadata key ${key} occurs twice`);
     setEntry(metadata, key, readValue(reader));
@@ -86,7 +90,7 @@ export function checkMetadata(metadata: Metadata, maxBytes: number): void {
     throw invalidArgument('metadata', `at most ${MAX_METADATA_PAIRS} keys`, keys.length);
   let bytes = varintBytes(keys.length);
   for (const key of keys) {
-    if (!KEY.test(key)) {
+    if (!KEY_PATTERN.test(key)) {
       throw new RpcError(
         'INVALID_ARGUMENT',
         `Expected a metadata key of 1 to 128 lower-case letters, digits, "-", "_" or ".", got ${JSON.stringify(key)}`,
@@ -105,7 +109,8 @@ function readValue(reader: ByteReader): MetadataValue {
     if (!text.isWellFormed()) throw new MalformedBytesError('a string is not UTF-8');
     return text;
   }
-  // A copy: the handler may keep it, and a view would keep the whole chunk of input in memory.
+  // Copy the bytes, because the handler may keep the value, and a view would keep the whole input
+  // chunk in memory.
   if (kind === BYTES) return new Uint8Array(reader.readBytesView());
   throw new MalformedBytesError(`a metadata value has the unknown kind ${kind}`);
 }
@@ -128,7 +133,7 @@ function tooLarge(bytes: number, maxBytes: number): RpcError {
   );
 }
 
-/** What metadata of so many bytes takes in memory at most, about. */
+/** Estimates an upper bound for the memory of decoded metadata whose encoded size was `bytes`. */
 export function metadataMemory(metadata: Metadata, bytes: number): number {
   let memory = bytes * 2;
   for (const key of Object.keys(metadata))
@@ -137,16 +142,16 @@ export function metadataMemory(metadata: Metadata, bytes: number): number {
 }
 
 /**
- * The id of the trace that a call belongs to, from the `traceparent` of W3C Trace Context;
- * undefined without one.
+ * Returns the trace id from the call's `traceparent` metadata (W3C Trace Context), or undefined if
+ * there is none.
  */
 export function traceIdOf({ traceparent }: Metadata): string | undefined {
   return typeof traceparent === 'string' ? /^[0-9a-f]{2}-([0-9a-f]{32})-/.exec(traceparent)?.[1] : undefined;
 }
 
-const KEY = /^[a-z0-9._-]{1,128}$/;
+const KEY_PATTERN = /^[a-z0-9._-]{1,128}$/;
 
-/** Kinds of values on the wire. */
+/** The byte that marks a metadata value on the wire as text or as bytes. */
 const TEXT = 0;
 const BYTES = 1;
 
@@ -154,5 +159,8 @@ const PAIR_MEMORY = 64;
 /** A Uint8Array takes 200 bytes besides its content. */
 const BINARY_PAIR_MEMORY = PAIR_MEMORY + 200;
 
-/** Length of an empty key, kind, length of an empty value. */
+/**
+ * The smallest encoded pair has one byte each for the key's length, the value's kind and the
+ * value's length.
+ */
 const MIN_PAIR_BYTES = 3;

@@ -1,12 +1,16 @@
-/** The key of a method with `ownerOf`: where it is in a request, and which schemas can have one. */
+/**
+ * A method with the option `ownerOf` is routed by a key in its request. This file extracts that
+ * key, and checks that a method's input schema contains it.
+ */
 import { invalidArgument } from '../../base/errors/expect.ts';
 import { peerError, RpcError } from '../../base/errors/rpc-error.ts';
 import type { AnyMethod } from './method.ts';
-import { definitionIn, MARK, toJsonSchema } from './schema-layout.ts';
+import { definitionIn, TYPE_KEYWORD, toJsonSchema } from './schema-layout.ts';
 import type { StandardSchema } from './standard-schema.ts';
 
 /**
- * Returns the key of a request, an integer in decimal. A request that is no object is its own key.
+ * Returns the routing key of a request. An integer key is returned as a decimal string. If the
+ * request is not an object, the request itself is the key.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function keyOf({ name, ownerOf = '' }: AnyMethod, request: unknown): string {
@@ -22,8 +26,9 @@ export function keyOf({ name, ownerOf = '' }: AnyMethod, request: unknown): stri
 }
 
 /**
- * Throws unless `ownerOf` names a required string or integer of the input. What a schema does not
- * tell is left to {@link keyOf}.
+ * Throws unless `ownerOf` names a required string or integer field of the input schema. If the
+ * schema does not reveal the field's type, the check passes, and {@link keyOf} checks each request
+ * instead.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function expectKeyIn(method: string, ownerOf: unknown, input: StandardSchema | undefined): void {
@@ -52,7 +57,7 @@ interface JsonSchema {
   readonly oneOf?: readonly JsonSchema[];
   readonly properties?: Readonly<Record<string, JsonSchema>>;
   readonly required?: readonly string[];
-  readonly [MARK]?: string;
+  readonly [TYPE_KEYWORD]?: string;
 }
 
 function mayHaveKey(given: JsonSchema, path: readonly string[], root: JsonSchema): boolean {
@@ -60,7 +65,7 @@ function mayHaveKey(given: JsonSchema, path: readonly string[], root: JsonSchema
   const members = schema.anyOf ?? schema.oneOf;
   if (members) return members.every((member) => mayHaveKey(member, path, root));
   const values = 'const' in schema ? [schema.const] : schema.enum;
-  const type = schema.type ?? schema[MARK];
+  const type = schema.type ?? schema[TYPE_KEYWORD];
   if (values === undefined && (type === undefined || type === 'preprocessed')) return true;
   const [name, ...rest] = path;
   if (name !== undefined)
@@ -73,7 +78,10 @@ function mayHaveKey(given: JsonSchema, path: readonly string[], root: JsonSchema
 
 const KEY_TYPES: readonly unknown[] = ['string', 'integer', 'bigint'];
 
-/** valibot has no JSON Schema, but documents these properties. */
+/**
+ * The documented properties of a valibot schema. They are read directly, because valibot schemas do
+ * not provide a JSON Schema.
+ */
 interface ValibotSchema extends StandardSchema {
   readonly type?: string;
   readonly entries?: Readonly<Record<string, ValibotSchema>>;

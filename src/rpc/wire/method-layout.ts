@@ -4,7 +4,10 @@ import { MAX_LAYOUT_BYTES, MAX_METHOD_NAME_BYTES } from './frame.ts';
 import { type HelloMethod, readMethod, writeMethod } from './hello.ts';
 import type { Codec, MethodDescriptor, MethodLayout } from './method.ts';
 
-/** What a server returns about a method to a client whose fingerprint differs. */
+/**
+ * A server's description of one method. A client requests it when its own fingerprint of the method
+ * differs from the server's.
+ */
 export interface ServedLayout {
   readonly method: HelloMethod;
   /** Absent for raw methods, and for a layout above {@link MAX_LAYOUT_BYTES}. */
@@ -16,7 +19,10 @@ const nameCodec: Codec<string> = {
   decode: (reader) => reader.readString(MAX_METHOD_NAME_BYTES),
 };
 
-/** Empty for a method that the server does not have. */
+/**
+ * Encodes the response of `rpcnet.layout`. The message is empty if the server does not have the
+ * requested method.
+ */
 const layoutCodec: Codec<ServedLayout | undefined> = {
   encode(served, writer) {
     if (served === undefined) return;
@@ -33,7 +39,10 @@ const layoutCodec: Codec<ServedLayout | undefined> = {
   },
 };
 
-/** Returns the layout of a method by its name. Every server has it; HELLO does not announce it. */
+/**
+ * The built-in method that returns the layout (wire schema) of a method, given its name. Every
+ * server provides it, but does not list it in HELLO.
+ */
 export const layoutMethod: MethodDescriptor<string, ServedLayout | undefined> = {
   name: 'rpcnet.layout',
   kind: 'unary',
@@ -44,8 +53,8 @@ export const layoutMethod: MethodDescriptor<string, ServedLayout | undefined> = 
 };
 
 /**
- * The shapes that a layout's messages refer to, directly or not; undefined when they exceed the
- * limit.
+ * Returns the shared types (`shapes`) that a method's messages refer to, directly or indirectly.
+ * Returns undefined if their total size exceeds {@link MAX_LAYOUT_BYTES}.
  */
 function reachableShapes({ request, response, error, shapes }: MethodLayout): ReadonlyMap<number, string> | undefined {
   const reached = new Map<number, string>();
@@ -77,11 +86,15 @@ function writeLayout(layout: MethodLayout, writer: ByteWriter): void {
     writer.writeVarint(index);
     writer.writeString(shape);
   }
-  // Outside of ASCII a character has more bytes than UTF-16 units.
+  // Check the size again in bytes. `reachableShapes` counted UTF-16 code units, and characters
+  // outside ASCII take more than one byte.
   if (writer.position - start > MAX_LAYOUT_BYTES) writer.position = start;
 }
 
-/** Shapes keep their numbers, and the gaps between them stay empty. */
+/**
+ * Reads a layout. Only the shapes that the method uses were sent, each with its original index, so
+ * the `shapes` array may have holes.
+ */
 function readLayout(reader: ByteReader): MethodLayout {
   const request = reader.readString();
   const response = reader.readString();
@@ -96,8 +109,13 @@ function readLayout(reader: ByteReader): MethodLayout {
   return { request, ...(response === '' ? {} : { response }), ...(error === '' ? {} : { error }), shapes };
 }
 
-/** May also match inside quoted names, which only sends a shape too many. */
+/**
+ * Matches a reference to a shape, such as `#3`. It may also match inside a quoted name, which is
+ * harmless: an unneeded shape is sent.
+ */
 const REFERENCES = /#(\d+)/gu;
 
-/** Name, kind and fingerprint before the layout. */
+/**
+ * An upper bound for the size of the method's name, kind and fingerprint, which precede the layout.
+ */
 const MAX_HEAD_BYTES = 512;

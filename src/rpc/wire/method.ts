@@ -5,12 +5,12 @@ import type { ByteWriter } from '../../base/util/byte-writer.ts';
 import { keepRecent } from '../../base/util/lists.ts';
 import { isBytes } from './values/built-ins.ts';
 
-/** The four shapes of a call. */
+/** The four kinds of call, by whether the client, the server, both or neither send a stream. */
 export type MethodKind = 'unary' | 'serverStreaming' | 'clientStreaming' | 'bidirectional';
 
 /**
- * Everything that client and server must agree on for a method. Generated for typed services;
- * {@link rawMethod} makes one for bytes.
+ * Everything that client and server must agree on for a method. The generator writes descriptors
+ * for typed services, and {@link rawMethod} creates one for a method that exchanges raw bytes.
  */
 export interface MethodDescriptor<TRequest, TResponse> {
   /** `Service.method`, unique on a server; at most 256 bytes. */
@@ -20,18 +20,25 @@ export interface MethodDescriptor<TRequest, TResponse> {
   readonly response: Codec<TResponse>;
   /** Encodes the service's own error type in `RpcError.details`. Default: details are raw bytes. */
   readonly error?: Codec<unknown>;
-  /** A hash of everything that affects the bytes, as 16 hex digits; empty for raw methods. */
+  /**
+   * A hash of everything that affects the method's encoding, as 16 hex digits. Empty for raw
+   * methods.
+   */
   readonly fingerprint: string;
   /**
-   * Compared when the fingerprints of two sides differ. If either side lacks it, the call is
-   * refused.
+   * The layout of the method's messages. If the fingerprints of client and server differ, their
+   * layouts are compared to decide whether they are compatible. If either side has no layout, the
+   * call is refused.
    */
   readonly schema?: MethodLayout;
-  /** Safe to run twice, so a failed call may be retried on another worker. Default false. */
+  /**
+   * Whether the method is safe to run twice, so that a failed call may be retried on another
+   * worker. Default false.
+   */
   readonly idempotent?: boolean;
   /**
-   * Changes nothing, so a server that is read-only still serves it, for example in the minority of
-   * a partition. `idempotent` must be set too. Default false.
+   * Whether the method changes no state. A read-only server, for example one in the minority of a
+   * network partition, still serves such a method. `idempotent` must be set too. Default false.
    */
   readonly safe?: boolean;
   /**
@@ -45,21 +52,24 @@ export interface MethodDescriptor<TRequest, TResponse> {
    */
   readonly timeoutMs?: number;
   /**
-   * Set if the method takes a stream beside other parameters; `name` is that of the stream
-   * parameter. The first request is then `{ $parameters }`, and each later one `{ $item }`: see
-   * `withParameters`.
+   * Set if the method takes a stream in addition to other parameters. `name` is the name of the
+   * stream parameter. The first request message is then `{ $parameters }`, and each later one is
+   * `{ $item }`. See `withParameters`.
    */
   readonly upload?: { readonly name: string };
   /**
-   * Where a request has its key, such as `room` or `message.room`. In a cluster, only the key's
-   * owner runs the call.
+   * The path of the request field that holds the routing key, such as `room` or `message.room`. In
+   * a cluster, only the worker that owns the key runs the call.
    */
   readonly ownerOf?: string;
   /** The types as text, for reflection. */
   readonly types?: MethodTypes;
 }
 
-/** The layout of a method's messages, as text: see `docs/internals/protocol.md`. */
+/**
+ * The layout of a method: the wire schema of its messages, in the text form that
+ * `docs/internals/protocol.md` describes.
+ */
 export interface MethodLayout {
   /** The parameters as one object, or an item of the client's stream. */
   readonly request: string;
@@ -68,15 +78,15 @@ export interface MethodLayout {
   /** The service's own error, if it has one. */
   readonly error?: string;
   /**
-   * The objects and unions that the texts refer to by number. All methods of a service share one
-   * list.
+   * The object and union types that the other fields refer to by index, as in `#0`. All methods of
+   * a service share one list.
    */
   readonly shapes: readonly string[];
 }
 
 /**
- * The types of a method as TypeScript text. Only a description: the fingerprint decides whether two
- * sides agree.
+ * The types of a method as TypeScript source text. They are only documentation: the fingerprint
+ * decides whether client and server agree.
  */
 export interface MethodTypes {
   /** The parameters as one object, or an item of the client's stream. */
@@ -85,11 +95,14 @@ export interface MethodTypes {
   readonly response: string;
   /** The service's own error, if it has one. */
   readonly error?: string;
-  /** The definitions of the names in these texts. All methods of a service share one object. */
+  /**
+   * The definitions of the named types that the other fields mention. All methods of a service
+   * share one object.
+   */
   readonly named?: Readonly<Record<string, string>>;
 }
 
-/** A method of any types. */
+/** A method descriptor with any request and response types. */
 // biome-ignore lint/suspicious/noExplicitAny: a descriptor is both producer and consumer of its types, so no other type stands for "any method"
 export type AnyMethod = MethodDescriptor<any, any>;
 
@@ -111,23 +124,23 @@ export interface Codec<T> {
    */
   decode(reader: ByteReader): T;
   /**
-   * Applies a schema ahead of `encode`, which takes the result in place of the value. Returns a
-   * promise if the schema is asynchronous.
+   * Validates and transforms a value with the codec's schema before it is encoded. Pass the result
+   * to `encode` in place of the value. Returns a promise if the schema is asynchronous.
    * @throws RpcError as `encode` does
    * @internal
    */
   readonly prepare?: (value: unknown) => unknown;
   /**
-   * Whether a schema accepts an encoded request. A caller uses it in place of `decode`. Rejects if
-   * a check of the schema throws.
+   * Checks whether the codec's schema accepts an encoded request. The client side uses this instead
+   * of `decode`. The promise rejects if one of the schema's checks throws.
    * @internal
    */
   readonly accepts?: (reader: ByteReader) => Promise<boolean>;
 }
 
 /**
- * Passes bytes on as they are, for raw methods. Decoding returns a view of the received memory,
- * which belongs to the receiver.
+ * The codec of raw methods, which passes bytes through unchanged. Decoding returns a view of the
+ * received memory, and the receiver may keep that view.
  */
 export const bytesCodec: Codec<Uint8Array> = {
   encode(value, writer) {
@@ -169,8 +182,9 @@ export function rawMethod(
 }
 
 /**
- * The same descriptor for each call by a name, because connections remember what they know of it. A
- * proxy may pass on any number of names.
+ * Returns a cached descriptor for a raw unary method. Connections cache what they know about a
+ * method by its descriptor, so calls with the same name should use the same object. The cache is
+ * bounded, because a proxy may forward any number of different names.
  * @internal
  */
 export function rawUnaryMethod(name: string): MethodDescriptor<Uint8Array, Uint8Array> {

@@ -20,40 +20,43 @@ export interface ErrorPayload {
   /** How long to wait before a retry; undefined when the error has no hint. */
   readonly retryAfterMs: number | undefined;
   /**
-   * Encoded by the service's error codec, or raw; undefined when there are none. A copy, because
-   * the application gets it.
+   * The error details, either encoded by the service's error codec or as raw bytes. Undefined if
+   * there are none. The bytes are a copy of the input, because the application may keep them.
    */
   readonly details: Buffer | undefined;
 }
 
 /**
- * Appends an error. It always fits a frame: details and metadata above their limits are dropped,
- * and the message says so.
+ * Appends the payload of an ERROR frame. The payload always fits into one frame: details or
+ * metadata that exceed their limit are dropped, and a note about that is added to the error
+ * message.
  */
 export function writeError(error: RpcError, details: Uint8Array | undefined, writer: ByteWriter): void {
-  const kept = details && details.length <= MAX_ERROR_DETAILS_BYTES ? details : undefined;
-  const { metadata, loss } = metadataOnWire(error);
+  const sentDetails = details && details.length <= MAX_ERROR_DETAILS_BYTES ? details : undefined;
+  const { metadata, dropNotice } = metadataOnWire(error);
   writer.writeUint8(ERROR_CODES[error.code]);
-  writer.writeUint8((error.retryable ? RETRYABLE : 0) | (kept ? HAS_DETAILS : 0));
-  writer.writeString(messageOnWire(error, details !== undefined && !kept ? details.length : 0) + loss);
+  writer.writeUint8((error.retryable ? RETRYABLE : 0) | (sentDetails ? HAS_DETAILS : 0));
+  writer.writeString(messageOnWire(error, details !== undefined && !sentDetails ? details.length : 0) + dropNotice);
   writeMetadata(metadata, writer);
-  // Bytes that were transferred to another thread are empty, and copying them throws.
-  if (kept && kept.length > 0) writer.writeRaw(kept);
+  // An array whose buffer was transferred to another thread has length 0, and copying from it would
+  // throw.
+  if (sentDetails && sentDetails.length > 0) writer.writeRaw(sentDetails);
 }
 
 /**
- * Reads an error. Metadata above the limit is dropped, and the message says so. @throws
- * MalformedBytesError
+ * Reads the payload of an ERROR frame. Metadata that exceeds the limit is dropped, and a note about
+ * that is added to the error message.
+ * @throws MalformedBytesError
  */
 export function readError(reader: ByteReader, maxMetadataBytes?: number): ErrorPayload {
   const code = codeFromNumber(reader.readUint8());
   const bits = reader.readUint8();
   const message = reader.readString();
-  const { metadata: sent, loss } = readErrorMetadata(reader, maxMetadataBytes);
+  const { metadata: sent, dropNotice } = readErrorMetadata(reader, maxMetadataBytes);
   const { metadata, retryAfterMs } = takeRetryAfter(Object.keys(sent).length === 0 ? NO_METADATA : sent);
   return {
     code,
-    message: message + loss,
+    message: message + dropNotice,
     retryable: (bits & RETRYABLE) !== 0,
     metadata,
     retryAfterMs,
@@ -63,52 +66,62 @@ export function readError(reader: ByteReader, maxMetadataBytes?: number): ErrorP
 
 function messageOnWire(error: RpcError, lostDetailsBytes: number): string {
   const text = textOf(error.message).toWellFormed();
-  const cut =
+  const truncated =
     text.length > MAX_ERROR_MESSAGE_CHARACTERS
       ? `${text.slice(0, MAX_ERROR_MESSAGE_CHARACTERS).toWellFormed()}…`
       : text;
-  if (lostDetailsBytes === 0) return cut;
-  return `${cut} (details dropped: ${lostDetailsBytes} bytes exceed the limit of ${MAX_ERROR_DETAILS_BYTES})`;
+  if (lostDetailsBytes === 0) return truncated;
+  return `${truncated} (details dropped: ${lostDetailsBytes} bytes exceed the limit of ${MAX_ERROR_DETAILS_BYTES})`;
 }
 
-/** Invalid metadata must not hide the error it belongs to. */
-function metadataOnWire(error: RpcError): { readonly metadata: Metadata; readonly loss: string } {
+/**
+ * Returns the metadata to send with an error, including the retry delay. Invalid metadata must not
+ * prevent the error from being sent, so it is dropped, and `dropNotice` has the text to append to
+ * the error message.
+ */
+function metadataOnWire(error: RpcError): { readonly metadata: Metadata; readonly dropNotice: string } {
   const hint = retryAfterText(error.retryAfterMs);
-  const own = hint === undefined ? NO_METADATA : { [RETRY_AFTER_KEY]: hint };
-  const all = hint === undefined ? error.metadata : { ...error.metadata, ...own };
-  if (all === NO_METADATA) return { metadata: NO_METADATA, loss: '' };
+  const hintMetadata = hint === undefined ? NO_METADATA : { [RETRY_AFTER_KEY]: hint };
+  const all = hint === undefined ? error.metadata : { ...error.metadata, ...hintMetadata };
+  if (all === NO_METADATA) return { metadata: NO_METADATA, dropNotice: '' };
   try {
     checkMetadata(all, DEFAULT_MAX_METADATA_BYTES);
-    return { metadata: all, loss: '' };
+    return { metadata: all, dropNotice: '' };
   } catch (thrown) {
-    return { metadata: own, loss: lossOf(thrown) };
+    return { metadata: hintMetadata, dropNotice: dropNoticeFor(thrown) };
   }
 }
 
 function readErrorMetadata(
   reader: ByteReader,
   maxBytes: number | undefined,
-): { readonly metadata: Metadata; readonly loss: string } {
+): { readonly metadata: Metadata; readonly dropNotice: string } {
   try {
-    return { metadata: readMetadata(reader, maxBytes), loss: '' };
+    return { metadata: readMetadata(reader, maxBytes), dropNotice: '' };
   } catch (thrown) {
     if (thrown instanceof MalformedBytesError) throw thrown;
-    return { metadata: NO_METADATA, loss: lossOf(thrown) };
+    return { metadata: NO_METADATA, dropNotice: dropNoticeFor(thrown) };
   }
 }
 
-function lossOf(thrown: unknown): string {
+function dropNoticeFor(thrown: unknown): string {
   const reason = isError(thrown) ? thrown.message : String(thrown);
   return ` (metadata dropped: ${reason.slice(0, 200).toWellFormed()})`;
 }
 
-/** Whole milliseconds, at most a day; undefined for anything that is not a duration. */
+/**
+ * Formats a retry delay as whole milliseconds, capped at one day. Returns undefined if the value is
+ * not a valid duration.
+ */
 function retryAfterText(retryAfterMs: number | undefined): string | undefined {
   if (retryAfterMs === undefined || !Number.isFinite(retryAfterMs) || retryAfterMs < 0) return undefined;
   return String(Math.min(MAX_RETRY_AFTER_MS, Math.ceil(retryAfterMs)));
 }
 
-/** Removes the hint from the metadata: the application does not see it there. */
+/**
+ * Extracts the retry delay from an error's metadata. The entry is removed, because the application
+ * gets the delay as `retryAfterMs` instead.
+ */
 function takeRetryAfter(metadata: Metadata): {
   readonly metadata: Metadata;
   readonly retryAfterMs: number | undefined;
@@ -125,7 +138,7 @@ function takeRetryAfter(metadata: Metadata): {
 /** The reserved metadata key for {@link RpcError.retryAfterMs}, as decimal digits. */
 const RETRY_AFTER_KEY = 'rpcnet-retry-after-ms';
 
-/** A hint above a day counts as a day. */
+/** The longest retry delay that is sent or accepted: one day. Longer delays are capped. */
 const MAX_RETRY_AFTER_MS = 86_400_000;
 
 const RETRYABLE = 1;
@@ -134,7 +147,8 @@ const HAS_DETAILS = 2;
 /** The part of a REQUEST before its message. */
 export interface RequestHead {
   /**
-   * The method's index in the server's HELLO, or its description when HELLO did not announce it.
+   * The method's index in the server's HELLO. If HELLO did not list the method, this is its name,
+   * kind and fingerprint.
    */
   readonly method: number | HelloMethod;
   /** Milliseconds until the caller's deadline; Infinity without one. */
@@ -143,7 +157,8 @@ export interface RequestHead {
 }
 
 /**
- * Appends the head and returns the frame flags for its parts.
+ * Appends the head of a REQUEST frame. Returns the frame flags that say which optional parts were
+ * written.
  * @throws RpcError for invalid metadata
  */
 export function writeRequestHead(head: RequestHead, writer: ByteWriter, maxMetadataBytes?: number): number {
@@ -166,8 +181,8 @@ export function writeRequestHead(head: RequestHead, writer: ByteWriter, maxMetad
 }
 
 /**
- * Reads the parts that the frame's flags indicate. @throws MalformedBytesError; RpcError
- * `RESOURCE_EXHAUSTED` for metadata above the limit.
+ * Reads the head of a REQUEST frame. The frame's flags say which optional parts are present.
+ * @throws MalformedBytesError; RpcError `RESOURCE_EXHAUSTED` for metadata above the limit.
  */
 export function readRequestHead(flags: number, reader: ByteReader, maxMetadataBytes?: number): RequestHead {
   const method = (flags & FrameFlag.NAMED) === 0 ? reader.readVarint() : readMethod(reader);
@@ -182,12 +197,12 @@ export function readRequestHead(flags: number, reader: ByteReader, maxMetadataBy
 export const PRIORITY_KEY = 'rpcnet-priority';
 
 /**
- * In the metadata of an error: what ran the call has crashed, although the connection lives. The
- * call may be the cause.
+ * A metadata key of errors. It means that whatever was running the call, such as a worker thread,
+ * has crashed while the connection stayed open. The call itself may have caused the crash.
  */
 export const CRASHED_KEY = 'rpcnet-crashed';
 
-/** A hundred years. */
+/** The longest timeout that is sent in a request: a hundred years. */
 const MAX_REMAINING_MS = 3_155_760_000_000;
 
 /**
@@ -196,15 +211,15 @@ const MAX_REMAINING_MS = 3_155_760_000_000;
  */
 export interface RefusalDetails {
   /**
-   * `readOnly`: the server currently accepts only methods that are marked safe. `unreadable`: its
-   * definition refuses the request.
+   * Why the call was refused. `readOnly`: the server currently accepts only methods that are marked
+   * safe. `unreadable`: the request is not valid under the server's service definition.
    */
   readonly reason: string;
 }
 
 /**
- * The error for a refused call. The reason is sent as metadata, because details belong to the
- * service.
+ * Creates the error with which a server refuses a call. The reason is sent in the metadata, because
+ * the details on the wire are reserved for the service's own error type.
  */
 export function refusedBecause(reason: 'readOnly', message: string, retryAfterMs: number): RpcError {
   const details: RefusalDetails = { reason };
@@ -216,20 +231,26 @@ export function refusedBecause(reason: 'readOnly', message: string, retryAfterMs
   });
 }
 
-/** The error that a server sends for a request that it cannot read, if no handler has begun. */
+/**
+ * Creates the error that a server sends when it cannot decode a request and no handler has started
+ * yet.
+ */
 export function refusedAsUnreadable(message: string): RpcError {
   return peerError('INVALID_ARGUMENT', message, { notTaken: true, metadata: { [REFUSAL_REASON_KEY]: UNREADABLE } });
 }
 
 /**
- * The message for a request that cannot be read. Callers recognize the error of an earlier release
- * by it.
+ * Returns the error message for a request that cannot be decoded. The wording must not change,
+ * because clients use it to recognize this error from servers of earlier releases.
  */
 export function malformedText(method: string, problem: string): string {
   return `The request of ${method} is malformed: ${problem}`;
 }
 
-/** Removes the reason from the metadata of a refusal: the application finds it in the details. */
+/**
+ * Moves the reason for a refusal from the error's metadata to its details, where the application
+ * expects it.
+ */
 export function takeRefusalReason(metadata: Metadata): {
   readonly metadata: Metadata;
   readonly details: RefusalDetails | undefined;

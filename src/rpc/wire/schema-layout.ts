@@ -11,8 +11,9 @@ export interface MethodSchemas {
 }
 
 /**
- * Describes the messages of a method for tools: `any({name:string,age?:number})`. The bytes do not
- * depend on it. What the library cannot describe is `any`.
+ * Derives a layout from the schemas of a `defineService` method, for example
+ * `any({name:string,age?:number})`. The layout only informs tools such as the CLI; the encoding
+ * does not depend on it. A part that the schema library cannot describe becomes `any`.
  */
 export function layoutOf({ request, response, error }: MethodSchemas): MethodLayout {
   const shapes: string[] = [];
@@ -25,16 +26,16 @@ export function layoutOf({ request, response, error }: MethodSchemas): MethodLay
 }
 
 /**
- * Returns the most detailed description that is small enough, and appends the types that it refers
- * to to `shapes`.
+ * Converts a JSON Schema to layout text, at the highest level of detail that fits the size limit.
+ * The types that the text refers to are appended to `shapes`.
  */
 function typeText(root: unknown, shapes: string[]): string {
-  for (const detail of DETAILS) {
+  for (const detail of DETAIL_LEVELS) {
     const references = new Map<unknown, number>();
-    const scope: Scope = { ...detail, root, references, firstShape: shapes.length, within: [] };
+    const scope: ConversionScope = { ...detail, root, references, firstShape: shapes.length, inlinedTargets: [] };
     const text = layoutText(toType(root, scope));
     const added: string[] = [];
-    // The map grows during the loop.
+    // `toType` may add further references to the map, and this loop visits those too.
     for (const json of references.keys()) added.push(layoutText(toType(json, scope)));
     if ([text, ...added].reduce((sum, one) => sum + Buffer.byteLength(one) + SHAPE_HEAD_BYTES, 0) > MAX_BYTES) continue;
     shapes.push(...added);
@@ -43,54 +44,67 @@ function typeText(root: unknown, shapes: string[]): string {
   return 'any(any)';
 }
 
-interface Detail {
+interface DetailLevel {
   /** An enum of more strings is described as `string`. */
   readonly maxLiterals: number;
-  /** Otherwise a `$ref` within an object or a list is described as `any`. */
+  /**
+   * Whether the target of a `$ref` inside an object or a list becomes a shared shape. If false, it
+   * is described as `any`.
+   */
   readonly hasShapes: boolean;
 }
 
-const DETAILS: readonly Detail[] = [
+const DETAIL_LEVELS: readonly DetailLevel[] = [
   { maxLiterals: Number.POSITIVE_INFINITY, hasShapes: true },
   { maxLiterals: 16, hasShapes: true },
   { maxLiterals: 16, hasShapes: false },
 ];
 
-interface Scope extends Detail {
+interface ConversionScope extends DetailLevel {
   /** The document that `$ref` points into. */
   readonly root: unknown;
   /** The number of the shape for each target of a `$ref`. */
   readonly references: Map<unknown, number>;
   readonly firstShape: number;
   /**
-   * The targets that are being written in place; `undefined` within an object or a list, where
-   * targets become shapes.
+   * The `$ref` targets that are currently being inlined, for detecting cycles. It is `undefined`
+   * inside an object or a list, where a target becomes a shared shape instead of being inlined.
    */
-  readonly within: readonly unknown[] | undefined;
+  readonly inlinedTargets: readonly unknown[] | undefined;
 }
 
 /**
- * zod writes `$ref` for a schema with an id and for recursion. Tools see at once whether a message
- * has fields, and meet no empty circle.
+ * Converts a `$ref`, which zod writes for recursive schemas and for schemas with an id. At the top
+ * level of a message, the target is inlined. Tools can then see directly whether the message has
+ * fields, and never meet a cycle that consists only of references. Inside an object or a list, the
+ * target becomes a shared shape.
  */
-function fromReference(pointer: string, scope: Scope): LayoutType {
-  const { root, references, within } = scope;
+function fromReference(pointer: string, scope: ConversionScope): LayoutType {
+  const { root, references, inlinedTargets } = scope;
   const target = pointer === '#' ? root : definitionIn(root, pointer);
-  if (within !== undefined)
-    return within.includes(target) ? ANY : toType(target, { ...scope, within: [...within, target] });
+  if (inlinedTargets !== undefined)
+    return inlinedTargets.includes(target)
+      ? ANY
+      : toType(target, { ...scope, inlinedTargets: [...inlinedTargets, target] });
   if (target === undefined || !scope.hasShapes) return ANY;
   if (!references.has(target)) references.set(target, scope.firstShape + references.size);
   return { kind: 'reference', name: String(references.get(target)) };
 }
 
-/** Some versions of zod escape an id as a JSON Pointer (RFC 6901, section 3), and others do not. */
+/**
+ * Looks up the target of a `$ref` in `$defs`. The name is tried both as it is and unescaped,
+ * because only some versions of zod escape it as a JSON Pointer (RFC 6901, section 3).
+ */
 export function definitionIn(root: unknown, pointer: string): unknown {
   const definitions = isObject(root) && isObject(root.$defs) ? root.$defs : {};
   const name = pointer.replace(/^#\/\$defs\//u, '');
   return definitions[name] ?? definitions[name.replaceAll('~1', '/').replaceAll('~0', '~')];
 }
 
-/** JSON Schema, from libraries that have it: https://standardschema.dev/json-schema */
+/**
+ * Returns the JSON Schema of a schema, or undefined if its library cannot provide one. See
+ * https://standardschema.dev/json-schema
+ */
 export function toJsonSchema(schema: StandardSchema, side: 'input' | 'output'): unknown {
   const { jsonSchema, vendor = '' } = schema['~standard'] as {
     readonly vendor?: string;
@@ -104,11 +118,13 @@ export function toJsonSchema(schema: StandardSchema, side: 'input' | 'output'): 
 }
 
 /**
- * A keyword of our own, for what JSON Schema cannot say: the name of a scalar, or `preprocessed`.
+ * A custom JSON Schema keyword for what JSON Schema cannot express. Its value is the name of a
+ * scalar type (`bytes`, `date` or `bigint`), or `preprocessed` if a function transforms the input
+ * before it is validated.
  */
-export const MARK = 'x-rpcnet';
+export const TYPE_KEYWORD = 'x-rpcnet';
 
-/** What zod shows of a schema to other libraries: https://zod.dev/packages/core */
+/** The parts of a schema that zod documents for library authors: https://zod.dev/packages/core */
 interface ZodInternals {
   readonly _zod: {
     readonly def: { readonly type: string; readonly coerce?: boolean; readonly in?: ZodInternals };
@@ -125,34 +141,38 @@ function markZod({
   readonly jsonSchema: Record<string, unknown>;
 }): void {
   const { def } = zodSchema._zod;
-  if (classOf(zodSchema) === Uint8Array) jsonSchema[MARK] = 'bytes';
-  else if ((def.type === 'date' || def.type === 'bigint') && !def.coerce) jsonSchema[MARK] = def.type;
-  else if (def.in?._zod.def.type === 'transform') jsonSchema[MARK] = 'preprocessed';
+  if (classOf(zodSchema) === Uint8Array) jsonSchema[TYPE_KEYWORD] = 'bytes';
+  else if ((def.type === 'date' || def.type === 'bigint') && !def.coerce) jsonSchema[TYPE_KEYWORD] = def.type;
+  else if (def.in?._zod.def.type === 'transform') jsonSchema[TYPE_KEYWORD] = 'preprocessed';
 }
 
 /**
- * The class of `z.instanceof`. `refine` and `describe` make a new schema, which refers to the
- * first.
+ * Returns the class that a `z.instanceof` schema checks for. `refine` and `describe` create a new
+ * schema that links to the original as its `parent`, so the parents are searched too.
  */
 function classOf({ _zod: { bag, parent } }: ZodInternals): unknown {
   return bag.Class ?? (parent && classOf(parent));
 }
 
-/** The libraries refuse to describe bytes, dates and bigints unless they are told how. */
+/**
+ * The options for each library's JSON Schema conversion. Without them, the libraries refuse to
+ * describe bytes, dates and bigints.
+ */
 const LIBRARY_OPTIONS: Readonly<Record<string, object>> = {
   zod: { unrepresentable: 'any', override: markZod },
   arktype: {
     fallback: {
-      date: () => ({ [MARK]: 'date' }),
-      domain: ({ domain }: { readonly domain: string }) => (domain === 'bigint' ? { [MARK]: domain } : {}),
-      proto: ({ proto }: { readonly proto: unknown }) => (proto === Uint8Array ? { [MARK]: 'bytes' } : {}),
+      date: () => ({ [TYPE_KEYWORD]: 'date' }),
+      domain: ({ domain }: { readonly domain: string }) => (domain === 'bigint' ? { [TYPE_KEYWORD]: domain } : {}),
+      proto: ({ proto }: { readonly proto: unknown }) => (proto === Uint8Array ? { [TYPE_KEYWORD]: 'bytes' } : {}),
     },
   },
 };
 
 /**
- * The application's own function reads such a value first, so tools must not convert its text or
- * put it into a list.
+ * Replaces with `any` the types for which tools would convert their input: lists, bytes, dates,
+ * bigints and references. This is for a preprocessed schema, where the application's own function
+ * reads the input first, so tools must not parse a string or wrap a value in a list.
  */
 function withoutConversions(type: LayoutType): LayoutType {
   if (type.kind === 'struct')
@@ -162,13 +182,13 @@ function withoutConversions(type: LayoutType): LayoutType {
   return type.kind === 'reference' || (type.kind === 'scalar' && isSentAsText(type.name)) ? ANY : type;
 }
 
-function toType(json: unknown, scope: Scope): LayoutType {
+function toType(json: unknown, scope: ConversionScope): LayoutType {
   if (!isObject(json)) return ANY;
-  const { [MARK]: mark, ...unmarked } = json;
+  const { [TYPE_KEYWORD]: mark, ...unmarked } = json;
   if (mark === 'preprocessed') return withoutConversions(toType(unmarked, scope));
   if (typeof mark === 'string' && isSentAsText(mark)) return { kind: 'scalar', name: mark };
   if (typeof json.$ref === 'string') return fromReference(json.$ref, scope);
-  const inner: Scope = { ...scope, within: undefined };
+  const inner: ConversionScope = { ...scope, inlinedTargets: undefined };
   const { type, anyOf, oneOf } = json;
   if ('const' in json || Array.isArray(json.enum))
     return toLiterals((json.enum as unknown[] | undefined) ?? [json.const], scope);
@@ -195,7 +215,7 @@ function toType(json: unknown, scope: Scope): LayoutType {
 
 function toObject(
   { properties, required, additionalProperties }: Readonly<Record<string, unknown>>,
-  scope: Scope,
+  scope: ConversionScope,
 ): LayoutType {
   if (!isObject(properties)) return { kind: 'composite', name: 'record', parts: [toType(additionalProperties, scope)] };
   const fields = Object.entries(properties).map(([name, json]): LayoutField => {
@@ -223,7 +243,7 @@ function choice(types: readonly LayoutType[]): LayoutType {
     : { kind: 'composite', name: 'choice', parts: types };
 }
 
-function toLiterals(values: readonly unknown[], { maxLiterals }: Detail): LayoutType {
+function toLiterals(values: readonly unknown[], { maxLiterals }: DetailLevel): LayoutType {
   if (values.length > maxLiterals && values.every((value) => typeof value === 'string'))
     return { kind: 'scalar', name: 'string' };
   return values.every((value): value is LayoutLiteral => LITERALS.has(typeof value))
@@ -239,9 +259,9 @@ const ANY: LayoutType = { kind: 'scalar', name: 'any' };
 const LITERALS: ReadonlySet<string> = new Set(['string', 'number', 'boolean']);
 
 /**
- * For each of three messages. A method whose layout exceeds the limit of 65,536 bytes would seem to
- * have none.
+ * The size limit for the layout of one message. A method has up to three (request, response and
+ * error), which together must stay within 65,536 bytes, or the server would send no layout at all.
  */
 const MAX_BYTES = 21_500;
-/** The number and the length before the text of a shape. */
+/** The bytes allowed for the index and the length prefix that precede each shape on the wire. */
 const SHAPE_HEAD_BYTES = 6;

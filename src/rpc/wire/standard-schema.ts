@@ -1,6 +1,7 @@
-// The codecs of `defineService`. A schema is application code: it is called once for each value,
-// through `~standard.validate`, and awaited if it returns a promise. Only `isAccepted` uses another
-// entry, and only a response that lacks a default is checked twice.
+// The codecs for services made with `defineService`, which validate values with a Standard Schema.
+// A schema is application code, so it is called only once per value, through `~standard.validate`,
+// and is awaited if it returns a promise. There are two exceptions: `isAccepted` may call zod's
+// `safeParseAsync` instead, and a response that lacks a default value is validated twice.
 import { isCallOutcome, RpcError } from '../../base/errors/rpc-error.ts';
 import { type ByteReader, MalformedBytesError } from '../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../base/util/byte-writer.ts';
@@ -19,7 +20,10 @@ export interface StandardSchema<TInput = unknown, TOutput = TInput> {
   readonly '~standard': {
     readonly version: 1;
     readonly validate: (value: unknown) => Result<TOutput> | Promise<Result<TOutput>>;
-    /** For TypeScript only: what the schema takes and what it returns. */
+    /**
+     * The schema's input and output types. This property exists only for TypeScript's type
+     * inference.
+     */
     readonly types?: { readonly input: TInput; readonly output: TOutput } | undefined;
   };
 }
@@ -32,11 +36,11 @@ interface Issue {
 }
 
 /**
- * Carries requests. A client sends what it is given. The server applies the schema, so
- * transformations and defaults take effect there.
+ * Creates the codec for a method's requests. The client sends the value without validating it. The
+ * server applies the schema, so transformations and defaults take effect there.
  */
 export function requestCodec(method: string, schema: StandardSchema): Codec<unknown> {
-  const part: Part = { method, root: 'request', values: new AnyCodec() };
+  const part: MessagePart = { method, root: 'request', values: new AnyCodec() };
   return {
     encode: (value, writer) => write(writer, value, part),
     decode: (reader) => checkReceived(schema, read(reader, part), 'request'),
@@ -44,15 +48,16 @@ export function requestCodec(method: string, schema: StandardSchema): Codec<unkn
   };
 }
 
-/** A schema that may have zod's own asynchronous entry. */
+/** A schema that may also have zod's `safeParseAsync` method. */
 export interface AsyncSchema extends StandardSchema {
   safeParseAsync?(value: unknown): Promise<{ readonly success: boolean }>;
 }
 
 /**
- * Whether a schema accepts a value, in a process where its checks may throw, for example for lack
- * of a database. zod's `validate` runs an asynchronous check twice and drops the first promise,
- * whose rejection would end that process.
+ * Whether a schema accepts a value. This runs on the client side, where the schema's checks may
+ * throw, for example because they need the server's database. `safeParseAsync` is preferred,
+ * because zod's `validate` runs an asynchronous check twice and discards the first promise, whose
+ * unhandled rejection would crash the process.
  */
 export async function isAccepted(schema: AsyncSchema, value: unknown): Promise<boolean> {
   if (typeof schema.safeParseAsync === 'function') return (await schema.safeParseAsync(value)).success;
@@ -60,15 +65,16 @@ export async function isAccepted(schema: AsyncSchema, value: unknown): Promise<b
 }
 
 /**
- * Carries responses and error details. The server applies the schema, so only what it lets through
- * leaves the server. The client checks what it got, and adds only the defaults that it lacks.
+ * Creates the codec for a method's responses or error details. The server applies the schema, so
+ * only the schema's output leaves the server. The client validates the value that it receives, but
+ * keeps it unchanged apart from adding missing defaults.
  */
 export function responseCodec(
   method: string,
   schema: StandardSchema,
   root: 'response' | 'error' = 'response',
 ): Codec<unknown> {
-  const part: Part = { method, root, values: new AnyCodec() };
+  const part: MessagePart = { method, root, values: new AnyCodec() };
   const accept = (result: Result<unknown>): Prepared => new Prepared(toValue(result));
   const refuse = (error: unknown): never => {
     throw toEncodeError(method, root, error);
@@ -82,8 +88,8 @@ export function responseCodec(
     }
   };
   let defaults: Pick<DefaultSource, 'keepsUndefined'> | false | undefined;
-  // A lazy schema may not be complete before its first use.
-  let deletable: DeletableDefaults | undefined;
+  // This is created on first use, because a lazy schema may not be fully defined before then.
+  let deletableDefaults: DeletableDefaults | undefined;
   const check = (value: unknown): unknown => checkReceived(schema, value, root);
   const received = (value: unknown): unknown => {
     if (root === 'error' && typeof value === 'object' && value !== null) SCHEMAS.set(value, schema);
@@ -95,8 +101,8 @@ export function responseCodec(
       const prepared = value instanceof Prepared ? value : prepare(value);
       if (prepared instanceof Prepared) {
         write(writer, prepared.value, part);
-        deletable ??= new DeletableDefaults(schema);
-        return deletable.write(writer, prepared.value);
+        deletableDefaults ??= new DeletableDefaults(schema);
+        return deletableDefaults.write(writer, prepared.value);
       }
       prepared.catch(() => undefined);
       throw new RpcError(
@@ -106,17 +112,17 @@ export function responseCodec(
     },
     decode(reader) {
       const value = read(reader, part);
-      deletable ??= new DeletableDefaults(schema);
-      const staysAbsent = deletable.read(reader);
+      deletableDefaults ??= new DeletableDefaults(schema);
+      const staysAbsent = deletableDefaults.read(reader);
       const checked = check(value);
       defaults ??= mayHaveDefaults(schema) && { keepsUndefined: !hasFinalDefaults(schema) };
       const source = defaults && { check, keepsUndefined: defaults.keepsUndefined, staysAbsent };
       if (!source) return checked instanceof Promise ? checked.then(() => received(value)) : received(value);
-      const whole =
+      const completed =
         checked instanceof Promise
           ? checked.then((result) => withDefaults(value, result, source))
           : withDefaults(value, checked, source);
-      return whole instanceof Promise ? whole.then(received) : received(whole);
+      return completed instanceof Promise ? completed.then(received) : received(completed);
     },
   };
   SCHEMAS.set(codec, schema);
@@ -124,28 +130,30 @@ export function responseCodec(
 }
 
 /**
- * False if the schema describes itself, without a default and with the same input as output.
- * Looking for defaults adds a fifth to decoding.
+ * Whether a schema might add default values. Returns false only if its JSON Schema has no default,
+ * and is the same for input and output. The client can then skip the search for defaults, which
+ * adds a fifth to the decoding time.
  */
 function mayHaveDefaults(schema: StandardSchema): boolean {
   const { jsonSchema } = schema['~standard'] as SelfDescribing;
   if (jsonSchema === undefined) return true;
   const options = { target: 'draft-2020-12' };
-  // Only the output says that unknown properties are gone.
+  // Ignore `additionalProperties: false` in the comparison. Only the output schema has it, to say
+  // that unknown properties were removed.
   const replacer = (key: string, value: unknown): unknown =>
     key === 'additionalProperties' && value === false ? undefined : value;
   try {
     const input = JSON.stringify(jsonSchema.input(options), replacer);
     return input.includes('"default"') || input !== JSON.stringify(jsonSchema.output(options), replacer);
   } catch {
-    // JSON Schema cannot describe a part of it, such as a transformation or a Map.
+    // JSON Schema cannot describe some part of the schema, such as a transformation or a Map.
     return true;
   }
 }
 
 /**
- * Whether the schema describes itself with defaults, and its output has all of them. No
- * transformation then comes after one.
+ * Whether the schema has defaults, and all of them also appear in the JSON Schema of its output.
+ * That shows that no transformation runs after a default has been applied.
  */
 function hasFinalDefaults(schema: StandardSchema): boolean {
   const { jsonSchema } = schema['~standard'] as SelfDescribing;
@@ -163,7 +171,10 @@ interface SelfDescribing {
   readonly jsonSchema?: Record<'input' | 'output', (options: object) => unknown>;
 }
 
-/** What a schema has made of a value that is about to be sent. */
+/**
+ * Wraps a value that the schema has already processed, so that `encode` does not apply the schema
+ * again.
+ */
 class Prepared {
   readonly value: unknown;
 
@@ -173,8 +184,8 @@ class Prepared {
 }
 
 /**
- * Whether the details of an error came from a server, which has applied the schema of `codec` to
- * them.
+ * Whether an error's details were received from a server, which means that the schema of `codec`
+ * has already been applied to them.
  */
 export function wasReceived(error: RpcError, codec: Codec<unknown>): boolean {
   const { details } = error;
@@ -184,18 +195,20 @@ export function wasReceived(error: RpcError, codec: Codec<unknown>): boolean {
 }
 
 /**
- * The schema of each codec, and of the details that it has decoded. All methods of a service share
- * their error schema.
+ * Maps each response or error codec to its schema, and each decoded error details object to the
+ * schema that decoded it. Schemas are compared instead of codecs, because all methods of a service
+ * share one error schema.
  */
 const SCHEMAS = new WeakMap<object, StandardSchema>();
 
 /**
- * Whether an error has details that match the schema of `codec`. An asynchronous schema cannot say
- * so at once: then they match if they were received, or if `isOwn` says that the service made the
- * error.
+ * Whether an error has details that match the schema of `codec`. An asynchronous schema cannot give
+ * its result in time. In that case, the details count as matching if they were received from a
+ * server, or if `isOwn` says that this service created the error.
  */
 export function matchesDetails(error: unknown, codec: Codec<unknown>, isOwn: (error: RpcError) => boolean): boolean {
-  // If the call reached no handler, the details are the server's own, for example why it refused.
+  // If the call reached no handler, the details come from RpcNet and not from the service. For
+  // example, they say why the server refused the call.
   if (!(error instanceof RpcError) || error.details === undefined || error.notTaken) return false;
   if (typeof error.details === 'object' && error.details !== null && wasReceived(error, codec)) return true;
   try {
@@ -204,20 +217,20 @@ export function matchesDetails(error: unknown, codec: Codec<unknown>, isOwn: (er
     prepared.catch(() => undefined);
     return isOwn(error) || wasReceived(error, codec);
   } catch {
-    // The details belong to another service.
+    // The schema rejected the details, so they belong to another service.
     return false;
   }
 }
 
-/** The requests, responses or errors of one method. */
-interface Part {
+/** One kind of message of a method: its requests, its responses or its errors. */
+interface MessagePart {
   readonly method: string;
   readonly root: string;
   readonly values: AnyCodec;
 }
 
-/** No value is no bytes. */
-function write(writer: ByteWriter, value: unknown, { method, root, values }: Part): void {
+/** Encodes a value in the self-describing format. `undefined` is encoded as an empty message. */
+function write(writer: ByteWriter, value: unknown, { method, root, values }: MessagePart): void {
   if (value === undefined) return;
   try {
     values.write(writer, value);
@@ -226,41 +239,53 @@ function write(writer: ByteWriter, value: unknown, { method, root, values }: Par
   }
 }
 
-function read(reader: ByteReader, { values }: Part): unknown {
-  return reader.remaining === 0 ? undefined : values.read(reader, ownBytes);
+function read(reader: ByteReader, { values }: MessagePart): unknown {
+  return reader.remaining === 0 ? undefined : values.read(reader, isolateBytes);
 }
 
 /**
- * A schema can take bytes for an object with the property `buffer`, so that must not hold the
- * messages of other callers. A message of several frames has memory of its own, but a small value
- * must not keep all that the schema has dropped of it.
+ * Gives a decoded byte array a buffer of its own. A schema can accept a `Uint8Array` as an object
+ * and expose its `buffer` property, so that buffer must not contain the messages of other callers.
+ *
+ * An array larger than one frame comes from a reassembled message, whose buffer is not shared. Such
+ * an array is copied only if it fills at most half of the buffer, so that it does not retain the
+ * parts of the message that the schema drops.
  */
-function ownBytes(bytes: Uint8Array): Uint8Array {
+function isolateBytes(bytes: Uint8Array): Uint8Array {
   return bytes.length > MAX_FRAME_PAYLOAD_BYTES && bytes.length * 2 > bytes.buffer.byteLength ? bytes : bytes.slice();
 }
 
 /**
- * What the schema makes of a value, or a promise of that. @throws MalformedBytesError, with which
- * the promise rejects too
+ * Applies a schema to a received value. Returns the schema's output, or a promise of it if the
+ * schema is asynchronous.
+ * @throws MalformedBytesError if the value is invalid; a promise rejects with the same error
  */
 function checkReceived(schema: StandardSchema, value: unknown, root: string): unknown {
   let result: Result<unknown> | PromiseLike<Result<unknown>>;
   try {
     result = schema['~standard'].validate(value);
   } catch {
-    result = UNEXPLAINED;
+    result = SCHEMA_THREW_RESULT;
   }
   if (!isPending(result)) return toReceived(result, root);
   return Promise.resolve(result).then(
     (settled) => toReceived(settled, root),
-    () => toReceived(UNEXPLAINED, root),
+    () => toReceived(SCHEMA_THREW_RESULT, root),
   );
 }
 
-/** Stands for an exception of the application's own check, whose text is not meant for the peer. */
-const UNEXPLAINED = { issues: [{ message: 'does not match its schema; validate it at the caller to see why' }] };
+/**
+ * The result that is reported when the application's schema throws. The exception's own message is
+ * hidden, because it is not intended for the peer.
+ */
+const SCHEMA_THREW_RESULT = {
+  issues: [{ message: 'does not match its schema; validate it at the caller to see why' }],
+};
 
-/** Not by `instanceof`: the promise may be of another realm, as in a test runner. */
+/**
+ * Whether a validation result is a promise. `instanceof` is not used, because the promise may come
+ * from another realm, for example under a test runner.
+ */
 function isPending(result: Result<unknown> | PromiseLike<Result<unknown>>): result is PromiseLike<Result<unknown>> {
   return typeof (result as Partial<PromiseLike<unknown>>).then === 'function';
 }
@@ -276,7 +301,7 @@ function toValue(result: Result<unknown>): unknown {
   throw toMismatch(result.issues);
 }
 
-/** Names the first issue. */
+/** Converts validation issues to an error that describes the first issue and counts the others. */
 function toMismatch(issues: readonly Issue[]): ValueMismatch {
   const [first] = issues;
   const others = issues.length - 1;
@@ -287,7 +312,10 @@ function toMismatch(issues: readonly Issue[]): ValueMismatch {
   );
 }
 
-/** Some libraries quote the whole value. */
+/**
+ * The length at which an issue's message is truncated. Some schema libraries quote the whole value
+ * in it.
+ */
 const MAX_MESSAGE_LENGTH = 1_000;
 
 function keyOf(part: PropertyKey | { readonly key: PropertyKey }): string | number {

@@ -1,9 +1,12 @@
-// The request message of a `defineService` method that takes a stream beside a value:
-// `{ $parameters }` first, then `{ $item }`.
+// An upload is a `defineService` method that takes a stream in addition to a value. Its first
+// request message is `{ $parameters }`, and each later message is `{ $item }`.
 import { layoutOf } from './schema-layout.ts';
 import { type AsyncSchema, isAccepted, type StandardSchema } from './standard-schema.ts';
 
-/** Checks each message with the schema of the field that it has. */
+/**
+ * Returns the schema for the request messages of an upload. It validates `$parameters` with
+ * `parameters`, and `$item` with `item`.
+ */
 export function uploadSchema(parameters: StandardSchema, item: StandardSchema): AsyncSchema {
   const validate = (message: unknown): Outcome | Promise<Outcome> => {
     if (typeof message !== 'object' || message === null)
@@ -25,7 +28,7 @@ export function uploadSchema(parameters: StandardSchema, item: StandardSchema): 
     );
     return 'then' in result ? Promise.resolve(result).then(wrap) : wrap(result);
   };
-  // A caller checks only the first message of its own upload.
+  // The client side only ever checks the first message of its upload, which holds the parameters.
   const safeParseAsync = async (message: {
     readonly $parameters?: unknown;
   }): Promise<{ readonly success: boolean }> => ({
@@ -36,7 +39,7 @@ export function uploadSchema(parameters: StandardSchema, item: StandardSchema): 
 
 type Outcome = Awaited<ReturnType<StandardSchema['~standard']['validate']>>;
 
-/** The layout of that message, for tools. */
+/** Returns the layout text of an upload's request message, for tools such as the CLI. */
 export function uploadLayout(parameters: StandardSchema, item: StandardSchema): string {
   const text = (request: StandardSchema): string =>
     layoutOf({ request, response: undefined, error: undefined }).request.slice('any('.length, -1);

@@ -15,13 +15,19 @@ import { ValueReader } from './value-reader.ts';
 import { ValueWriter } from './value-writer.ts';
 
 /**
- * Makes a method's descriptor from the layout that its server tells, so that programs without
- * generated code can call it.
+ * Builds a method descriptor from the layout (the wire schema) that a server reports, so that a
+ * program without generated code can call the method.
  *
- * This folder translates between JSON and the bytes of generated code. Bytes are base64 text in
- * JSON, dates ISO 8601 text, bigints text, NaN and the infinities text, a Set or typed array a
- * list, a Map an object (with text keys) or a list of pairs, `undefined` null or nothing. Members
- * of a union that look alike in JSON are not told apart: the first that fits is written. A method
+ * This folder converts between JSON and the binary encoding of generated code. Values that JSON
+ * lacks are represented as follows:
+ *
+ * - Bytes are base64 strings, and dates are ISO 8601 strings.
+ * - Bigints, NaN and the infinities are strings.
+ * - A Set or typed array is an array.
+ * - A Map is an object if its keys are strings, and otherwise an array of pairs.
+ * - `undefined` is null or an absent property.
+ *
+ * If several members of a union look alike in JSON, the first member that fits is encoded. A method
  * without a layout takes and returns bytes.
  */
 export function toDynamicMethod({ method, layout }: ServedLayout): MethodDescriptor<unknown, unknown> {
@@ -40,7 +46,7 @@ export function toDynamicMethod({ method, layout }: ServedLayout): MethodDescrip
   };
 }
 
-/** The shapes of a layout by their numbers. */
+/** Parses the shared types (`shapes`) of a layout, and returns them keyed by their index. */
 export function layoutTypes({ shapes }: Pick<MethodLayout, 'shapes'>): LayoutTypes {
   return new Map(Object.entries(shapes).map(([index, text]) => [index, readLayoutType(text)]));
 }
@@ -48,20 +54,23 @@ export function layoutTypes({ shapes }: Pick<MethodLayout, 'shapes'>): LayoutTyp
 class DynamicCodec implements Codec<unknown> {
   readonly #type: LayoutType;
   readonly #resolve: (type: LayoutType) => ResolvedType;
-  /** The method, and which part of it this is: for errors. */
-  readonly #place: readonly [method: string, root: string];
+  /**
+   * The name of the method and of the message part (`request`, `response` or `error`), for error
+   * messages.
+   */
+  readonly #errorLocation: readonly [method: string, root: string];
 
-  constructor(type: LayoutType, types: LayoutTypes, place: readonly [string, string]) {
+  constructor(type: LayoutType, types: LayoutTypes, errorLocation: readonly [string, string]) {
     this.#type = type;
-    this.#resolve = resolveIn(types);
-    this.#place = place;
+    this.#resolve = createResolver(types);
+    this.#errorLocation = errorLocation;
   }
 
   encode(value: unknown, writer: ByteWriter): void {
     try {
       new ValueWriter(writer, this.#resolve).writeMessage(this.#type, value);
     } catch (error) {
-      throw toEncodeError(...this.#place, error);
+      throw toEncodeError(...this.#errorLocation, error);
     }
   }
 
@@ -69,13 +78,13 @@ class DynamicCodec implements Codec<unknown> {
     try {
       return new ValueReader(reader, this.#resolve).readMessage(this.#type);
     } catch (error) {
-      throw toDecodeError(...this.#place, error);
+      throw toDecodeError(...this.#errorLocation, error);
     }
   }
 }
 
-/** Returns a function that follows references to these shapes. */
-export function resolveIn(types: LayoutTypes): (type: LayoutType) => ResolvedType {
+/** Returns a function that resolves a type reference by looking it up in `types`. */
+export function createResolver(types: LayoutTypes): (type: LayoutType) => ResolvedType {
   return (type) => {
     const found = resolveReference(type, types);
     if (found === undefined) throw new MalformedBytesError(`the layout has no ${layoutText(type)}`);
@@ -83,5 +92,5 @@ export function resolveIn(types: LayoutTypes): (type: LayoutType) => ResolvedTyp
   };
 }
 
-/** A type that is no reference. */
+/** A layout type after its references have been resolved. */
 export type ResolvedType = Exclude<LayoutType, { readonly kind: 'reference' }>;

@@ -1,6 +1,9 @@
-// Dates as ISO 8601 text.
+// Converts between dates and ISO 8601 strings.
 
-/** As `toISOString`, which takes several times as long (measured on Node 20, 24 and 26). */
+/**
+ * Returns the same string as `toISOString`, but several times faster (measured on Node 20, 24 and
+ * 26).
+ */
 export function dateJson(date: Date): string {
   const year = date.getUTCFullYear();
   if (!(year >= 1970 && year <= 9999)) return date.toISOString();
@@ -19,14 +22,15 @@ function digit(value: number, unit: number): number {
   return 0x30 + (((value / unit) | 0) % 10);
 }
 
-/** The date that a text stands for, or the value itself if it is no such text. */
+/** Converts an ISO 8601 string to a Date. Returns any other value unchanged. */
 export function toDate(value: unknown): unknown {
   return typeof value === 'string' && isIsoDate(value) ? new Date(value) : value;
 }
 
 /**
- * `new Date` guesses at other text, takes a time without a zone as local time, and makes 3 March of
- * 31 February.
+ * Whether a string is a valid ISO 8601 date, or a date and time with a time zone. `new Date` is too
+ * lenient for this check: it guesses at other formats, reads a time without a zone as local time,
+ * and turns 31 February into 3 March.
  */
 function isIsoDate(text: string): boolean {
   if (!ISO_DATE.test(text)) return false;

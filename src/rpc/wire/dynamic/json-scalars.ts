@@ -28,60 +28,75 @@ import { readText, writeText } from '../values/text.ts';
 import { readTypedArray, writeTypedArray } from '../values/typed-arrays.ts';
 import { dateJson, toDate } from './json-dates.ts';
 
-/** Writes what JSON has in place of a scalar. @throws ValueMismatch */
+/** Encodes a scalar of the type `name` from its JSON representation. @throws ValueMismatch */
 export function writeScalar(writer: ByteWriter, name: string, value: unknown): void {
   const { expected, write } = scalarOf(name);
   if (!write(writer, value)) throw mismatch(value, expected);
 }
 
-/** As {@link writeScalar}, but returns false for a value of another type. */
+/**
+ * Like {@link writeScalar}, but returns false instead of throwing if the value has another type.
+ */
 export function tryWriteScalar(writer: ByteWriter, name: string, value: unknown): boolean {
   return scalarOf(name).write(writer, value);
 }
 
-/** How JSON has a scalar; `undefined` for a name that this version does not know. */
+/**
+ * Returns the JSON conversions for a scalar type, or `undefined` if this release does not know the
+ * type.
+ */
 export function findScalar(name: string): JsonScalar | undefined {
   return SCALARS_BY_NAME.get(name);
 }
 
-/** Reads a scalar as JSON has it. */
+/** Decodes a scalar of the type `name`, and returns its JSON representation. */
 export function readScalar(reader: ByteReader, name: string): unknown {
   return scalarOf(name).read(reader);
 }
 
-/** Whether a scalar in the description of a schema is a value that JSON does not have. */
+/**
+ * Whether a scalar type in the layout of a `defineService` schema has no equivalent in JSON, so
+ * that JSON represents its values as strings.
+ */
 export function isSentAsText(name: string): boolean {
   return name === 'bytes' || name === 'date' || name === 'bigint';
 }
 
-/** The value that JSON has in place of such a scalar. @throws ValueMismatch */
+/**
+ * Converts the JSON representation of bytes, a date or a bigint to the actual value. @throws
+ * ValueMismatch
+ */
 export function parseScalar(name: string, json: unknown): unknown {
   const value = tryParseScalar(name, json);
   if (value === undefined) throw mismatch(json, scalarOf(name).expected);
   return value;
 }
 
-/** As {@link parseScalar}, but returns undefined for other JSON. */
+/**
+ * Like {@link parseScalar}, but returns undefined instead of throwing if the JSON cannot be
+ * converted.
+ */
 export function tryParseScalar(name: string, json: unknown): unknown {
   const value = name === 'bytes' ? toBytes(json) : name === 'date' ? toDate(json) : toBigint(json, MAX_DIGITS);
   return Object.is(value, json) ? undefined : value;
 }
 
-/** A literal as JSON has it. */
+/** Returns the JSON representation of a literal. A bigint becomes a string. */
 export function literalJson(literal: LayoutLiteral): unknown {
   return typeof literal === 'bigint' ? String(literal) : literal;
 }
 
-/** Whether a value of JSON stands for the literal. */
+/** Whether a JSON value represents the literal. */
 export function isLiteralJson(literal: LayoutLiteral, value: unknown): boolean {
   return (
     literal === value ||
-    (typeof literal === 'bigint' && (String(literal) === value || literal === toBigint(value, MAX_LONG_DIGITS)))
+    (typeof literal === 'bigint' && (String(literal) === value || literal === toBigint(value, MAX_INT64_DIGITS)))
   );
 }
 
 /**
- * The value that JSON has in place of a scalar, or the JSON itself if it stands for nothing else.
+ * Converts the JSON representation of any scalar type to the actual value. Returns the JSON value
+ * unchanged if it needs no conversion or cannot be converted.
  */
 export function reviveScalar(name: string, json: unknown): unknown {
   if (isTypedArrayName(name)) return toTypedArray(json, name);
@@ -90,8 +105,9 @@ export function reviveScalar(name: string, json: unknown): unknown {
   return name === 'bytes' ? toBytes(json) : name === 'date' ? toDate(json) : json;
 }
 
+/** Encodes and decodes one scalar type, with the values in their JSON representation. */
 export interface JsonScalar {
-  /** For errors. */
+  /** A description of the valid values, for error messages. */
   readonly expected: string;
   /** Returns `false` when the value does not fit. */
   readonly write: (writer: ByteWriter, value: unknown) => boolean;
@@ -130,16 +146,20 @@ function typedArrayScalar(name: TypedArrayName): JsonScalar {
   };
 }
 
-/** A typed array would wrap an integer that is too large around, and make a number of any text. */
+/**
+ * Converts a JSON array to a typed array, or returns it unchanged if an item does not fit. The
+ * items are checked here, because a typed array would silently wrap an integer that is out of
+ * range, and coerce any string to a number.
+ */
 function toTypedArray(value: unknown, name: TypedArrayName): unknown {
   if (!Array.isArray(value)) return value;
   const isBig = name.startsWith('Big');
-  const items = value.map((item) => (isBig ? toBigint(item, MAX_LONG_DIGITS) : toNumber(item)));
+  const items = value.map((item) => (isBig ? toBigint(item, MAX_INT64_DIGITS) : toNumber(item)));
   if (items.some((item) => typeof item !== (isBig ? 'bigint' : 'number'))) return value;
   const array = (globalThis[name] as Float32ArrayConstructor).from(items as number[]);
-  const isKept = (item: number, index: number): boolean =>
+  const isPreserved = (item: number, index: number): boolean =>
     name.startsWith('Float') ? Number.isFinite(item) === Number.isFinite(items[index]) : item === items[index];
-  return array.every(isKept) ? array : value;
+  return array.every(isPreserved) ? array : value;
 }
 
 function toNumber(value: unknown): unknown {
@@ -154,7 +174,10 @@ function toBytes(value: unknown): unknown {
   return typeof value === 'string' && isBase64(value) ? Buffer.from(value, 'base64') : value;
 }
 
-/** `Buffer.from` drops a last character that makes no byte. */
+/**
+ * Whether a string is valid base64. The length is checked too, because `Buffer.from` silently drops
+ * a trailing character that does not complete a byte.
+ */
 function isBase64(text: string): boolean {
   return (text.endsWith('=') ? text.length % 4 === 0 : text.length % 4 !== 1) && BASE64.test(text);
 }
@@ -164,14 +187,14 @@ function toBigint(value: unknown, maxDigits: number): unknown {
   return typeof value === 'string' && value.length <= maxDigits && /^-?\d+$/u.test(value) ? BigInt(value) : value;
 }
 
-/** A Map with text for keys is an object in JSON. */
+/** Builds an object from key-value pairs. This is how JSON represents a Map with string keys. */
 export function toObject(entries: readonly (readonly [string, unknown])[]): Record<string, unknown> {
   const object: Record<string, unknown> = {};
   for (const [key, value] of entries) setEntry(object, key, value);
   return object;
 }
 
-/** Plain data as JSON has it. */
+/** Converts decoded data to its JSON representation, at every depth. */
 export function toJson(value: unknown): unknown {
   switch (typeof value) {
     case 'number':
@@ -196,11 +219,14 @@ function objectJson(value: object): unknown {
   return isObject ? toObject(entries) : entries.map(([key, item]) => [toJson(key), item]);
 }
 
-/** Copies the object only if a field differs in JSON. */
+/**
+ * Converts a plain object to its JSON representation. The object is copied only if one of its
+ * values changes.
+ */
 function recordJson(record: Record<string, unknown>): unknown {
   const keys = Object.keys(record);
-  // Keys that are indexes come first. A spread could allocate a long array for them, which
-  // `toObject` avoids.
+  // `Object.keys` lists integer keys first, so checking the first key is enough. Spreading an
+  // object with integer keys could make V8 allocate a long array for them, which `toObject` avoids.
   if (/^\d/u.test(keys[0] ?? '')) return toObject(keys.map((key) => [key, toJson(record[key])]));
   let json = record;
   for (const key of keys) {
@@ -260,12 +286,12 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
   },
   int64: {
     expected: 'an integer from -2^63 to 2^63 - 1, as text if it is long',
-    write: (writer, value) => writeInt64(writer, toBigint(value, MAX_LONG_DIGITS)),
+    write: (writer, value) => writeInt64(writer, toBigint(value, MAX_INT64_DIGITS)),
     read: (reader) => String(readInt64(reader)),
   },
   uint64: {
     expected: 'an integer from 0 to 2^64 - 1, as text if it is long',
-    write: (writer, value) => writeUint64(writer, toBigint(value, MAX_LONG_DIGITS)),
+    write: (writer, value) => writeUint64(writer, toBigint(value, MAX_INT64_DIGITS)),
     read: (reader) => String(readUint64(reader)),
   },
   json: {
@@ -277,14 +303,17 @@ const SCALARS: Readonly<Record<string, JsonScalar>> = {
     read: readJson,
   },
   ...Object.fromEntries(TYPED_ARRAY_NAMES.map((name) => [name, typedArrayScalar(name)])),
-  // Only in removed fields.
+  // This type occurs only in removed fields, whose content is skipped.
   object: { expected: 'nothing', write: () => false, read: (reader) => void reader.skip(reader.readVarint()) },
 };
 
-/** No bigint that can be sent has more, and parsing millions blocks the event loop. */
+/**
+ * The most decimal digits that an encodable bigint can have. Longer strings are not parsed, because
+ * parsing millions of digits would block the event loop.
+ */
 const MAX_DIGITS = Math.ceil(MAX_BIGINT_BYTES * Math.log10(256)) + 1;
 
-/** For 64 bits, with room for leading zeros. */
-const MAX_LONG_DIGITS = 40;
+/** The most digits accepted for a 64-bit integer, which allows for leading zeros. */
+const MAX_INT64_DIGITS = 40;
 
 const SCALARS_BY_NAME = new Map(Object.entries(SCALARS));

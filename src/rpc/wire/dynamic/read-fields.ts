@@ -10,23 +10,25 @@ import {
 } from '../type-layout/layout.ts';
 import { isTypedArrayName } from '../type-layout/typed-array-names.ts';
 import { MAX_DEPTH, setEntry } from '../values/containers.ts';
-import { remembered } from '../values/type-parts.ts';
+import { memoize } from '../values/type-parts.ts';
 import { layoutTypes } from './dynamic-method.ts';
 import { literalJson } from './json-scalars.ts';
 
 /**
- * What is given for a field. A plain text stands for bytes in base64. `text` is an argument as it
- * was typed; a file has none.
+ * The input for one field. If the field's type is bytes, a plain string is read as base64. In the
+ * object form, `text` is a command-line argument as the user typed it, and is absent if the value
+ * comes from a file.
  */
 export type FieldValue = string | { readonly text?: string; asText(): string; asBytes(): Buffer };
 
 type Field = readonly [name: string, value: FieldValue];
 
 /**
- * Makes a request of texts by the names of its fields, as in a command line or a query: `name` and
- * `Ada`, `address.city` and `Rome`. The type of each field says how its text is read: `1` is text
- * for a string and a number for a number. Objects are JSON. A list is JSON, or a field for each
- * item.
+ * Builds a request from pairs of a field name and a string, as found in a command line or a URL
+ * query. Examples are `name` with `Ada`, and `address.city` with `Rome`. The field's type decides
+ * how the string is parsed: `1` stays a string for a string field, and becomes a number for a
+ * number field. An object is given as JSON. A list is given as JSON, or by repeating the field for
+ * each item.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readFields(fields: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
@@ -34,20 +36,20 @@ export function readFields(fields: Iterable<Field>, layout: MethodLayout): Reado
 }
 
 /**
- * As {@link readFields}, with the habits of HTTP clients: they write `tags[]` and `address[city]`,
- * and nothing at all for an empty list.
+ * Like {@link readFields}, but also accepts the conventions of HTTP clients. They write names such
+ * as `tags[]` and `address[city]`, and omit an empty list entirely.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readQuery(query: Iterable<Field>, layout: MethodLayout): Readonly<Record<string, unknown>> {
   const { root, types } = parsedLayout(layout);
-  const { request, parents } = toRequest(withDots(query, root, types), root, types);
-  fillAbsent(request, root, { types, parents, isForm: false, created: [] });
+  const { request, parents } = toRequest(bracketsToDots(query, root, types), root, types);
+  fillAbsent(request, root, { types, parents, isForm: false, enclosingTypes: [] });
   return request;
 }
 
 /**
- * As {@link readQuery}, with the fields of an HTML form too. A browser sends an empty input as
- * empty text, a ticked checkbox as `on`, and nothing for an unticked one.
+ * Like {@link readQuery}, but also reads the fields of an HTML form. A browser sends an empty input
+ * as an empty string, a checked checkbox as `on`, and nothing for an unchecked checkbox.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readForm(
@@ -56,21 +58,21 @@ export function readForm(
   layout: MethodLayout,
 ): Readonly<Record<string, unknown>> {
   const { root, types } = parsedLayout(layout);
-  const fields = withDots(query, root, types);
-  const controls = withDots(form, root, types);
-  const given = byName([...fields, ...controls]);
-  for (const [name, value] of controls) {
+  const fields = bracketsToDots(query, root, types);
+  const formFields = bracketsToDots(form, root, types);
+  const given = groupByName([...fields, ...formFields]);
+  for (const [name, value] of formFields) {
     const type = withoutNull(fieldType(root, { types, given }, name.split('.', MAX_DEPTH)), types);
     if (value !== '' || mayBeEmptyText(type)) fields.push([name, value === 'on' && isBoolean(type) ? 'true' : value]);
   }
   const { request, parents } = toRequest(fields, root, types);
-  fillAbsent(request, root, { types, parents, isForm: true, created: [] });
+  fillAbsent(request, root, { types, parents, isForm: true, enclosingTypes: [] });
   return request;
 }
 
 /**
- * Reads a text as the whole request: a service without generated code may take one value, such as a
- * string, instead of an object with fields.
+ * Parses one string as the whole request. A service without generated code may take a single value,
+ * such as a string, instead of an object with fields.
  * @returns undefined when the request has fields
  */
 export function readOneValue(
@@ -89,13 +91,14 @@ export function readOneValue(
   return { value: given === undefined ? undefined : readValue(type, NO_TYPES, given) };
 }
 
-function withDots(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes): Field[] {
-  const bare = resolveReference(root, types);
-  const parameters = bare?.kind === 'struct' ? bare.fields : [];
+function bracketsToDots(fields: Iterable<Field>, root: LayoutType, types: LayoutTypes): Field[] {
+  const resolved = resolveReference(root, types);
+  const parameters = resolved?.kind === 'struct' ? resolved.fields : [];
   return Array.from(fields, ([name, value]) => {
     const [, first, dotted = '', keys = ''] = /^([^[.]+)(\.[^[]+)?((?:\[[^[\].]+\])*)(?:\[\])?$/u.exec(name) ?? [];
     const isBracketed = parameters.some((one) => one.name === first) && !parameters.some((one) => one.name === name);
-    // After a dot, `a[b]` may be the key of a record.
+    // Brackets that follow a dot are left as they are, because in `x.a[b]` the text `a[b]` may be
+    // the key of a record.
     return [
       isBracketed && !(dotted && keys) ? first + dotted + keys.replaceAll('[', '.').replaceAll(']', '') : name,
       value,
@@ -108,52 +111,64 @@ function mayBeEmptyText(type: LayoutType | undefined): boolean {
   return type?.kind !== 'scalar' || type.name === 'string' || type.name === 'any';
 }
 
-interface Filling {
+interface FillContext {
   readonly types: LayoutTypes;
-  /** The objects that names with dots have made. One that came as JSON stays as it is. */
+  /**
+   * The objects that were created for dotted field names. Only these are filled in; an object that
+   * was given as JSON stays unchanged.
+   */
   readonly parents: ReadonlySet<unknown>;
   readonly isForm: boolean;
-  /** The types of the absent objects around this one, because a type may contain itself. */
-  readonly created: readonly LayoutType[];
+  /**
+   * The types of the enclosing objects that are being created because they were absent. This stops
+   * the recursion for a type that contains itself.
+   */
+  readonly enclosingTypes: readonly LayoutType[];
 }
 
-/** Adds the required fields for which clients send nothing, at every depth. */
-function fillAbsent(object: Record<string, unknown>, type: LayoutType, filling: Filling): void {
-  const { types, parents } = filling;
-  const bare = withoutNull(type, types);
-  const fields = fieldsFor(object, bare, types);
+/**
+ * Adds the required fields that HTTP clients omit, such as empty lists and unchecked checkboxes, at
+ * every depth.
+ */
+function fillAbsent(object: Record<string, unknown>, type: LayoutType, context: FillContext): void {
+  const { types, parents } = context;
+  const resolved = withoutNull(type, types);
+  const fields = fieldsFor(object, resolved, types);
   const entryType =
-    bare?.kind === 'composite' && ['record', 'map', 'open'].includes(bare.name) ? bare.parts.at(-1) : undefined;
+    resolved?.kind === 'composite' && ['record', 'map', 'open'].includes(resolved.name)
+      ? resolved.parts.at(-1)
+      : undefined;
   for (const [name, value] of Object.entries(object)) {
     const inner = parents.has(value) ? (fields.find((one) => one.name === name)?.type ?? entryType) : undefined;
-    if (inner !== undefined) fillAbsent(value as Record<string, unknown>, inner, filling);
+    if (inner !== undefined) fillAbsent(value as Record<string, unknown>, inner, context);
   }
   for (const field of fields) {
-    const value = field.optional || Object.hasOwn(object, field.name) ? undefined : absentValue(field.type, filling);
+    const value = field.optional || Object.hasOwn(object, field.name) ? undefined : absentValue(field.type, context);
     if (value !== undefined) setEntry(object, field.name, value);
   }
 }
 
-function absentValue(type: LayoutType, filling: Filling): unknown {
-  const { types, isForm, created } = filling;
-  const bare = resolveReference(type, types);
-  const control =
-    isForm && bare?.kind === 'composite' && bare.name === 'nullable'
-      ? resolveReference(bare.parts[0] as LayoutType, types)
-      : bare;
-  if (isAlwaysList(control, types)) return [];
-  if (isForm && isBoolean(control)) return false;
+function absentValue(type: LayoutType, context: FillContext): unknown {
+  const { types, isForm, enclosingTypes } = context;
+  const resolved = resolveReference(type, types);
+  const inputType =
+    isForm && resolved?.kind === 'composite' && resolved.name === 'nullable'
+      ? resolveReference(resolved.parts[0] as LayoutType, types)
+      : resolved;
+  if (isAlwaysList(inputType, types)) return [];
+  if (isForm && isBoolean(inputType)) return false;
   const isObject =
-    bare?.kind === 'struct' || (bare?.kind === 'composite' && (bare.name === 'open' || bare.name === 'record'));
-  if (!isObject || created.includes(bare)) return undefined;
+    resolved?.kind === 'struct' ||
+    (resolved?.kind === 'composite' && (resolved.name === 'open' || resolved.name === 'record'));
+  if (!isObject || enclosingTypes.includes(resolved)) return undefined;
   const object = {};
-  fillAbsent(object, bare, { ...filling, created: [...created, bare] });
+  fillAbsent(object, resolved, { ...context, enclosingTypes: [...enclosingTypes, resolved] });
   return isForm || Object.keys(object).length > 0 ? object : undefined;
 }
 
 /**
- * The fields that an object should have. In a union, those of the only member that its literal
- * fields allow.
+ * Returns the fields that `object` should have according to `type`. For a union, the object's
+ * literal fields select the member. If they do not select exactly one member, the result is empty.
  */
 function fieldsFor(
   object: Record<string, unknown>,
@@ -166,14 +181,16 @@ function fieldsFor(
   if (type?.kind !== 'composite') return [];
   if (type.name === 'open') return fieldsFor(object, withoutNull(type.parts[0] as LayoutType, types), types);
   if (type.name !== 'anyOf' && type.name !== 'choice') return [];
-  const fits = ({ name, type: own, optional }: LayoutField): boolean =>
-    optional || own.kind !== 'literals' || own.values.some((value) => literalJson(value) === object[name]);
+  const fits = ({ name, type: declaredType, optional }: LayoutField): boolean =>
+    optional ||
+    declaredType.kind !== 'literals' ||
+    declaredType.values.some((value) => literalJson(value) === object[name]);
   const members = type.parts.map((part) => withoutNull(part, types));
   const [only, ...others] = members.filter((member) => member?.kind !== 'struct' || member.fields.every(fits));
   return only?.kind === 'struct' && others.length === 0 ? only.fields : [];
 }
 
-function byName(fields: Iterable<Field>): ReadonlyMap<string, readonly FieldValue[]> {
+function groupByName(fields: Iterable<Field>): ReadonlyMap<string, readonly FieldValue[]> {
   const given = new Map<string, FieldValue[]>();
   for (const [name, value] of fields) given.set(name, [...(given.get(name) ?? []), value]);
   return given;
@@ -183,39 +200,41 @@ function toRequest(
   fields: Iterable<Field>,
   root: LayoutType,
   types: LayoutTypes,
-): Pick<Filling, 'parents'> & { readonly request: Record<string, unknown> } {
-  const given = byName(fields);
+): Pick<FillContext, 'parents'> & { readonly request: Record<string, unknown> } {
+  const given = groupByName(fields);
   const request: Record<string, unknown> = {};
   const parents = new Set<unknown>();
   let partCount = 0;
   for (const [name, values] of given) {
-    const path = name.split('.', MAX_PARTS + 1);
+    const path = name.split('.', MAX_NAME_PARTS + 1);
     partCount += path.length;
-    if (partCount > MAX_PARTS)
-      throw invalid(`the names of the fields have more than ${MAX_PARTS} parts; send the request as JSON`);
+    if (partCount > MAX_NAME_PARTS)
+      throw invalid(`the names of the fields have more than ${MAX_NAME_PARTS} parts; send the request as JSON`);
     if (path.length > MAX_DEPTH)
       throw invalid(`the name of a field has more than ${MAX_DEPTH} parts, and no value may be nested that deep`);
-    setIn(request, path, readField(fieldType(root, { types, given }, path), types, [name, values]), parents);
+    setAtPath(request, path, readField(fieldType(root, { types, given }, path), types, [name, values]), parents);
   }
   return { request, parents };
 }
 
 /**
- * A single text that begins with `[` is always JSON. Otherwise a list with a mistake would silently
- * become one item.
+ * Parses the one or more values that were given for a field. For a list, a single string that
+ * begins with `[` is always treated as JSON. Otherwise, a JSON array with a syntax error would
+ * silently become a list of one item.
  */
 function readField(
   type: LayoutType,
   types: LayoutTypes,
   [name, values]: readonly [string, readonly FieldValue[]],
 ): unknown {
-  const bare = withoutNull(type, types);
+  const resolved = withoutNull(type, types);
   const [first = '', ...others] = values;
-  if (others.length === 0 && !isAlwaysList(bare, types)) return readValue(type, types, first);
-  const item = isAny(bare) ? bare : itemTypes(bare, types).find((one) => one !== undefined);
+  if (others.length === 0 && !isAlwaysList(resolved, types)) return readValue(type, types, first);
+  const item = isAny(resolved) ? resolved : itemTypes(resolved, types).find((one) => one !== undefined);
   if (item === undefined) throw invalid(`${name} is given twice`);
   if (others.length === 0) {
-    // The content of a file for a list of bytes is never JSON.
+    // If the items are bytes and the value comes from a file, the file is one item and is never
+    // parsed as JSON.
     const text = typedText(first) ?? (isBytes(withoutNull(item, types)) ? '' : textOf(first));
     if (text.trimStart().startsWith('[') || (text === 'null' && isNullable(type, types)))
       return readValue(type, types, text);
@@ -229,8 +248,8 @@ function isAlwaysList(type: LayoutType | undefined, types: LayoutTypes): boolean
 }
 
 /**
- * For a type, or for each member of a union: the type of its items, or `undefined` if it is no list
- * in JSON.
+ * Returns the item type of a list type, or the item type of each member of a union. An entry is
+ * `undefined` if JSON does not represent that type as an array.
  */
 function itemTypes(type: LayoutType | undefined, types: LayoutTypes): readonly (LayoutType | undefined)[] {
   const isUnion = type?.kind === 'composite' && (type.name === 'choice' || type.name === 'anyOf');
@@ -260,9 +279,12 @@ function textOf(value: FieldValue): string {
   return typeof value === 'string' ? value : value.asText();
 }
 
-const parsedLayout = remembered((layout: MethodLayout) => ({ root: requestType(layout), types: layoutTypes(layout) }));
+const parsedLayout = memoize((layout: MethodLayout) => ({ root: requestType(layout), types: layoutTypes(layout) }));
 
-/** The layout of a service without generated code is `any`, with a description in it. */
+/**
+ * Parses the request type of a layout. A service without generated code reports `any(T)`, where `T`
+ * describes its schema, so this returns `T` in that case.
+ */
 function requestType({ request }: MethodLayout): LayoutType {
   const type = readLayoutType(request);
   return type.kind === 'composite' && type.name === 'any' ? (type.parts[0] ?? type) : type;
@@ -272,12 +294,15 @@ function isAny(type: LayoutType | undefined): boolean {
   return type?.kind === 'scalar' && type.name === 'any';
 }
 
-/** Each may make an object. */
-const MAX_PARTS = 2_048;
+/**
+ * The most dot-separated parts that all field names of a request may have together. Each part can
+ * create an object, so this bounds the memory used.
+ */
+const MAX_NAME_PARTS = 2_048;
 
 const NO_TYPES: LayoutTypes = new Map();
 
-/** Follows field names from a type to the type of a value. */
+/** Returns the type of the field at `path`, starting from the type `root`. */
 function fieldType(
   root: LayoutType,
   { types, given }: { readonly types: LayoutTypes; readonly given: ReadonlyMap<string, readonly FieldValue[]> },
@@ -287,20 +312,20 @@ function fieldType(
   let prefix = '';
   path.forEach((name, index) => {
     if (index > 0) prefix += `${path[index - 1]}.`;
-    const bare = withoutNull(type, types);
-    if (isAny(bare)) return;
-    if (bare?.kind === 'composite' && (bare.name === 'record' || bare.name === 'map')) {
-      type = bare.parts.at(-1) as LayoutType;
+    const resolved = withoutNull(type, types);
+    if (isAny(resolved)) return;
+    if (resolved?.kind === 'composite' && (resolved.name === 'record' || resolved.name === 'map')) {
+      type = resolved.parts.at(-1) as LayoutType;
       return;
     }
     if (
-      isDescribed(bare) ||
-      (bare?.kind === 'composite' && bare.name === 'choice' && describedField(bare, name, types))
+      isDescribed(resolved) ||
+      (resolved?.kind === 'composite' && resolved.name === 'choice' && describedField(resolved, name, types))
     ) {
-      type = describedField(bare, name, types) ?? ANY;
+      type = describedField(resolved, name, types) ?? ANY;
       return;
     }
-    const fields = fieldsOf(bare, (discriminant) => given.get(prefix + discriminant)?.map(textOf)[0]);
+    const fields = fieldsOf(resolved, (discriminant) => given.get(prefix + discriminant)?.map(textOf)[0]);
     const field = fields.find((one) => one.name === name);
     if (field === undefined) {
       const known = fields.filter(({ isReserved }) => !isReserved).map((one) => one.name);
@@ -315,21 +340,23 @@ function fieldType(
 }
 
 /**
- * The type of a property in the first member that has it. The codec refuses a name that none has.
+ * Returns the type of a property of a self-describing type, taken from the first union member that
+ * has the property. An unknown name is not reported here, because the codec rejects it later.
  */
 function describedField(type: LayoutType, name: string, types: LayoutTypes): LayoutType | undefined {
   const members = new Set([type]);
   let wasRemoved = false;
   for (const member of members) {
-    const bare = withoutNull(member, types);
-    const named = fieldsOf(bare, () => undefined).filter((one) => one.name === name);
+    const resolved = withoutNull(member, types);
+    const named = fieldsOf(resolved, () => undefined).filter((one) => one.name === name);
     const field = named.find(({ isReserved }) => !isReserved);
     if (field !== undefined) return field.type;
     wasRemoved ||= named.length > 0;
-    if (bare?.kind !== 'composite') continue;
-    if (bare.name === 'record') return bare.parts[0];
-    if (bare.name === 'open') return describedField(bare.parts[0] as LayoutType, name, types) ?? bare.parts[1];
-    if (bare.name === 'anyOf' || bare.name === 'choice') for (const part of bare.parts) members.add(part);
+    if (resolved?.kind !== 'composite') continue;
+    if (resolved.name === 'record') return resolved.parts[0];
+    if (resolved.name === 'open')
+      return describedField(resolved.parts[0] as LayoutType, name, types) ?? resolved.parts[1];
+    if (resolved.name === 'anyOf' || resolved.name === 'choice') for (const part of resolved.parts) members.add(part);
   }
   return wasRemoved ? ANY : undefined;
 }
@@ -337,8 +364,9 @@ function describedField(type: LayoutType, name: string, types: LayoutTypes): Lay
 const ANY: LayoutType = { kind: 'scalar', name: 'any' };
 
 /**
- * Variants may have fields of the same name and different types, so those of the variant that was
- * named come first.
+ * Returns the fields of an object type, or of all variants of a discriminated union. Variants may
+ * declare the same field name with different types, so the fields of the variant that the input
+ * selects are listed first.
  */
 function fieldsOf(
   type: LayoutType | undefined,
@@ -356,22 +384,32 @@ function fieldsOf(
 }
 
 function withoutNull(type: LayoutType, types: LayoutTypes): LayoutType | undefined {
-  const bare = resolveReference(type, types);
-  const isWrapped = bare?.kind === 'composite' && (bare.name === 'nullable' || bare.name === 'undefinable');
-  return isWrapped ? withoutNull(bare.parts[0] as LayoutType, types) : bare;
+  const resolved = resolveReference(type, types);
+  const isWrapped = resolved?.kind === 'composite' && (resolved.name === 'nullable' || resolved.name === 'undefinable');
+  return isWrapped ? withoutNull(resolved.parts[0] as LayoutType, types) : resolved;
 }
 
 function isNullable(type: LayoutType, types: LayoutTypes): boolean {
-  const bare = resolveReference(type, types);
-  if (bare?.kind !== 'composite') return false;
-  return bare.name === 'nullable' || (bare.name === 'undefinable' && isNullable(bare.parts[0] as LayoutType, types));
+  const resolved = resolveReference(type, types);
+  if (resolved?.kind !== 'composite') return false;
+  return (
+    resolved.name === 'nullable' ||
+    (resolved.name === 'undefinable' && isNullable(resolved.parts[0] as LayoutType, types))
+  );
 }
 
 /**
- * Descends only into `parents`, the objects that it has made: in an array from JSON, one high index
- * would make billions of items.
+ * Sets the value at `path` in the request, and creates the objects on the way. The function
+ * descends only into objects that it created itself, which `parents` records. If it descended into
+ * an array that was given as JSON, one large index in a field name could give the array billions of
+ * items.
  */
-function setIn(request: Record<string, unknown>, path: readonly string[], value: unknown, parents: Set<unknown>): void {
+function setAtPath(
+  request: Record<string, unknown>,
+  path: readonly string[],
+  value: unknown,
+  parents: Set<unknown>,
+): void {
   let object = request;
   path.forEach((name, index) => {
     const isLast = index === path.length - 1;
@@ -385,20 +423,21 @@ function setIn(request: Record<string, unknown>, path: readonly string[], value:
 }
 
 function readValue(type: LayoutType, types: LayoutTypes, given: FieldValue): unknown {
-  const bare = withoutNull(type, types);
+  const resolved = withoutNull(type, types);
   if (typedText(given) === 'null' && isNullable(type, types)) return null;
-  if (isBytes(bare)) return typeof given === 'string' ? given : given.asBytes().toString('base64');
+  if (isBytes(resolved)) return typeof given === 'string' ? given : given.asBytes().toString('base64');
   const text = textOf(given);
-  if (bare?.kind === 'scalar' && TEXT_SCALARS.has(bare.name)) return text;
-  if (bare?.kind === 'literals') return bare.values.map(literalJson).find((value) => String(value) === text) ?? text;
+  if (resolved?.kind === 'scalar' && TEXT_SCALARS.has(resolved.name)) return text;
+  if (resolved?.kind === 'literals')
+    return resolved.values.map(literalJson).find((value) => String(value) === text) ?? text;
   const value = jsonOrText(text);
-  const isFloat = bare?.kind === 'scalar' && (bare.name === 'number' || bare.name === 'float32');
-  // A long id would lose digits as a number. Either way, the codec takes it or says what it
-  // expected.
+  const isFloat = resolved?.kind === 'scalar' && (resolved.name === 'number' || resolved.name === 'float32');
+  // An integer beyond the safe range, such as a long id, would lose digits as a number, so keep it
+  // as a string. The codec then either accepts the value or reports what it expected.
   return typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER && !isFloat ? text : value;
 }
 
-/** What JSON can read is JSON, and the rest is text. */
+/** Parses a string as JSON. Returns the string itself if it is not valid JSON. */
 function jsonOrText(text: string): unknown {
   try {
     return JSON.parse(text);
@@ -411,5 +450,8 @@ function invalid(message: string): RpcError {
   return new RpcError('INVALID_ARGUMENT', message);
 }
 
-/** What JSON has as text, or may have. */
+/**
+ * The scalar types that JSON represents, or may represent, as strings. Their input is not parsed as
+ * JSON.
+ */
 const TEXT_SCALARS: ReadonlySet<string> = new Set(['string', 'date', 'bigint', 'int64', 'uint64']);

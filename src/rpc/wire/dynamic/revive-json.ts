@@ -3,8 +3,9 @@ import { isRecord } from '../values/containers.ts';
 import { isLiteralJson, reviveScalar } from './json-scalars.ts';
 
 /**
- * Returns what a value of JSON stands for in a type, without looking into its parts: a Date for a
- * text, a Set for a list. Returns the value itself if it stands for nothing else.
+ * Converts a JSON value to the value that it represents for `type`, for example a string to a Date,
+ * or an array to a Set. Nested values are not converted. Returns the JSON value unchanged if no
+ * conversion applies.
  */
 export function reviveJson(json: unknown, type: LayoutType): unknown {
   if (type.kind === 'scalar') return reviveScalar(type.name, json);

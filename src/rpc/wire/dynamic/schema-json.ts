@@ -7,34 +7,37 @@ import { isLiteralJson, isSentAsText, parseScalar, toObject, tryParseScalar } fr
 /** Follows a reference to its type, and returns any other type as it is. */
 type Resolve = (type: LayoutType) => LayoutType | undefined;
 
-interface Place {
+interface ConversionContext {
   readonly resolve: Resolve;
   readonly depth: number;
 }
 
 /**
- * Returns the value that JSON stands for, by the description of a schema of `defineService`: bytes,
- * bigints and dates for their text, and no field for `null` where only an absent one is allowed.
- * All else is left for the schema to check.
+ * Converts JSON to the input that a `defineService` schema expects, guided by the layout type that
+ * describes the schema. Strings become bytes, bigints and dates where the type requires them. A
+ * `null` is removed from a field that is optional but not nullable. All other validation is left to
+ * the schema.
  * @throws ValueMismatch
  */
 export function fromSchemaJson(type: LayoutType | undefined, json: unknown, resolve: Resolve): unknown {
   return fromValue(type, json, { resolve, depth: 0 });
 }
 
-/** Returns {@link fromSchemaJson} for the request of a layout. */
+/** Returns a function that applies {@link fromSchemaJson} with the request type of a layout. */
 export function schemaJsonReader({ request, shapes }: MethodLayout): (json: unknown) => unknown {
   const type = readLayoutType(request);
   const types = new Map(Object.entries(shapes).map(([index, text]) => [index, readLayoutType(text)]));
   return (json) => fromSchemaJson(type, json, (one) => resolveReference(one, types));
 }
 
-function fromValue(described: LayoutType | undefined, json: unknown, { resolve, depth }: Place): unknown {
-  // The codec refuses a value that is nested deeper.
+function fromValue(described: LayoutType | undefined, json: unknown, { resolve, depth }: ConversionContext): unknown {
+  // Stop converting at the depth limit. The codec later rejects a value that is nested deeper.
   if (described === undefined || depth > MAX_DEPTH) return json;
-  const bare = resolve(described);
+  const resolved = resolve(described);
   const type =
-    bare?.kind === 'composite' && UNIONS.has(bare.name) ? memberFor(membersOf(bare, resolve), json, resolve) : bare;
+    resolved?.kind === 'composite' && UNIONS.has(resolved.name)
+      ? memberFor(membersOf(resolved, resolve), json, resolve)
+      : resolved;
   if (type?.kind === 'scalar')
     return isSentAsText(type.name) && isTextOrNumber(json) ? parseScalar(type.name, json) : json;
   const inner = { resolve, depth: depth + 1 };
@@ -49,16 +52,20 @@ function fromValue(described: LayoutType | undefined, json: unknown, { resolve, 
   return json;
 }
 
-function fromFields({ fields }: LayoutStruct, json: Readonly<Record<string, unknown>>, place: Place): unknown {
-  const { resolve } = place;
+function fromFields(
+  { fields }: LayoutStruct,
+  json: Readonly<Record<string, unknown>>,
+  context: ConversionContext,
+): unknown {
+  const { resolve } = context;
   let object = json;
   for (const { name, type, optional } of fields) {
     if ((!optional && type.kind === 'scalar' && !isSentAsText(type.name)) || !Object.hasOwn(json, name)) continue;
     const isUnset =
       optional && json[name] === null && !membersOf(type, resolve).some((member) => looksLike(member, null, resolve));
-    const value = isUnset ? undefined : fromPart(type, [name, json[name]], place);
+    const value = isUnset ? undefined : fromPart(type, [name, json[name]], context);
     if (value === json[name]) continue;
-    // A copy: the JSON may belong to the caller.
+    // Copy the object before changing it, because the caller may still use the JSON value.
     if (object === json) object = { ...json };
     if (isUnset) Reflect.deleteProperty(object, name);
     else (object as Record<string, unknown>)[name] = value;
@@ -69,30 +76,30 @@ function fromFields({ fields }: LayoutStruct, json: Readonly<Record<string, unkn
 function fromPart(
   type: LayoutType | undefined,
   [step, json]: readonly [string | number, unknown],
-  place: Place,
+  context: ConversionContext,
 ): unknown {
   try {
-    return fromValue(type, json, place);
+    return fromValue(type, json, context);
   } catch (error) {
     throw within(error, step);
   }
 }
 
 /**
- * The types that a value may have, with references followed and nested unions flattened. A peer's
- * unions may form a circle.
+ * Returns the types that a value may have, with references resolved and nested unions flattened.
+ * Each type is visited once, because the unions in a layout from a peer may form a cycle.
  */
 function membersOf(type: LayoutType, resolve: Resolve): readonly LayoutType[] {
   if (type.kind !== 'reference' && type.kind !== 'composite') return [type];
   const members: LayoutType[] = [];
   const seen = new Set<LayoutType>();
   const add = (one: LayoutType): void => {
-    const bare = resolve(one);
-    if (bare === undefined || seen.has(bare)) return;
-    seen.add(bare);
-    if (bare.kind !== 'composite' || !UNIONS.has(bare.name)) return void members.push(bare);
-    if (bare.name === 'nullable') add(NULL);
-    for (const part of bare.parts) add(part);
+    const resolved = resolve(one);
+    if (resolved === undefined || seen.has(resolved)) return;
+    seen.add(resolved);
+    if (resolved.kind !== 'composite' || !UNIONS.has(resolved.name)) return void members.push(resolved);
+    if (resolved.name === 'nullable') add(NULL);
+    for (const part of resolved.parts) add(part);
   };
   add(type);
   return members;
@@ -102,8 +109,8 @@ const UNIONS: ReadonlySet<string> = new Set(['any', 'nullable', 'choice']);
 const NULL: LayoutType = { kind: 'scalar', name: 'null' };
 
 /**
- * The first member of a union that the value looks like. One that takes it unchanged comes before
- * one that would convert it.
+ * Chooses the member of a union for a JSON value: the first member that the value resembles. A
+ * member that accepts the value unchanged is preferred to a member that would convert it.
  */
 function memberFor(members: readonly LayoutType[], json: unknown, resolve: Resolve): LayoutType | undefined {
   const others = members.includes(NULL) ? members.filter((member) => member !== NULL) : members;
@@ -113,8 +120,8 @@ function memberFor(members: readonly LayoutType[], json: unknown, resolve: Resol
 }
 
 /**
- * Whether a JSON value seems to be of a type. In an object, only the required fields and the
- * literals count.
+ * A shallow test of whether a JSON value has a type. For an object, it checks only that the
+ * required fields are present and that the literal fields match.
  */
 function looksLike(type: LayoutType, json: unknown, resolve: Resolve): boolean {
   switch (type.kind) {
@@ -128,8 +135,8 @@ function looksLike(type: LayoutType, json: unknown, resolve: Resolve): boolean {
         isJsonObject(json) &&
         type.fields.every(({ name, type: inner, optional }) => {
           if (!Object.hasOwn(json, name)) return optional;
-          const bare = resolve(inner);
-          return bare?.kind !== 'literals' || looksLike(bare, json[name], resolve);
+          const resolved = resolve(inner);
+          return resolved?.kind !== 'literals' || looksLike(resolved, json[name], resolve);
         })
       );
     case 'composite':

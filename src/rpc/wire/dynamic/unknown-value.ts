@@ -2,13 +2,13 @@ import { ByteReader, UnknownValueError } from '../../../base/util/byte-reader.ts
 import type { MethodLayout } from '../method.ts';
 import { readLayoutType } from '../type-layout/layout.ts';
 import { formatPath } from '../values/mismatch.ts';
-import { layoutTypes, resolveIn } from './dynamic-method.ts';
+import { createResolver, layoutTypes } from './dynamic-method.ts';
 import { ValueReader } from './value-reader.ts';
 
 /**
- * Describes the first literal, member of a union or integer in a request that the layout does not
- * have, with its field. Returns undefined if it finds none. Generated code keeps no path while it
- * reads, so this reads the request once more.
+ * Finds the first literal, union member or integer in an encoded request that the layout does not
+ * allow, and describes it together with the path of its field. Returns undefined if there is none.
+ * Generated decoders do not track the path, so this function decodes the request a second time.
  */
 export function describeUnknownValue(layout: MethodLayout, request: Uint8Array): string | undefined {
   let reader: ValueReader | undefined;
@@ -25,14 +25,17 @@ export function describeUnknownValue(layout: MethodLayout, request: Uint8Array):
 
 interface ParsedRequest {
   readonly type: ReturnType<typeof readLayoutType>;
-  readonly resolve: ReturnType<typeof resolveIn>;
+  readonly resolve: ReturnType<typeof createResolver>;
 }
 
-/** Parses a layout once: a peer can send any number of such requests. */
+/**
+ * Parses the request type of a layout and caches the result, because a peer can send any number of
+ * requests with unknown values.
+ */
 function parsedRequest(layout: MethodLayout): ParsedRequest {
   const parsed = PARSED.get(layout) ?? {
     type: readLayoutType(layout.request),
-    resolve: resolveIn(layoutTypes(layout)),
+    resolve: createResolver(layoutTypes(layout)),
   };
   PARSED.set(layout, parsed);
   return parsed;

@@ -26,9 +26,11 @@ import { optionalWords, tupleParts } from '../values/type-parts.ts';
 import type { ResolvedType } from './dynamic-method.ts';
 import { literalJson, readScalar, toJson, toObject } from './json-scalars.ts';
 
-/** Reads what generated code wrote, as values of JSON. */
+/** Decodes the binary encoding of generated code into JSON values, guided by a layout. */
 export class ValueReader {
-  /** The way to the value that is being read, or that could not be read. */
+  /**
+   * The path to the value that is being decoded. After an error, it leads to the value that failed.
+   */
   readonly path: (string | number)[] = [];
   readonly #reader: ByteReader;
   readonly #resolve: (type: LayoutType) => ResolvedType;
@@ -38,29 +40,33 @@ export class ValueReader {
     this.#resolve = resolve;
   }
 
-  /** An object or union that is the whole message has no length before it. */
+  /**
+   * Decodes a whole message. Unlike a nested object or union, a top-level one has no length prefix.
+   */
   readMessage(type: LayoutType): unknown {
-    const bare = this.#resolve(type);
-    if (isDescribed(bare)) return toJson(readAny(this.#reader));
-    return bare.kind === 'struct' || bare.kind === 'union' ? this.#readBody(bare, 0) : this.#read(bare, 0);
+    const resolved = this.#resolve(type);
+    if (isDescribed(resolved)) return toJson(readAny(this.#reader));
+    return resolved.kind === 'struct' || resolved.kind === 'union'
+      ? this.#readBody(resolved, 0)
+      : this.#read(resolved, 0);
   }
 
   #read(type: LayoutType, depth: number): unknown {
-    const bare = this.#resolve(type);
-    switch (bare.kind) {
+    const resolved = this.#resolve(type);
+    switch (resolved.kind) {
       case 'scalar':
-        return readScalar(this.#reader, bare.name);
+        return readScalar(this.#reader, resolved.name);
       case 'literals':
-        return this.#literal(readLiteral(this.#reader, bare.values));
+        return this.#literal(readLiteral(this.#reader, resolved.values));
       case 'struct':
       case 'union': {
         const end = enterStruct(this.#reader);
-        const value = this.#readBody(bare, depth + 1);
+        const value = this.#readBody(resolved, depth + 1);
         leaveStruct(this.#reader, end);
         return value;
       }
       case 'composite':
-        return this.#readComposite(bare, depth);
+        return this.#readComposite(resolved, depth);
     }
   }
 
@@ -83,8 +89,9 @@ export class ValueReader {
   }
 
   #readFields(fields: readonly LayoutField[], object: Record<string, unknown>, depth: number): unknown {
-    // A byte for each field, also if it is absent: a layout with thousands of them must not make
-    // empty objects slow to read.
+    // Charge the decode budget one byte per declared field, even if the field is absent. Otherwise,
+    // a layout with thousands of optional fields could make a list of empty objects very slow to
+    // decode.
     this.#reader.take(fields.length);
     for (const { name, type, optional } of fields)
       if (!optional) this.#set(object, name, this.#readField(name, type, depth));
@@ -109,19 +116,22 @@ export class ValueReader {
 
   #literal(literal: LayoutLiteral): unknown {
     const json = literalJson(literal);
-    if (typeof json === 'string') this.#takeText(json);
+    if (typeof json === 'string') this.#chargeLayoutText(json);
     return json;
   }
 
   #set(object: Record<string, unknown>, name: string, value: unknown): void {
     this.#reader.take(FIELD_MEMORY);
-    this.#takeText(name);
+    this.#chargeLayoutText(name);
     setEntry(object, name, value);
   }
 
-  /** A text of the layout is sent once, but each use of it is printed. */
-  #takeText({ length }: string): void {
-    if (length > USUAL_TEXT_LENGTH) this.#reader.take(length - USUAL_TEXT_LENGTH);
+  /**
+   * Charges the decode budget for a long field name or literal from the layout. The peer sends such
+   * a string only once, but the JSON output repeats it for every use.
+   */
+  #chargeLayoutText({ length }: string): void {
+    if (length > UNCHARGED_TEXT_LENGTH) this.#reader.take(length - UNCHARGED_TEXT_LENGTH);
   }
 
   #readComposite(type: LayoutComposite, depth: number): unknown {
@@ -159,7 +169,7 @@ export class ValueReader {
         return value;
       }
       case 'any':
-        // No bytes are no value.
+        // An empty message represents `undefined`.
         return this.#reader.remaining === 0 ? undefined : toJson(readAny(this.#reader));
       default:
         throw new MalformedBytesError(`the server's layout has a type that this version does not know: ${type.name}`);
@@ -188,8 +198,8 @@ export class ValueReader {
   }
 }
 
-/** What values take of the decode budget, in bytes. */
+/** The bytes that an array, and each field or item, are charged to the decode budget. */
 const ARRAY_MEMORY = 48;
 const FIELD_MEMORY = 8;
 
-const USUAL_TEXT_LENGTH = 32;
+const UNCHARGED_TEXT_LENGTH = 32;

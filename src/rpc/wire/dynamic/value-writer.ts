@@ -15,33 +15,39 @@ import { writeAny } from '../values/any.ts';
 import { conform } from '../values/conform.ts';
 import { checkWriteDepth, closeStruct, MORE, openStruct } from '../values/containers.ts';
 import { mismatch, ValueMismatch, within } from '../values/mismatch.ts';
-import { optionalWords, remembered, tupleParts } from '../values/type-parts.ts';
+import { memoize, optionalWords, tupleParts } from '../values/type-parts.ts';
 import type { ResolvedType } from './dynamic-method.ts';
 import { findScalar, isLiteralJson, type JsonScalar, tryWriteScalar, writeScalar } from './json-scalars.ts';
 import { reviveJson } from './revive-json.ts';
 import { fromSchemaJson } from './schema-json.ts';
 
 /**
- * Writes a value of JSON as generated code writes the value that it stands for. Methods throw a
- * `ValueMismatch`.
+ * Encodes JSON values, guided by a layout. The bytes are the same that generated code writes for
+ * the values that the JSON represents. The methods throw a `ValueMismatch` if a value does not fit
+ * its type.
  */
 export class ValueWriter {
   readonly #writer: ByteWriter;
   readonly #resolve: (type: LayoutType) => ResolvedType;
-  /** Worked out once for each type, because a message may have thousands of its values. */
-  readonly #choices = new Map<readonly LayoutType[], Choice>();
+  /**
+   * The state of each union, keyed by its members. It is prepared once, because a message may
+   * contain thousands of values of the same union.
+   */
+  readonly #unionStates = new Map<readonly LayoutType[], UnionState>();
 
   constructor(writer: ByteWriter, resolve: (type: LayoutType) => ResolvedType) {
     this.#writer = writer;
     this.#resolve = resolve;
   }
 
-  /** An object or union that is the whole message has no length before it. */
+  /**
+   * Encodes a whole message. Unlike a nested object or union, a top-level one has no length prefix.
+   */
   writeMessage(type: LayoutType, value: unknown): void {
-    const bare = this.#resolve(type);
-    if (bare.kind === 'struct' || bare.kind === 'union') this.#writeBody(bare, value, 0);
-    else if (isDescribed(bare)) this.#writeDescribed(bare, value);
-    else this.#write(bare, value, 0);
+    const resolved = this.#resolve(type);
+    if (resolved.kind === 'struct' || resolved.kind === 'union') this.#writeBody(resolved, value, 0);
+    else if (isDescribed(resolved)) this.#writeDescribed(resolved, value);
+    else this.#write(resolved, value, 0);
   }
 
   #writeDescribed(type: LayoutType, value: unknown): void {
@@ -49,23 +55,23 @@ export class ValueWriter {
   }
 
   #write(type: LayoutType, value: unknown, depth: number): void {
-    const bare = this.#resolve(type);
-    switch (bare.kind) {
+    const resolved = this.#resolve(type);
+    switch (resolved.kind) {
       case 'scalar':
-        return writeScalar(this.#writer, bare.name, value);
+        return writeScalar(this.#writer, resolved.name, value);
       case 'literals': {
-        const index = findLiteral(bare.values, value);
-        if (index < 0) throw mismatch(value, bare.values);
+        const index = findLiteral(resolved.values, value);
+        if (index < 0) throw mismatch(value, resolved.values);
         return this.#writer.writeVarint(index);
       }
       case 'struct':
       case 'union': {
         const start = openStruct(this.#writer);
-        this.#writeBody(bare, value, depth + 1);
+        this.#writeBody(resolved, value, depth + 1);
         return closeStruct(this.#writer, start);
       }
       case 'composite':
-        return this.#writeComposite(bare, value, depth);
+        return this.#writeComposite(resolved, value, depth);
     }
   }
 
@@ -93,7 +99,8 @@ export class ValueWriter {
     const sorted = sortedFields(fields);
     const { required, bits } = sorted;
     const keys = Object.keys(object);
-    // Most objects have just their required fields, in order. Those need no lookup by name.
+    // Most objects have exactly their required fields, in the declared order. Their values can then
+    // be read by position, without a lookup by name.
     const isExact = keys.length === required.length && required.every(({ name }, index) => name === keys[index]);
     if (!isExact) expectKnownKeys(sorted, keys, discriminant);
     const values = isExact ? Object.values(object) : required.map(({ name }) => ownProperty(object, name));
@@ -105,10 +112,10 @@ export class ValueWriter {
       const bit = bits.get(key);
       if (bit === undefined || object[key] === undefined) continue;
       // Clients in many languages send `null` for a field that is not set.
-      if (object[key] !== null || this.#holdsNull(bit.field.type)) present.push(bit);
+      if (object[key] !== null || this.#allowsNull(bit.field.type)) present.push(bit);
     }
     if (present.length === 0) return;
-    this.#writePresence(present.sort(inOrder));
+    this.#writePresence(present.sort(compareBitPositions));
     for (const { field } of present) this.#writeField(field, object[field.name], depth);
   }
 
@@ -121,7 +128,10 @@ export class ValueWriter {
     }
   }
 
-  /** Writes the presence words, up to the last one that is not 0. */
+  /**
+   * Writes the presence words, the bit masks that say which optional fields follow. Trailing words
+   * of 0 are omitted.
+   */
   #writePresence(present: readonly PresenceBit[]): void {
     let index = 0;
     let bits = 0;
@@ -137,7 +147,7 @@ export class ValueWriter {
     switch (type.name) {
       case 'nullable':
       case 'undefinable': {
-        const isPresent = value === null ? type.name === 'undefinable' && this.#holdsNull(first) : value !== undefined;
+        const isPresent = value === null ? type.name === 'undefinable' && this.#allowsNull(first) : value !== undefined;
         this.#writer.writeUint8(isPresent ? 1 : 0);
         return isPresent ? this.#write(first, value, depth) : undefined;
       }
@@ -169,16 +179,16 @@ export class ValueWriter {
     }
   }
 
-  #holdsNull(type: LayoutType): boolean {
-    const bare = this.#resolve(type);
-    if (bare.kind !== 'composite') return this.#isScalar(bare, 'json') || this.#isScalar(bare, 'null');
-    const isUnion = bare.name === 'undefinable' || bare.name === 'choice' || bare.name === 'anyOf';
-    return bare.name === 'nullable' || (isUnion && bare.parts.some((part) => this.#holdsNull(part)));
+  #allowsNull(type: LayoutType): boolean {
+    const resolved = this.#resolve(type);
+    if (resolved.kind !== 'composite') return this.#isScalar(resolved, 'json') || this.#isScalar(resolved, 'null');
+    const isUnion = resolved.name === 'undefinable' || resolved.name === 'choice' || resolved.name === 'anyOf';
+    return resolved.name === 'nullable' || (isUnion && resolved.parts.some((part) => this.#allowsNull(part)));
   }
 
   #isScalar(type: LayoutType, name: string): boolean {
-    const bare = this.#resolve(type);
-    return bare.kind === 'scalar' && bare.name === name;
+    const resolved = this.#resolve(type);
+    return resolved.kind === 'scalar' && resolved.name === name;
   }
 
   #writeItems(items: readonly unknown[], type: LayoutType, depth: number): void {
@@ -216,13 +226,15 @@ export class ValueWriter {
     });
   }
 
-  /** As the first member that accepts the value. */
+  /** Encodes a value of a union as the first member that accepts it, trying narrow types first. */
   #writeChoice({ parts }: LayoutComposite, value: unknown, depth: number): void {
     const start = this.#writer.position;
-    const choice = this.#choices.get(parts) ?? this.#addChoice(parts);
+    const choice = this.#unionStates.get(parts) ?? this.#addUnionState(parts);
     const isObject = typeof value === 'object';
     const members =
-      choice.refused === value ? [] : ((isObject ? choice.retries.get(value) : undefined) ?? choice.members);
+      choice.lastRejected === value
+        ? []
+        : ((isObject ? choice.membersByObject.get(value) : undefined) ?? choice.members);
     const errors: ValueMismatch[] = [];
     for (const member of members) {
       if (member.skipsText && typeof value === 'string') continue;
@@ -230,44 +242,51 @@ export class ValueWriter {
       const outcome = this.#tryWrite(member.part, value, depth);
       if (outcome instanceof ValueMismatch) errors.push(outcome);
       if (outcome === true) {
-        if (isObject && member !== members[0]) choice.retries.set(value, [member]);
+        if (isObject && member !== members[0]) choice.membersByObject.set(value, [member]);
         return;
       }
       this.#writer.position = start;
     }
-    if (isObject) choice.retries.set(value, []);
-    else choice.refused = value;
-    // If the value is of the kind of only one member, that one can say what is wrong inside it.
+    if (isObject) choice.membersByObject.set(value, []);
+    else choice.lastRejected = value;
+    // If only one member has the right kind for the value, report that member's error, which says
+    // what is wrong inside the value.
     if (errors.length === 1) throw errors[0];
     throw mismatch(value, parts.map((part) => layoutText(part, 'readable').replace(/#\d+/gu, 'object')).join(' or '));
   }
 
-  #addChoice(parts: readonly LayoutType[]): Choice {
-    const choice: Choice = { members: this.#narrowFirst(parts), retries: new Map(), refused: NOTHING };
-    this.#choices.set(parts, choice);
+  #addUnionState(parts: readonly LayoutType[]): UnionState {
+    const choice: UnionState = {
+      members: this.#sortNarrowestFirst(parts),
+      membersByObject: new Map(),
+      lastRejected: NO_VALUE,
+    };
+    this.#unionStates.set(parts, choice);
     return choice;
   }
 
-  #narrowFirst(parts: readonly LayoutType[]): readonly Member[] {
+  #sortNarrowestFirst(parts: readonly LayoutType[]): readonly Member[] {
     const hasString = parts.some((part) => this.#isScalar(part, 'string'));
     const isFloat = (part: LayoutType): boolean => this.#isScalar(part, 'number') || this.#isScalar(part, 'float32');
     return parts
       .map((part, index) => ({ part, index, skipsText: hasString && isFloat(part) }))
-      .sort((a, b) => this.#breadth(a.part) - this.#breadth(b.part));
+      .sort((a, b) => this.#matchRank(a.part) - this.#matchRank(b.part));
   }
 
   /**
-   * Avoids errors where it can: one for each item of a long list would block the event loop for
+   * Tries to encode a value as one member of a union. Returns true on success, false if the value
+   * is of another kind, or the error for a mismatch inside the value. The cheap checks come first,
+   * because creating an exception for each item of a long list would block the event loop for
    * seconds.
    */
   #tryWrite(type: LayoutType, value: unknown, depth: number): boolean | ValueMismatch {
-    const bare = this.#resolve(type);
-    if (bare.kind === 'literals' && findLiteral(bare.values, value) < 0) return false;
-    if (bare.kind === 'composite' && ARRAYS.has(bare.name) && !Array.isArray(value)) return false;
-    if (needsObject(bare) && (typeof value !== 'object' || value === null || Array.isArray(value))) return false;
+    const resolved = this.#resolve(type);
+    if (resolved.kind === 'literals' && findLiteral(resolved.values, value) < 0) return false;
+    if (resolved.kind === 'composite' && ARRAY_TYPES.has(resolved.name) && !Array.isArray(value)) return false;
+    if (needsObject(resolved) && (typeof value !== 'object' || value === null || Array.isArray(value))) return false;
     try {
-      if (bare.kind === 'scalar') return tryWriteScalar(this.#writer, bare.name, value);
-      this.#write(bare, value, depth);
+      if (resolved.kind === 'scalar') return tryWriteScalar(this.#writer, resolved.name, value);
+      this.#write(resolved, value, depth);
       return true;
     } catch (error) {
       if (!(error instanceof ValueMismatch)) throw error;
@@ -275,12 +294,16 @@ export class ValueWriter {
     }
   }
 
-  /** Literals, dates and others look like text in JSON, so narrow types are tried first. */
-  #breadth(type: LayoutType): number {
-    const bare = this.#resolve(type);
-    if (bare.kind === 'literals') return 0;
-    if (bare.kind === 'scalar') return isTypedArrayName(bare.name) ? 8 : (SCALAR_BREADTH[bare.name] ?? 2);
-    return bare.kind === 'composite' ? 6 : 7;
+  /**
+   * Ranks a union member by how many JSON values it accepts; lower ranks are tried first. Literals
+   * and dates, for example, are strings in JSON, so they must be tried before `string`.
+   */
+  #matchRank(type: LayoutType): number {
+    const resolved = this.#resolve(type);
+    if (resolved.kind === 'literals') return 0;
+    if (resolved.kind === 'scalar')
+      return isTypedArrayName(resolved.name) ? 8 : (SCALAR_MATCH_RANKS[resolved.name] ?? 2);
+    return resolved.kind === 'composite' ? 6 : 7;
   }
 
   #writeTuple({ parts }: LayoutComposite, items: readonly unknown[], depth: number): void {
@@ -306,39 +329,45 @@ function findLiteral(literals: readonly LayoutLiteral[], value: unknown): number
 }
 
 function needsObject(type: ResolvedType): boolean {
-  // In a compact union, only objects describe themselves.
+  // Within a union that has a compact encoding, a self-describing member is always an object.
   if (isDescribed(type)) return true;
   return type.kind === 'struct' || type.kind === 'union' || (type.kind === 'composite' && type.name === 'record');
 }
 
 /**
- * A union, with the outcomes of its attempts. Without those, each union around it could double the
- * attempts.
+ * The members of a union, with the cached results of trying them. Without the cache, each enclosing
+ * union could double the number of attempts for a nested value.
  */
-interface Choice {
+interface UnionState {
   readonly members: readonly Member[];
-  /** For objects that did not fit the first member: the one that they fit, or none. */
-  readonly retries: Map<unknown, readonly Member[]>;
-  /** The latest value that was no object and fit no member. */
-  refused: unknown;
+  /**
+   * For each object that did not fit the first member: the member that it fits, or an empty list if
+   * it fits none.
+   */
+  readonly membersByObject: Map<unknown, readonly Member[]>;
+  /** The most recent primitive value that fit no member. */
+  lastRejected: unknown;
 }
 
-const NOTHING = Symbol('nothing');
+const NO_VALUE = Symbol('nothing');
 
 /** A member of a union. */
 interface Member {
   readonly part: LayoutType;
   readonly index: number;
-  /** Beside a string, the text `NaN` is no number. */
+  /**
+   * True for a floating-point member of a union that also has a string member. A string such as
+   * `NaN` is then encoded as a string, not as a number.
+   */
   readonly skipsText: boolean;
 }
 
 interface SortedFields {
   readonly names: ReadonlySet<string>;
-  /** Earlier clients still send these. */
+  /** The fields that were removed from the type. Older clients may still send them. */
   readonly removed: readonly LayoutField[];
   readonly required: readonly PreparedField[];
-  /** The optional ones by name. */
+  /** The optional fields, by name. */
   readonly bits: ReadonlyMap<string, PresenceBit>;
 }
 
@@ -349,16 +378,16 @@ interface PresenceBit {
   readonly bit: number;
 }
 
-function inOrder(a: PresenceBit, b: PresenceBit): number {
+function compareBitPositions(a: PresenceBit, b: PresenceBit): number {
   return a.word - b.word || a.bit - b.bit;
 }
 
-/** A field, and its type if that is a scalar. */
+/** A field, with the encoder of its type already looked up if the type is a scalar. */
 interface PreparedField extends Pick<LayoutField, 'name' | 'type'> {
   readonly scalar: JsonScalar | undefined;
 }
 
-const sortedFields = remembered((fields: readonly LayoutField[]): SortedFields => {
+const sortedFields = memoize((fields: readonly LayoutField[]): SortedFields => {
   const prepare = ({ name, type }: LayoutField): PreparedField => ({
     name,
     type,
@@ -377,7 +406,10 @@ const sortedFields = remembered((fields: readonly LayoutField[]): SortedFields =
   };
 });
 
-/** Throws at a field that has never existed: a misspelled name would otherwise be ignored. */
+/**
+ * Throws if a key is neither a current nor a removed field. A misspelled field name would otherwise
+ * be silently ignored.
+ */
 function expectKnownKeys(
   { names: known, removed }: SortedFields,
   keys: readonly string[],
@@ -413,7 +445,7 @@ function expectPair(value: unknown): readonly unknown[] {
 }
 
 const TEXT: LayoutType = { kind: 'scalar', name: 'string' };
-const SCALAR_BREADTH: Readonly<Record<string, number>> = {
+const SCALAR_MATCH_RANKS: Readonly<Record<string, number>> = {
   date: 1,
   string: 3,
   bigint: 4,
@@ -423,5 +455,5 @@ const SCALAR_BREADTH: Readonly<Record<string, number>> = {
   json: 9,
 };
 
-/** What JSON can only have as an array. */
-const ARRAYS: ReadonlySet<string> = new Set(['list', 'set', 'tuple']);
+/** The composite types that JSON can represent only as an array. */
+const ARRAY_TYPES: ReadonlySet<string> = new Set(['list', 'set', 'tuple']);

@@ -14,32 +14,38 @@ import {
 import { acceptsAll, type UnionConflict } from './subtypes.ts';
 
 /**
- * Returns every difference between two descriptions of a method; none when both mean the same
- * bytes. Only the generator passes `losesProperties`: its work has no limit, and it refuses no
- * call.
+ * Checks schema compatibility: returns every difference between two layouts of a method. The result
+ * is empty if both layouts describe the same encoding.
+ *
+ * Only the code generator passes `losesProperties`, an additional check of unions. It is not used
+ * at run time, because its running time is unbounded and its result never causes a call to be
+ * refused.
  */
 export function compareLayouts(
   first: MethodSchema,
   second: MethodSchema,
   losesProperties?: UnionConflict,
 ): readonly LayoutDifference[] {
-  return new Comparison(first.types, second.types, losesProperties).methods(first, second);
+  return new Comparison(first.types, second.types, losesProperties).compareMethods(first, second);
 }
 
 /** The current position in a message. */
-interface Place {
+interface MessagePosition {
   readonly path: string;
   /** The name of the enclosing type. */
   readonly type: string | undefined;
-  /** The length of the path to that type. */
-  readonly typeAt?: number;
+  /** The length of the prefix of `path` that leads to the enclosing type. */
+  readonly typePathLength?: number;
 }
 
 class Comparison {
   readonly #firstTypes: LayoutTypes;
   readonly #secondTypes: LayoutTypes;
   readonly #differences: LayoutDifference[] = [];
-  /** Pairs of references that were compared or are being compared: types may contain themselves. */
+  /**
+   * The pairs of references that have been or are being compared. This stops the recursion for
+   * types that contain themselves.
+   */
   readonly #visited = new Set<string>();
   readonly #losesProperties: UnionConflict | undefined;
   #steps = 0;
@@ -51,7 +57,7 @@ class Comparison {
     this.#secondTypes = secondTypes;
   }
 
-  methods(first: MethodSchema, second: MethodSchema): readonly LayoutDifference[] {
+  compareMethods(first: MethodSchema, second: MethodSchema): readonly LayoutDifference[] {
     if (first.kind !== second.kind) {
       this.#report(
         'kindChanged',
@@ -60,21 +66,24 @@ class Comparison {
       );
       return this.#differences;
     }
-    this.#types(first.request, second.request, { path: 'request', type: undefined });
-    this.#responses(first.response, second.response);
-    this.#errors(first.error, second.error);
+    this.#compareTypes(first.request, second.request, { path: 'request', type: undefined });
+    this.#compareResponses(first.response, second.response);
+    this.#compareErrors(first.error, second.error);
     return this.#differences;
   }
 
-  /** A response without a value equals an object without fields: both are no bytes. */
-  #responses(first: LayoutType | undefined, second: LayoutType | undefined): void {
-    const place: Place = { path: 'response', type: undefined };
-    if (first && second) return this.#types(first, second, place);
+  /**
+   * Compares the response types. A `void` response is equivalent to an object without fields,
+   * because both are encoded as zero bytes.
+   */
+  #compareResponses(first: LayoutType | undefined, second: LayoutType | undefined): void {
+    const place: MessagePosition = { path: 'response', type: undefined };
+    if (first && second) return this.#compareTypes(first, second, place);
     if (!first && !second) return;
     const given = first
       ? resolveReference(first, this.#firstTypes)
       : second && resolveReference(second, this.#secondTypes);
-    if (given?.kind === 'struct') return this.#types(first ?? EMPTY, second ?? EMPTY, place);
+    if (given?.kind === 'struct') return this.#compareTypes(first ?? EMPTY, second ?? EMPTY, place);
     const texts = {
       subject: 'the answer',
       first: first ? layoutText(first) : 'void',
@@ -83,51 +92,56 @@ class Comparison {
     this.#report(first ? 'answerRemoved' : 'answerAdded', place, texts);
   }
 
-  /** Unreadable error details are passed on as bytes, so one side may have no type for them. */
-  #errors(first: LayoutType | undefined, second: LayoutType | undefined): void {
-    const place: Place = { path: 'error', type: undefined };
-    if (first && second) return this.#types(first, second, place);
+  /**
+   * Compares the error types. One side may have no error type, because error details that cannot be
+   * decoded are passed to the application as bytes.
+   */
+  #compareErrors(first: LayoutType | undefined, second: LayoutType | undefined): void {
+    const place: MessagePosition = { path: 'error', type: undefined };
+    if (first && second) return this.#compareTypes(first, second, place);
     const subject = 'the error type';
     if (first) this.#report('errorRemoved', place, { subject, first: layoutText(first), second: '' });
     if (second) this.#report('errorAdded', place, { subject, first: '', second: layoutText(second) });
   }
 
-  #types(first: LayoutType, second: LayoutType, place: Place): void {
+  #compareTypes(first: LayoutType, second: LayoutType, place: MessagePosition): void {
     if (++this.#steps > MAX_STEPS) return this.#tooLarge(place);
     if (first.kind === 'reference' || second.kind === 'reference') {
       const key = `${layoutText(first)} ${layoutText(second)}`;
       this.#steps += key.length / CHARACTERS_PER_STEP;
       if (this.#visited.has(key)) return;
       this.#visited.add(key);
-      // A peer can give one long type many names.
+      // Count the size of the referenced type as work too, because a peer can refer to one large
+      // type under many names.
       this.#steps += layoutText(resolveReference(second, this.#secondTypes) ?? second).length / CHARACTERS_PER_STEP;
       const type = second.kind === 'reference' ? second.name : first.kind === 'reference' ? first.name : undefined;
-      return this.#bareTypes(first, second, { path: place.path, type, typeAt: place.path.length });
+      return this.#compareResolved(first, second, { path: place.path, type, typePathLength: place.path.length });
     }
-    this.#bareTypes(first, second, place);
+    this.#compareResolved(first, second, place);
   }
 
-  #bareTypes(first: LayoutType, second: LayoutType, place: Place): void {
+  #compareResolved(first: LayoutType, second: LayoutType, place: MessagePosition): void {
     const one = resolveReference(first, this.#firstTypes);
     const other = resolveReference(second, this.#secondTypes);
-    if (one?.kind === 'scalar' && other?.kind === 'scalar') return this.#scalars(one.name, other.name, place);
+    if (one?.kind === 'scalar' && other?.kind === 'scalar') return this.#compareScalars(one.name, other.name, place);
     if (one?.kind === 'literals' && other?.kind === 'literals') {
-      return this.#prefix(one.values.map(layoutLiteralText), other.values.map(layoutLiteralText), {
+      return this.#compareIndexedLists(one.values.map(layoutLiteralText), other.values.map(layoutLiteralText), {
         place,
         what: 'literal',
       });
     }
-    if (one?.kind === 'struct' && other?.kind === 'struct') return this.#fields(one.fields, other.fields, place);
-    if (one?.kind === 'union' && other?.kind === 'union') return this.#unions(one, other, place);
-    if (isDescribed(one) && isDescribed(other)) return this.#described(first, second, place);
+    if (one?.kind === 'struct' && other?.kind === 'struct')
+      return this.#compareStructs(one.fields, other.fields, place);
+    if (one?.kind === 'union' && other?.kind === 'union') return this.#compareUnions(one, other, place);
+    if (isDescribed(one) && isDescribed(other)) return this.#compareDescribed(first, second, place);
     if (one?.kind === 'composite' && other?.kind === 'composite' && one.name === other.name) {
-      return this.#parts(one, other, place);
+      return this.#compareComposites(one, other, place);
     }
     if (one && other && isSkipped(one, other)) return;
     this.#typeChanged(first, second, place);
   }
 
-  #scalars(first: string, second: string, place: Place): void {
+  #compareScalars(first: string, second: string, place: MessagePosition): void {
     if (first === second) return;
     const family = INTEGER_FAMILIES.find((names) => names.includes(first) && names.includes(second));
     const change =
@@ -135,8 +149,11 @@ class Comparison {
     this.#report(change, place, { subject: place.path, first, second });
   }
 
-  /** A self-describing value cannot be misread, only rejected. */
-  #described(first: LayoutType, second: LayoutType, place: Place): void {
+  /**
+   * Compares two self-describing types. Their values can be rejected but never misread, so the
+   * comparison only asks whether each side accepts all values of the other.
+   */
+  #compareDescribed(first: LayoutType, second: LayoutType, place: MessagePosition): void {
     this.#steps += DESCRIBED_STEPS;
     const [one, other] = [
       { type: first, types: this.#firstTypes },
@@ -149,9 +166,9 @@ class Comparison {
     else if (!acceptsAll(one, other)) this.#report('valuesAdded', place, texts);
   }
 
-  #fields(first: readonly LayoutField[], second: readonly LayoutField[], place: Place): void {
+  #compareStructs(first: readonly LayoutField[], second: readonly LayoutField[], place: MessagePosition): void {
     compareFields(first, second, {
-      both: (one, other) => this.#types(one.type, other.type, { ...place, path: `${place.path}.${one.name}` }),
+      both: (one, other) => this.#compareTypes(one.type, other.type, { ...place, path: `${place.path}.${one.name}` }),
       differs: (change, one, other) => {
         const name = one?.name ?? other?.name ?? '';
         const texts = { subject: name, first: one ? fieldText(one) : '', second: other ? fieldText(other) : '' };
@@ -160,49 +177,52 @@ class Comparison {
     });
   }
 
-  #unions(first: LayoutUnion, second: LayoutUnion, place: Place): void {
+  #compareUnions(first: LayoutUnion, second: LayoutUnion, place: MessagePosition): void {
     if (first.discriminant !== second.discriminant) {
       const texts = { subject: first.discriminant, first: first.discriminant, second: second.discriminant };
       return this.#report('discriminantChanged', place, texts);
     }
     const tags = (union: LayoutUnion): string[] => union.variants.map(({ tag }) => layoutLiteralText(tag));
-    this.#prefix(tags(first), tags(second), { place, what: 'variant' });
+    this.#compareIndexedLists(tags(first), tags(second), { place, what: 'variant' });
     first.variants.forEach((variant, index) => {
       const other = second.variants[index];
       if (other?.tag !== variant.tag) return;
-      this.#fields(variant.fields, other.fields, { ...place, path: `${place.path}(${String(variant.tag)})` });
+      this.#compareStructs(variant.fields, other.fields, { ...place, path: `${place.path}(${String(variant.tag)})` });
     });
   }
 
-  #parts(first: LayoutComposite, second: LayoutComposite, place: Place): void {
-    if (first.name === 'choice') this.#choices(first, second, place);
+  #compareComposites(first: LayoutComposite, second: LayoutComposite, place: MessagePosition): void {
+    if (first.name === 'choice') this.#compareChoices(first, second, place);
     else if (first.parts.length !== second.parts.length) this.#typeChanged(first, second, place);
-    else this.#partsInPlace(first, second, place);
+    else this.#comparePartsByIndex(first, second, place);
   }
 
-  #choices(first: LayoutComposite, second: LayoutComposite, place: Place): void {
+  #compareChoices(first: LayoutComposite, second: LayoutComposite, place: MessagePosition): void {
     const added = second.parts.slice(first.parts.length);
     const removed = first.parts.slice(second.parts.length);
     for (const part of added)
       this.#report('variantAdded', place, { subject: layoutText(part), first: '', second: layoutText(part) });
     for (const part of removed)
       this.#report('variantRemoved', place, { subject: layoutText(part), first: layoutText(part), second: '' });
-    this.#partsInPlace(first, second, place);
+    this.#comparePartsByIndex(first, second, place);
   }
 
-  #partsInPlace(first: LayoutComposite, second: LayoutComposite, place: Place): void {
-    const step = STEPS[first.name];
+  #comparePartsByIndex(first: LayoutComposite, second: LayoutComposite, place: MessagePosition): void {
+    const step = PATH_SUFFIXES[first.name];
     first.parts.forEach((part, index) => {
       const other = second.parts[index];
-      if (other) this.#types(part, other, { ...place, path: `${place.path}${step?.[index] ?? `[${index}]`}` });
+      if (other) this.#compareTypes(part, other, { ...place, path: `${place.path}${step?.[index] ?? `[${index}]`}` });
     });
   }
 
-  /** Values that are sent as their index in a list: one side may have more of them at the end. */
-  #prefix(
+  /**
+   * Compares two lists of literals or variants, whose values are encoded as an index into the list.
+   * The lists are compatible if one is a prefix of the other.
+   */
+  #compareIndexedLists(
     first: readonly string[],
     second: readonly string[],
-    about: { readonly place: Place; readonly what: 'literal' | 'variant' },
+    about: { readonly place: MessagePosition; readonly what: 'literal' | 'variant' },
   ): void {
     const { place, what } = about;
     const common = Math.min(first.length, second.length);
@@ -217,30 +237,31 @@ class Comparison {
       this.#report(`${what}Removed`, place, { subject: value, first: value, second: '' });
   }
 
-  #typeChanged(first: LayoutType, second: LayoutType, place: Place): void {
-    const one = this.#shown(first, this.#firstTypes);
-    const other = this.#shown(second, this.#secondTypes);
+  #typeChanged(first: LayoutType, second: LayoutType, place: MessagePosition): void {
+    const one = this.#describeType(first, this.#firstTypes);
+    const other = this.#describeType(second, this.#secondTypes);
     this.#report('typeChanged', place, { subject: place.path, first: one, second: other });
   }
 
   /**
-   * Objects and unions are shown by their kind: their fields would fill pages, and their names may
-   * be numbers. Inside of another type, so is what is referred to: a peer could describe a type
-   * that contains itself, or one that doubles with each reference.
+   * Describes a type for a message about a difference. Objects and unions are described only by
+   * their kind, because their fields could fill pages and their names may be just numbers. A
+   * reference inside another type is not expanded either, because a peer could send a type that
+   * contains itself, or that doubles in size with each reference.
    */
-  #shown(type: LayoutType, types: LayoutTypes, isPart = false): string {
-    const bare = resolveReference(type, types);
-    if (bare === undefined) return 'unknown';
-    if (bare.kind === 'struct') return 'an object';
-    if (bare.kind === 'union') return 'a union of objects';
-    if (isDescribed(bare)) return 'a self-describing value';
+  #describeType(type: LayoutType, types: LayoutTypes, isPart = false): string {
+    const resolved = resolveReference(type, types);
+    if (resolved === undefined) return 'unknown';
+    if (resolved.kind === 'struct') return 'an object';
+    if (resolved.kind === 'union') return 'a union of objects';
+    if (isDescribed(resolved)) return 'a self-describing value';
     if (isPart && type.kind === 'reference')
-      return bare.kind === 'literals' ? 'literals' : bare.name.slice(0, MAX_SHOWN_NAME);
-    if (bare.kind !== 'composite') return layoutText(bare);
-    return `${bare.name}(${bare.parts.map((part) => this.#shown(part, types, true)).join(', ')})`;
+      return resolved.kind === 'literals' ? 'literals' : resolved.name.slice(0, MAX_SHOWN_NAME);
+    if (resolved.kind !== 'composite') return layoutText(resolved);
+    return `${resolved.name}(${resolved.parts.map((part) => this.#describeType(part, types, true)).join(', ')})`;
   }
 
-  #tooLarge(place: Place): void {
+  #tooLarge(place: MessagePosition): void {
     if (this.#isTooLarge) return;
     this.#isTooLarge = true;
     this.#report('tooLarge', place, { subject: 'the definition', first: '', second: '' });
@@ -248,17 +269,20 @@ class Comparison {
 
   #report(
     change: LayoutChange,
-    place: Place,
+    place: MessagePosition,
     texts: { readonly subject: string; readonly first: string; readonly second: string },
   ): void {
-    const { path, type, typeAt = 0 } = place;
-    const within = path.slice(typeAt).replace(/^\./u, '');
+    const { path, type, typePathLength = 0 } = place;
+    const within = path.slice(typePathLength).replace(/^\./u, '');
     this.#steps++;
     this.#differences.push({ change, path, type, within, ...texts });
   }
 }
 
-/** An object in a removed field is skipped, whatever its type. */
+/**
+ * Whether one type is the placeholder for an object in a removed field, and the other is any kind
+ * of object. The two are compatible, because the receiver skips such an object by its length.
+ */
 function isSkipped(first: LayoutType, second: LayoutType): boolean {
   const isObject = (type: LayoutType): boolean => type.kind === 'struct' || type.kind === 'union' || isDescribed(type);
   const isAnyObject = (type: LayoutType): boolean => type.kind === 'scalar' && type.name === ANY_OBJECT;
@@ -277,8 +301,11 @@ const INTEGER_FAMILIES: readonly (readonly string[])[] = [
   ['uint8', 'uint16', 'uint32'],
 ];
 
-/** How a path shows the parts of a type. */
-const STEPS: Readonly<Record<string, readonly string[]>> = {
+/**
+ * The text that is appended to a path for each part of a composite type, such as `[]` for the items
+ * of a list.
+ */
+const PATH_SUFFIXES: Readonly<Record<string, readonly string[]>> = {
   list: ['[]'],
   set: ['[]'],
   record: ['[]'],
@@ -289,7 +316,10 @@ const STEPS: Readonly<Record<string, readonly string[]>> = {
   rest: ['[]'],
 };
 
-/** More than any definition needs. A peer's description must not keep this process busy. */
+/**
+ * The most work that one comparison may do, so that a layout from a peer cannot keep this process
+ * busy. No real service definition comes near this limit.
+ */
 const MAX_STEPS = 20_000;
 const CHARACTERS_PER_STEP = 32;
 const DESCRIBED_STEPS = 100;
@@ -297,34 +327,40 @@ const MAX_SHOWN_NAME = 20;
 
 /** Receives the result of {@link compareFields}. */
 interface FieldReport {
-  /** Both have the field at the same position: compare their types. */
+  /** Called for a field that both sides have, so that its two types can be compared. */
   both(first: LayoutField, second: LayoutField): void;
   differs(change: LayoutChange, first: LayoutField | undefined, second: LayoutField | undefined): void;
 }
 
 /**
- * Compares the fields of an object. Required fields follow each other without a gap, so both sides
- * must have the same ones in the same order. Optional fields have a bit each, so one side may have
- * more of them, as long as the common ones have the same bits.
+ * Compares the fields of two versions of an object. Required fields are encoded one after another
+ * without tags, so both sides must have the same required fields in the same order. Each optional
+ * field has a presence bit, so one side may have additional optional fields, as long as the common
+ * ones use the same bits.
  */
 function compareFields(first: readonly LayoutField[], second: readonly LayoutField[], report: FieldReport): void {
   const sides = { first: new FieldList(first), second: new FieldList(second) };
   compareRequired(sides, report);
-  comparePlaces(sides, report);
+  compareOptional(sides, report);
 }
 
 class FieldList {
   readonly required: readonly LayoutField[];
-  /** By presence bit, reserved ones included. */
-  readonly places: readonly LayoutField[];
+  /**
+   * The optional fields in the order of their presence bits, including removed fields whose bits
+   * stay reserved.
+   */
+  readonly optionalSlots: readonly LayoutField[];
   readonly requiredNames: ReadonlyMap<string, LayoutField>;
   readonly optionalNames: ReadonlyMap<string, LayoutField>;
 
   constructor(fields: readonly LayoutField[]) {
     this.required = fields.filter((field) => !field.optional);
-    this.places = fields.filter((field) => field.optional);
+    this.optionalSlots = fields.filter((field) => field.optional);
     this.requiredNames = new Map(this.required.map((field) => [field.name, field]));
-    this.optionalNames = new Map(this.places.filter((field) => !field.isReserved).map((field) => [field.name, field]));
+    this.optionalNames = new Map(
+      this.optionalSlots.filter((field) => !field.isReserved).map((field) => [field.name, field]),
+    );
   }
 }
 
@@ -335,34 +371,37 @@ interface Sides {
 
 function compareRequired({ first, second }: Sides, report: FieldReport): void {
   const renamed = renamedFields({ first, second });
-  let isWhole = true;
+  let hasSameNames = true;
   for (const field of first.required) {
     const other = second.requiredNames.get(field.name);
     if (other) {
       report.both(field, other);
       continue;
     }
-    isWhole = false;
+    hasSameNames = false;
     const optional = second.optionalNames.get(field.name);
     const renaming = renamed.get(field);
     if (optional) report.differs('becameOptional', field, optional);
     else if (renaming) report.differs('renamed', field, renaming);
     else report.differs('requiredRemoved', field, undefined);
   }
-  const taken = new Set(renamed.values());
+  const newNames = new Set(renamed.values());
   for (const field of second.required) {
-    if (first.requiredNames.has(field.name) || taken.has(field)) continue;
-    isWhole = false;
+    if (first.requiredNames.has(field.name) || newNames.has(field)) continue;
+    hasSameNames = false;
     const optional = first.optionalNames.get(field.name);
     if (optional) report.differs('becameRequired', optional, field);
     else report.differs('requiredAdded', undefined, field);
   }
-  if (!isWhole) return;
+  if (!hasSameNames) return;
   const moved = first.required.findIndex((field, index) => field.name !== second.required[index]?.name);
   if (moved !== -1) report.differs('requiredMoved', first.required[moved], second.required[moved]);
 }
 
-/** A field was renamed when each side has a name there that the other does not know. */
+/**
+ * Finds the required fields that were renamed. A field counts as renamed if, at the same position,
+ * each side has a name that the other side does not have at all.
+ */
 function renamedFields({ first, second }: Sides): ReadonlyMap<LayoutField, LayoutField> {
   const renamed = new Map<LayoutField, LayoutField>();
   if (first.required.length !== second.required.length) return renamed;
@@ -375,13 +414,14 @@ function renamedFields({ first, second }: Sides): ReadonlyMap<LayoutField, Layou
   return renamed;
 }
 
-function comparePlaces({ first, second }: Sides, report: FieldReport): void {
-  const common = Math.min(first.places.length, second.places.length);
+function compareOptional({ first, second }: Sides, report: FieldReport): void {
+  const common = Math.min(first.optionalSlots.length, second.optionalSlots.length);
   for (let place = 0; place < common; place++) {
-    const one = first.places[place] as LayoutField;
-    const other = second.places[place] as LayoutField;
+    const one = first.optionalSlots[place] as LayoutField;
+    const other = second.optionalSlots[place] as LayoutField;
     if (one.name !== other.name) {
-      // All later fields are out of place too. A field that became required was already reported.
+      // Stop at the first mismatch, because all later fields are displaced too. If the cause is a
+      // field that became required or optional, `compareRequired` has already reported it.
       if (!isRequiredIn(second, one) && !isRequiredIn(first, other)) report.differs('optionalMoved', one, other);
       return;
     }
@@ -389,42 +429,46 @@ function comparePlaces({ first, second }: Sides, report: FieldReport): void {
     if (one.isReserved && !other.isReserved) report.differs('optionalRestored', one, other);
     report.both(one, other);
   }
-  for (const field of first.places.slice(common)) {
+  for (const field of first.optionalSlots.slice(common)) {
     if (!field.isReserved && !second.requiredNames.has(field.name)) report.differs('optionalRemoved', field, undefined);
   }
-  for (const field of second.places.slice(common)) {
+  for (const field of second.optionalSlots.slice(common)) {
     if (!field.isReserved && !first.requiredNames.has(field.name)) report.differs('optionalAdded', undefined, field);
   }
 }
 
 /**
- * Whether the other side requires an optional field. A reserved position is no field: both sides
- * may require one of its name.
+ * Whether a field that is optional on one side is required on the `other` side. A reserved entry
+ * does not count: it only holds the bit of a removed field, and both sides may have a required
+ * field with the same name.
  */
 function isRequiredIn(other: FieldList, field: LayoutField): boolean {
   return !field.isReserved && other.requiredNames.has(field.name);
 }
 
-/** A difference between two descriptions of a method. */
+/** A difference between two layouts of a method. */
 export interface LayoutDifference {
   readonly change: LayoutChange;
   /** The path from the message, for example `request.options.limit` or `response[].owner`. */
   readonly path: string;
-  /** The name of the enclosing object or union, if it has one in either description. */
+  /** The name of the enclosing object or union, if it has a name in either layout. */
   readonly type: string | undefined;
   /**
-   * The path from that type, for example `limit`. Empty when the type itself differs; the whole
-   * path without a type.
+   * The path relative to the enclosing `type`, for example `limit`. It is empty if that type itself
+   * differs, and equal to `path` if there is no enclosing type.
    */
   readonly within: string;
   /** The field, literal or member that differs. */
   readonly subject: string;
-  /** What the two descriptions have there, as text; empty for nothing. */
+  /**
+   * What each of the two layouts has at this position, as text. Empty if a layout has nothing
+   * there.
+   */
   readonly first: string;
   readonly second: string;
 }
 
-/** What can differ. */
+/** The kinds of difference between two layouts. */
 export type LayoutChange =
   | 'optionalAdded'
   | 'optionalRemoved'
@@ -457,18 +501,19 @@ export type LayoutChange =
   | 'tooLarge';
 
 /**
- * What a change means for an old and a new program:
+ * The result of a compatibility check: what a change means for an old and a new program that call
+ * each other.
  *
- * - `compatible`: they understand each other in both directions.
- * - `partly`: a call fails only if it carries a value that the other side does not know. Caused by
- *   removing what others may still use.
- * - `breaking`: they cannot read each other's messages, so calls are refused.
+ * - `compatible`: the programs understand each other in both directions.
+ * - `partly`: a call fails only if it carries a value that the other side does not know. This
+ *   results from removing something that other programs may still use.
+ * - `breaking`: the programs cannot decode each other's messages, so calls are refused.
  */
 export type Verdict = 'compatible' | 'partly' | 'breaking';
 
 /**
- * The verdict for each change from the first description (the old one, or the client's) to the
- * second (the new one, or the server's).
+ * The compatibility of each kind of change. A change leads from the first layout (the old one, or
+ * the client's) to the second (the new one, or the server's).
  */
 export const LAYOUT_CHANGES: Readonly<Record<LayoutChange, Verdict>> = {
   optionalAdded: 'compatible',

@@ -1,9 +1,9 @@
 /**
- * Describes a type on the wire. Two programs compare these descriptions when their definitions
- * differ, and lock files store them.
+ * A *layout* is the schema of a type on the wire. A client and a server compare their layouts when
+ * their service definitions differ, and lock files store layouts to detect breaking changes.
  *
- * The folder holds the description, its text form in both directions, and the comparison. It knows
- * neither bytes nor TypeScript.
+ * This folder contains the data model of layouts, their printer and parser, and their comparison.
+ * It does not encode values, and does not depend on the TypeScript compiler.
  */
 export type LayoutType =
   | { readonly kind: 'scalar'; readonly name: string }
@@ -16,8 +16,9 @@ export type LayoutType =
   | { readonly kind: 'reference'; readonly name: string };
 
 /**
- * A type made of others: `list`, `set`, `map`, `record`, `tuple`, `nullable`, `undefinable`,
- * `choice`, within a tuple `optional` and `rest`, and those of {@link isDescribed}.
+ * A type that is built from other types. `name` is `list`, `set`, `map`, `record`, `tuple`,
+ * `nullable`, `undefinable`, `choice`, or one of the self-describing types of {@link isDescribed}.
+ * Within a tuple, it can also be `optional` or `rest`.
  */
 export interface LayoutComposite {
   readonly kind: 'composite';
@@ -26,9 +27,10 @@ export interface LayoutComposite {
 }
 
 /**
- * Whether values of a type describe themselves on the wire, because it has no compact layout:
- * `anyOf(A,B)`, a union whose members only their content tells apart, and `open({id:string},V)`, an
- * object whose other properties have the type `V`. As objects do, they begin with their length.
+ * Whether a type has no compact encoding, so that its values are sent in the self-describing
+ * format. There are two such types. `anyOf(A,B)` is a union whose members can be told apart only by
+ * their content. `open({id:string},V)` is an object whose undeclared properties have the type `V`.
+ * Like objects, these values have a length prefix.
  */
 export function isDescribed(
   type: LayoutType | undefined,
@@ -54,8 +56,8 @@ export interface LayoutField {
   readonly type: LayoutType;
   readonly optional: boolean;
   /**
-   * An optional field that was removed: its bit stays reserved, and what old programs send there is
-   * skipped.
+   * True for an optional field that was removed from the definition. Its presence bit stays
+   * reserved, and a value that an older program sends for it is skipped.
    */
   readonly isReserved: boolean;
 }
@@ -65,13 +67,16 @@ export interface LayoutVariant {
   readonly fields: readonly LayoutField[];
 }
 
-/** The scalar for any object in a removed field: it is skipped by its length. */
+/**
+ * The scalar type that replaces an object type in a removed field. Its fields need not be known,
+ * because the decoder skips the object by its length prefix.
+ */
 export const ANY_OBJECT = 'object';
 
 /** The value of a literal type. */
 export type LayoutLiteral = string | number | boolean | bigint;
 
-/** The types that references refer to. */
+/** The table of named types in which references are looked up. */
 export type LayoutTypes = ReadonlyMap<string, LayoutType>;
 
 /** Everything that two programs must agree on for a method, except its name. */
@@ -94,13 +99,13 @@ export function resolveReference(
 ): Exclude<LayoutType, { kind: 'reference' }> | undefined {
   let current: LayoutType | undefined = type;
   for (let steps = 0; current?.kind === 'reference'; steps++)
-    current = steps < MAX_STEPS ? types.get(current.name) : undefined;
+    current = steps < MAX_REFERENCE_CHAIN ? types.get(current.name) : undefined;
   return current;
 }
 
 /**
- * A copy of the type whose references have other names. `rename` is called in the order of the
- * type's text.
+ * Returns a copy of a type in which `rename` has been applied to every reference. The references
+ * are visited in the order in which they appear in the type's text.
  */
 export function renameReferences(type: LayoutType, rename: (name: string) => string): LayoutType {
   const renameIn = (fields: readonly LayoutField[]): readonly LayoutField[] =>
@@ -120,10 +125,10 @@ export function renameReferences(type: LayoutType, rename: (name: string) => str
 }
 
 /**
- * Usually one step is enough, because references refer to objects and unions. A circle of
- * references has no type.
+ * The longest chain of references that is followed. One step is usually enough, because references
+ * point to objects and unions. The limit makes a cycle of references resolve to `undefined`.
  */
-const MAX_STEPS = 8;
+const MAX_REFERENCE_CHAIN = 8;
 
 /**
  * Writes a type as text. Equal types have equal texts. {@link readLayoutType} reads it back.
@@ -151,7 +156,10 @@ export function layoutText(type: LayoutType, style: LayoutStyle = 'compact'): st
   }
 }
 
-/** `compact` is for the wire and generated code, `readable` for people. Both mean the same. */
+/**
+ * The formatting of layout text. `compact` is for the wire and for generated code, and `readable`
+ * is for people. Both parse to the same type.
+ */
 export type LayoutStyle = 'compact' | 'readable';
 
 /** Writes a field as text. */
@@ -172,7 +180,7 @@ function fieldsText(fields: readonly LayoutField[], style: LayoutStyle): string 
 }
 
 function literalText(value: LayoutLiteral, style: LayoutStyle): string {
-  return style === 'readable' && typeof value === 'string' && PLAIN.test(value)
+  return style === 'readable' && typeof value === 'string' && UNESCAPED_TEXT.test(value)
     ? `'${value}'`
     : layoutLiteralText(value);
 }
@@ -182,16 +190,20 @@ function nameText(name: string): string {
 }
 
 /** Text that needs no escapes within single quotes. */
-const PLAIN = /^[^'"\\\p{C}]*$/u;
+const UNESCAPED_TEXT = /^[^'"\\\p{C}]*$/u;
 
-/** In messages between programs, types are numbered. */
+/**
+ * Matches a numeric reference, which needs no quotes. Layouts that are sent between programs refer
+ * to types by number instead of by name.
+ */
 const REFERENCE = /^\d+$/u;
 
 /** Names that need no quotes. */
 const LAYOUT_NAME = /^[A-Za-z_$][\w$]*$/u;
 
 /**
- * A text does not describe a type. It comes from a peer, or from a file that was edited by hand.
+ * Thrown when a text is not a valid layout. Such a text can come from a peer, or from a file that
+ * was edited by hand.
  */
 export class LayoutSyntaxError extends Error {
   override readonly name = 'LayoutSyntaxError';
@@ -223,30 +235,30 @@ class LayoutReader {
 
   type(depth: number): LayoutType {
     if (depth > MAX_LAYOUT_DEPTH) this.#fail(`no more than ${MAX_LAYOUT_DEPTH} levels`);
-    if (this.#takes('#')) return { kind: 'reference', name: this.#nameOrNumber() };
-    if (this.#takes('{')) return { kind: 'struct', fields: this.#fields(depth) };
-    if (this.#takes('<')) return this.#union(depth);
+    if (this.#consume('#')) return { kind: 'reference', name: this.#nameOrNumber() };
+    if (this.#consume('{')) return { kind: 'struct', fields: this.#fields(depth) };
+    if (this.#consume('<')) return this.#union(depth);
     const literal = this.#literal();
     if (literal !== undefined) {
       const values = [literal];
-      while (this.#takes('|')) values.push(this.#literal() ?? this.#fail('a literal'));
+      while (this.#consume('|')) values.push(this.#literal() ?? this.#fail('a literal'));
       return { kind: 'literals', values };
     }
     const name = this.#match(NAME)?.[0] ?? this.#fail('a type');
-    if (!this.#takes('(')) return { kind: 'scalar', name };
+    if (!this.#consume('(')) return { kind: 'scalar', name };
     const parts: LayoutType[] = [];
-    if (!this.#takes(')')) {
+    if (!this.#consume(')')) {
       do parts.push(this.type(depth + 1));
-      while (this.#takes(','));
+      while (this.#consume(','));
       this.#expect(')');
     }
     return { kind: 'composite', name, parts };
   }
 
   field(depth: number): LayoutField {
-    const isReserved = this.#takes('-');
+    const isReserved = this.#consume('-');
     const name = this.#name();
-    const optional = this.#takes('?');
+    const optional = this.#consume('?');
     this.#expect(':');
     return { name, type: this.type(depth + 1), optional, isReserved };
   }
@@ -258,9 +270,9 @@ class LayoutReader {
 
   #fields(depth: number): LayoutField[] {
     const fields: LayoutField[] = [];
-    if (this.#takes('}')) return fields;
+    if (this.#consume('}')) return fields;
     do fields.push(this.field(depth));
-    while (this.#takes(','));
+    while (this.#consume(','));
     this.#expect('}');
     return fields;
   }
@@ -273,7 +285,7 @@ class LayoutReader {
       const tag = this.#literal() ?? this.#fail('a literal');
       this.#expect('{');
       variants.push({ tag, fields: this.#fields(depth) });
-    } while (this.#takes('|'));
+    } while (this.#consume('|'));
     this.#expect('>');
     return { kind: 'union', discriminant, variants };
   }
@@ -308,7 +320,7 @@ class LayoutReader {
     }
   }
 
-  #takes(character: string): boolean {
+  #consume(character: string): boolean {
     this.#skipSpaces();
     if (this.#text[this.#position] !== character) return false;
     this.#position++;
@@ -316,7 +328,7 @@ class LayoutReader {
   }
 
   #expect(character: string): void {
-    if (!this.#takes(character)) this.#fail(`'${character}'`);
+    if (!this.#consume(character)) this.#fail(`'${character}'`);
   }
 
   #match(pattern: RegExp): RegExpExecArray | undefined {
@@ -340,19 +352,20 @@ class LayoutReader {
 }
 
 /**
- * How deep a description may be nested: far more than any definition needs, far less than the stack
- * allows.
+ * The deepest nesting that the layout parser accepts. It is far more than any service definition
+ * needs, and far less than would overflow the stack.
  */
 export const MAX_LAYOUT_DEPTH = 200;
 
 /**
- * Enough for 256 bits. Turning a bigint into text takes quadratic time, and a literal may be used
- * for every byte of a message.
+ * The longest numeric literal in a layout, which is enough for 256 bits. The length is limited
+ * because converting a bigint to a string takes quadratic time, and every byte of a message can
+ * stand for one literal.
  */
 const MAX_NUMBER_LENGTH = 100;
 
 const NAME = /[A-Za-z_$][\w$]*/uy;
-/** Of JSON, or plain text within single quotes. */
+/** Matches a JSON string, or a string in single quotes that has no escapes. */
 const STRING = /"(?:[^"\\]|\\.)*"|'[^'"\\\p{C}]*'/uy;
 const NUMBER = /-?\d+(?:(n)\b|(?:\.\d+)?(?:e[+-]?\d+)?)/uy;
 const BOOLEAN = /(?:true|false)\b/uy;

@@ -7,22 +7,23 @@ import {
   resolveReference,
 } from './layout.ts';
 
-/** A type, and what its references refer to. */
+/** A type, together with the table in which its references are looked up. */
 export interface TypeInTable {
   readonly type: LayoutType;
   readonly types: LayoutTypes;
 }
 
 /**
- * Whether two versions of a union, given as their members, do not fit although one accepts all
- * values of the other.
+ * An additional compatibility check for two versions of a union, each given as a list of its
+ * members. Returns true if the versions conflict even though one accepts all values of the other.
  */
 export type UnionConflict = (first: readonly TypeInTable[], second: readonly TypeInTable[]) => boolean;
 
 /**
- * Whether a receiver accepts every self-describing value that a sender can send, and keeps its
- * required properties. Such values name their properties, so no order counts. A pair of types that
- * is too large to compare is not accepted.
+ * A structural subtype check for self-describing values. Returns whether the receiver's type
+ * accepts every value of the sender's type without dropping a required property. The order of
+ * properties does not matter, because these values carry their property names. Returns false if the
+ * types are too large to compare.
  */
 export function acceptsAll(receiver: TypeInTable, sender: TypeInTable, conflict?: UnionConflict): boolean {
   return new SubtypeCheck(receiver.types, sender.types, conflict).accepts(receiver.type, sender.type, 0);
@@ -32,10 +33,10 @@ class SubtypeCheck {
   readonly #receiverTypes: LayoutTypes;
   readonly #senderTypes: LayoutTypes;
   /**
-   * By pairs of references. A pair is assumed to fit while it is being compared: types may contain
-   * themselves.
+   * The cached result for each pair of references. Types may contain themselves, so a pair is
+   * assumed to be compatible while it is still being compared.
    */
-  readonly #known = new Map<string, boolean>();
+  readonly #cachedResults = new Map<string, boolean>();
   readonly #conflict: UnionConflict | undefined;
   #steps = 0;
 
@@ -47,32 +48,35 @@ class SubtypeCheck {
 
   accepts(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
     if (++this.#steps > MAX_SUBTYPE_STEPS || depth > MAX_SUBTYPE_DEPTH) return false;
-    if (receiver.kind !== 'reference' || sender.kind !== 'reference') return this.#members(receiver, sender, depth);
+    if (receiver.kind !== 'reference' || sender.kind !== 'reference')
+      return this.#acceptsResolved(receiver, sender, depth);
     const key = JSON.stringify([receiver.name, sender.name]);
-    if (!this.#known.has(key)) this.#known.set(key, true).set(key, this.#members(receiver, sender, depth));
-    return this.#known.get(key) as boolean;
+    if (!this.#cachedResults.has(key))
+      this.#cachedResults.set(key, true).set(key, this.#acceptsResolved(receiver, sender, depth));
+    return this.#cachedResults.get(key) as boolean;
   }
 
-  #members(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
-    const taken = resolveReference(receiver, this.#receiverTypes);
+  #acceptsResolved(receiver: LayoutType, sender: LayoutType, depth: number): boolean {
+    const accepted = resolveReference(receiver, this.#receiverTypes);
     const sent = resolveReference(sender, this.#senderTypes);
-    if (taken === undefined || sent === undefined) return false;
+    if (accepted === undefined || sent === undefined) return false;
     const sentMembers = unionMembers(sent);
     if (
       isDescribed(sent) &&
-      this.#conflict?.(allMembers(taken, this.#receiverTypes), allMembers(sent, this.#senderTypes))
+      this.#conflict?.(allMembers(accepted, this.#receiverTypes), allMembers(sent, this.#senderTypes))
     )
       return false;
     if (sentMembers !== undefined) return sentMembers.every((member) => this.accepts(receiver, member, depth + 1));
-    const members = unionMembers(taken);
-    if (members === undefined) return this.#single(taken, sent, depth + 1);
+    const members = unionMembers(accepted);
+    if (members === undefined) return this.#acceptsNonUnion(accepted, sent, depth + 1);
     const match = members.find((member) => this.accepts(member, sender, depth + 1));
     return match !== undefined && (sent.kind !== 'struct' || !this.#refusesOptional(members, match, sent, depth + 1));
   }
 
   /**
-   * Whether `match` would drop an optional property, which another member has with another type. A
-   * union refuses such a value.
+   * Whether the receiver's union would reject a value because of an optional property of `sent`.
+   * That happens if the member `match` would drop the property, while another member that also fits
+   * the value declares the property with an incompatible type.
    */
   #refusesOptional(members: readonly LayoutType[], match: LayoutType, sent: LayoutStruct, depth: number): boolean {
     const fieldsOf = (type: LayoutType): ObjectParts['fields'] | undefined => {
@@ -80,46 +84,51 @@ class SubtypeCheck {
       this.#steps += 1 + (fields?.size ?? 0);
       return fields;
     };
-    const kept = fieldsOf(match);
+    const keptFields = fieldsOf(match);
     const required = sent.fields.filter(({ optional }) => !optional);
     return sent.fields.some((field) => {
-      if (!field.optional || field.isReserved || kept?.has(field.name) !== false) return false;
+      if (!field.optional || field.isReserved || keptFields?.has(field.name) !== false) return false;
       if (this.#steps > MAX_SUBTYPE_STEPS) return true;
-      const takes = (member: LayoutType, fields: readonly LayoutField[]): boolean =>
+      const acceptsFields = (member: LayoutType, fields: readonly LayoutField[]): boolean =>
         this.accepts(member, { ...sent, fields }, depth);
-      const meant = members.filter((member) => takes(member, required) && fieldsOf(member)?.has(field.name));
-      return meant.length > 0 && !meant.some((member) => takes(member, [...required, field]));
+      const intendedMembers = members.filter(
+        (member) => acceptsFields(member, required) && fieldsOf(member)?.has(field.name),
+      );
+      return (
+        intendedMembers.length > 0 && !intendedMembers.some((member) => acceptsFields(member, [...required, field]))
+      );
     });
   }
 
-  #single(taken: LayoutType, sent: LayoutType, depth: number): boolean {
-    if (taken.kind === 'scalar') {
+  #acceptsNonUnion(accepted: LayoutType, sent: LayoutType, depth: number): boolean {
+    if (accepted.kind === 'scalar') {
       const name = sent.kind === 'literals' ? typeof sent.values[0] : sent.kind === 'scalar' ? sent.name : '';
       return (
-        name === taken.name ||
-        WIDENING.some((names) => names.includes(name) && names.indexOf(name) < names.indexOf(taken.name))
+        name === accepted.name ||
+        WIDENING.some((names) => names.includes(name) && names.indexOf(name) < names.indexOf(accepted.name))
       );
     }
-    if (taken.kind === 'literals') return sent.kind === 'literals' && taken.values[0] === sent.values[0];
-    const [takenObject, sentObject] = [objectParts(taken), objectParts(sent)];
-    if (takenObject !== undefined && sentObject !== undefined) return this.#objects(takenObject, sentObject, depth);
-    if (taken.kind !== 'composite' || sent.kind !== 'composite' || taken.name !== sent.name) return false;
+    if (accepted.kind === 'literals') return sent.kind === 'literals' && accepted.values[0] === sent.values[0];
+    const [acceptedObject, sentObject] = [objectParts(accepted), objectParts(sent)];
+    if (acceptedObject !== undefined && sentObject !== undefined)
+      return this.#acceptsObject(acceptedObject, sentObject, depth);
+    if (accepted.kind !== 'composite' || sent.kind !== 'composite' || accepted.name !== sent.name) return false;
     return (
-      taken.parts.length === sent.parts.length &&
-      taken.parts.every((part, i) => this.accepts(part, sent.parts[i] as LayoutType, depth))
+      accepted.parts.length === sent.parts.length &&
+      accepted.parts.every((part, i) => this.accepts(part, sent.parts[i] as LayoutType, depth))
     );
   }
 
-  #objects(taken: ObjectParts, sent: ObjectParts, depth: number): boolean {
-    this.#steps += taken.fields.size + sent.fields.size;
-    for (const { name, type, optional } of taken.fields.values()) {
+  #acceptsObject(accepted: ObjectParts, sent: ObjectParts, depth: number): boolean {
+    this.#steps += accepted.fields.size + sent.fields.size;
+    for (const { name, type, optional } of accepted.fields.values()) {
       const field = sent.fields.get(name);
       if (!optional && field?.optional !== false) return false;
       const sentType = field?.type ?? sent.rest;
       if (sentType !== undefined && !this.accepts(type, sentType, depth)) return false;
     }
-    const { rest } = taken;
-    const others = [...sent.fields.values()].filter(({ name }) => !taken.fields.has(name));
+    const { rest } = accepted;
+    const others = [...sent.fields.values()].filter(({ name }) => !accepted.fields.has(name));
     if (rest === undefined) return sent.rest === undefined && others.every(({ optional }) => optional);
     const isJson = rest.kind === 'scalar' && rest.name === 'json';
     return (
@@ -131,7 +140,7 @@ class SubtypeCheck {
   }
 }
 
-/** The members of any kind of union; `undefined` for other types. */
+/** Returns the members of a union of any kind, or `undefined` if the type is not a union. */
 function unionMembers(type: LayoutType): readonly LayoutType[] | undefined {
   if (type.kind === 'literals')
     return type.values.length === 1 ? undefined : type.values.map((value) => ({ ...type, values: [value] }));
@@ -150,7 +159,10 @@ function unionMembers(type: LayoutType): readonly LayoutType[] | undefined {
   return absent === undefined ? undefined : [...type.parts, { kind: 'scalar', name: absent }];
 }
 
-/** The members of a union and of the unions among them; any other type is its own only member. */
+/**
+ * Returns the members of a union, with nested unions flattened. For any other type, returns a list
+ * with just that type.
+ */
 function allMembers(type: LayoutType, types: LayoutTypes): readonly TypeInTable[] {
   return (
     unionMembers(resolveReference(type, types) ?? type)?.flatMap((member) => allMembers(member, types)) ?? [
@@ -161,7 +173,10 @@ function allMembers(type: LayoutType, types: LayoutTypes): readonly TypeInTable[
 
 interface ObjectParts {
   readonly fields: ReadonlyMap<string, LayoutField>;
-  /** The type of all other properties. */
+  /**
+   * The type of the properties that are not in `fields`, or undefined if the object has no index
+   * signature.
+   */
   readonly rest: LayoutType | undefined;
 }
 
@@ -175,7 +190,7 @@ function objectParts(type: LayoutType): ObjectParts | undefined {
   };
 }
 
-/** Each holds all values of those before it. */
+/** Chains of scalar types, in which each type accepts all values of the types before it. */
 const WIDENING: readonly (readonly string[])[] = [
   ['int8', 'int16', 'int32', 'float32', 'number', 'json'],
   ['uint8', 'uint16', 'uint32', 'float32', 'number', 'json'],
@@ -185,6 +200,9 @@ const WIDENING: readonly (readonly string[])[] = [
   ['boolean', 'json'],
 ];
 
-/** A peer's description must neither keep this process busy nor overflow its stack. */
+/**
+ * Limits on the work and the recursion depth, so that a layout from a peer can neither keep this
+ * process busy nor overflow its stack.
+ */
 const MAX_SUBTYPE_STEPS = 200_000;
 const MAX_SUBTYPE_DEPTH = 500;

@@ -1,6 +1,7 @@
 /**
- * The typed arrays besides `Uint8Array`: each is a scalar of this name. A self-describing value
- * names one by its index, so new ones come last.
+ * The typed array classes other than `Uint8Array`. Each class name is also the name of a scalar
+ * type in layouts. The self-describing format encodes a class as its index in this list, so new
+ * names must be appended at the end.
  */
 export const TYPED_ARRAY_NAMES: readonly TypedArrayName[] = [
   'Int8Array',

@@ -7,16 +7,16 @@ import {
   checkDistinct,
   checkReadDepth,
   checkWriteDepth,
-  createObjectMaker,
+  createObjectFactory,
   ENTRY_MEMORY,
   INDEX_MEMORY,
   isLargeIndex,
   isRecord,
   isSmallIndex,
-  type ObjectMaker,
+  type ObjectFactory,
   setEntry,
 } from './containers.ts';
-import { areSame, type KeyList, KnownKeys } from './known-keys.ts';
+import { areSameKeys, type KeyList, KeyListCache } from './known-keys.ts';
 import { mismatch, within } from './mismatch.ts';
 import { readBigint, writeBigint } from './numbers.ts';
 import { readBytes, readDate, writeDate } from './scalars.ts';
@@ -24,114 +24,131 @@ import { readText, writeText } from './text.ts';
 import { readTypedArray, typedArrayNameOf, writeTypedArray } from './typed-arrays.ts';
 
 /**
- * Values that describe themselves: all that services without generated code send, and the JSON
- * values of definitions.
+ * This file implements the self-describing binary format, which needs no schema to decode. It is
+ * used for all messages of services without generated code, and for `Json` values in service
+ * definitions.
  *
- * A value is a byte for its kind, then its content. An object is its keys, then its values. If one
- * of the latest objects had the same keys, it refers to them instead: a list of alike objects has
- * their keys once.
+ * A value is encoded as one byte for its kind, followed by its content. An object is encoded as its
+ * keys, followed by its values. If a recent object in the message had the same keys, a
+ * back-reference replaces the keys, so a list of similar objects contains the keys only once.
  *
- * `json` are the values that JSON has, where properties that are `undefined` are left out. `all`
- * are also `undefined`, bigints, dates, bytes, typed arrays, sets and maps.
+ * This type selects which values are allowed. `json` allows only JSON values, and omits properties
+ * that are `undefined`. `all` also allows `undefined`, bigints, dates, bytes, typed arrays, sets
+ * and maps.
  */
 export type AnyKinds = 'json' | 'all';
 
 /**
- * Writes a value. @throws ValueMismatch for functions, class instances, and values that are nested
- * too deep or contain themselves
+ * Encodes a value in the self-describing format.
+ * @throws ValueMismatch for functions, class instances, and values that are nested too deep or
+ * contain themselves
  */
 export function writeAny(writer: ByteWriter, value: unknown, kinds: AnyKinds = 'all'): void {
-  writeValue(writer, value, new Progress(kinds));
-}
-
-/** Reads what {@link writeAny} wrote. `mapBytes` replaces each `Uint8Array` in it. */
-export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: MapBytes): unknown {
-  return readValue(reader, new Progress(kinds, mapBytes));
+  writeValue(writer, value, new MessageState(kinds));
 }
 
 /**
- * As {@link writeAny} and {@link readAny}, for one message after another. It is faster if their
- * objects have the same keys.
+ * Decodes a value that {@link writeAny} wrote. If `mapBytes` is given, each decoded `Uint8Array` is
+ * replaced by that function's result.
+ */
+export function readAny(reader: ByteReader, kinds: AnyKinds = 'all', mapBytes?: MapBytes): unknown {
+  return readValue(reader, new MessageState(kinds, mapBytes));
+}
+
+/**
+ * Works like {@link writeAny} and {@link readAny}, but caches object keys between messages. That is
+ * faster when consecutive messages have objects with the same keys.
  */
 export class AnyCodec {
-  readonly #known = new KnownKeys(writeKeys, (reader) => decodeKeys(reader, 'all'));
+  readonly #keyCache = new KeyListCache(writeKeys, (reader) => decodeKeys(reader, 'all'));
 
   write(writer: ByteWriter, value: unknown): void {
-    writeValue(writer, value, new Progress('all', undefined, this.#known));
+    writeValue(writer, value, new MessageState('all', undefined, this.#keyCache));
   }
 
   read(reader: ByteReader, mapBytes?: MapBytes): unknown {
-    return readValue(reader, new Progress('all', mapBytes, this.#known));
+    return readValue(reader, new MessageState('all', mapBytes, this.#keyCache));
   }
 }
 
 type MapBytes = (bytes: Uint8Array) => Uint8Array;
 
-/** How far a message was written or read: both sides keep the same keys. */
-class Progress {
+/**
+ * The state of encoding or decoding one message. It holds the recently used key lists, which the
+ * encoder and the decoder update in the same way, so that back-references match.
+ */
+class MessageState {
   readonly kinds: AnyKinds;
   readonly mapBytes: MapBytes | undefined;
-  readonly known: KnownKeys | undefined;
+  readonly keyCache: KeyListCache | undefined;
   depth = 0;
-  /** How many lists of keys the message has had. */
+  /** The number of key lists that the message has contained so far. */
   listCount = 0;
-  readonly #latest: (readonly string[])[] = [];
-  /** For each slot, {@link costOfRecord}; only while reading. */
+  readonly #recentKeyLists: (readonly string[])[] = [];
+  /** The result of {@link costOfRecord} for the key list in each slot. Used only while decoding. */
   readonly costs: number[] = [];
-  /** Whether a key was read that a plain assignment must not set. */
-  hasUnusualKeys = false;
-  #next = 0;
-  #fields = 0;
-  #Maker: ObjectMaker | undefined;
-  /** Lists of keys that were added since `#Maker` was made. */
-  #added = 0;
+  /**
+   * Whether the message has a key that must be set with `setEntry` instead of a plain assignment:
+   * `__proto__` or a small integer.
+   */
+  hasSpecialKeys = false;
+  #nextSlot = 0;
+  #fieldCount = 0;
+  #ObjectFactory: ObjectFactory | undefined;
+  /** The number of key lists that were added since `#ObjectFactory` was created. */
+  #listsSinceFactory = 0;
 
-  constructor(kinds: AnyKinds, mapBytes?: MapBytes, known?: KnownKeys) {
-    this.known = known;
+  constructor(kinds: AnyKinds, mapBytes?: MapBytes, keyCache?: KeyListCache) {
+    this.keyCache = keyCache;
     this.kinds = kinds;
     this.mapBytes = mapBytes;
   }
 
-  /** Keeps the keys of an object. */
+  /**
+   * Stores the keys of an object for later back-references, and returns their slot. When all slots
+   * are in use, the oldest list is replaced.
+   */
   add(keys: readonly string[]): number {
-    const slot = this.#next;
+    const slot = this.#nextSlot;
     this.listCount++;
-    this.#latest[slot] = keys;
-    this.#next = (slot + 1) % MAX_KEY_LISTS;
-    if (++this.#added === KEYS_PER_MAKER) this.#Maker = undefined;
+    this.#recentKeyLists[slot] = keys;
+    this.#nextSlot = (slot + 1) % MAX_KEY_LISTS;
+    if (++this.#listsSinceFactory === KEY_LISTS_PER_FACTORY) this.#ObjectFactory = undefined;
     return slot;
   }
 
   /**
-   * An empty object for so many fields. Objects that are alike are cheap only while they share
-   * hidden classes, so many get a tree that no peer has filled.
+   * Creates an empty object that will get `fields` properties. Similar objects use little memory
+   * only as long as they share V8 hidden classes, and a peer can exhaust the hidden-class
+   * transitions of `{}`. A message with many fields therefore creates its objects from a fresh
+   * constructor, which has its own transitions.
    */
   createRecord(fields: number): Record<string, unknown> {
-    this.#fields += fields;
-    if (this.#fields <= FEW_FIELDS) return {};
-    if (this.#Maker === undefined) {
-      this.#Maker = createObjectMaker();
-      this.#added = 0;
+    this.#fieldCount += fields;
+    if (this.#fieldCount <= MAX_ORDINARY_FIELDS) return {};
+    if (this.#ObjectFactory === undefined) {
+      this.#ObjectFactory = createObjectFactory();
+      this.#listsSinceFactory = 0;
     }
-    return new this.#Maker();
+    return new this.#ObjectFactory();
   }
 
-  /** Where the same keys are; -1 when they are not there. */
+  /** Returns the slot that holds the same list of keys, or -1 if there is none. */
   find(keys: readonly string[]): number {
-    for (let slot = 0; slot < this.#latest.length; slot++)
-      if (areSame(this.#latest[slot] as readonly string[], keys)) return slot;
+    for (let slot = 0; slot < this.#recentKeyLists.length; slot++)
+      if (areSameKeys(this.#recentKeyLists[slot] as readonly string[], keys)) return slot;
     return -1;
   }
 
   at(slot: number): readonly string[] {
-    const keys = this.#latest[slot];
+    const keys = this.#recentKeyLists[slot];
     if (keys === undefined)
       throw new MalformedBytesError(`an object refers to the keys of another, but there is no number ${slot}`);
     return keys;
   }
 }
 
-function writeValue(writer: ByteWriter, value: unknown, progress: Progress): void {
+function writeValue(writer: ByteWriter, value: unknown, state: MessageState): void {
   switch (typeof value) {
     case 'string':
       writer.writeUint8(TEXT);
@@ -142,17 +159,20 @@ function writeValue(writer: ByteWriter, value: unknown, progress: Progress): voi
     case 'boolean':
       return writer.writeUint8(value ? TRUE : FALSE);
     case 'object':
-      return value === null ? writer.writeUint8(NULL) : writeObject(writer, value, progress);
+      return value === null ? writer.writeUint8(NULL) : writeObject(writer, value, state);
     default:
   }
-  if (progress.kinds === 'json') throw mismatch(value, 'a JSON value');
+  if (state.kinds === 'json') throw mismatch(value, 'a JSON value');
   if (value === undefined) return writer.writeUint8(UNDEFINED);
   if (typeof value !== 'bigint') throw mismatch(value, 'plain data');
   writer.writeUint8(BIGINT);
   if (!writeBigint(writer, value)) throw mismatch(value, 'a bigint');
 }
 
-/** Most numbers are small integers: they take a byte or two instead of eight. */
+/**
+ * Encodes a number. Most numbers are small non-negative integers, which take one or two bytes as a
+ * varint instead of eight as a float.
+ */
 function writeAnyNumber(writer: ByteWriter, value: number): void {
   if (value >>> 0 === value && !Object.is(value, -0)) {
     writer.writeUint8(INTEGER);
@@ -163,46 +183,46 @@ function writeAnyNumber(writer: ByteWriter, value: number): void {
   }
 }
 
-function writeObject(writer: ByteWriter, value: object, progress: Progress): void {
-  checkWriteDepth(++progress.depth);
+function writeObject(writer: ByteWriter, value: object, state: MessageState): void {
+  checkWriteDepth(++state.depth);
   if (Array.isArray(value)) {
     writer.writeUint8(LIST);
-    writeItems(writer, value, progress);
+    writeItems(writer, value, state);
   } else if (isRecord(value)) {
-    writeRecord(writer, value as Readonly<Record<string, unknown>>, progress);
+    writeRecord(writer, value as Readonly<Record<string, unknown>>, state);
   } else {
-    if (progress.kinds === 'json') throw mismatch(value, 'a JSON value');
-    writeInstance(writer, value, progress);
+    if (state.kinds === 'json') throw mismatch(value, 'a JSON value');
+    writeInstance(writer, value, state);
   }
-  progress.depth--;
+  state.depth--;
 }
 
-function writeItems(writer: ByteWriter, items: readonly unknown[], progress: Progress): void {
+function writeItems(writer: ByteWriter, items: readonly unknown[], state: MessageState): void {
   writer.writeVarint(items.length);
   for (let i = 0; i < items.length; i++) {
     try {
-      writeValue(writer, items[i], progress);
+      writeValue(writer, items[i], state);
     } catch (error) {
       throw within(error, i);
     }
   }
 }
 
-function writeRecord(writer: ByteWriter, record: Readonly<Record<string, unknown>>, progress: Progress): void {
+function writeRecord(writer: ByteWriter, record: Readonly<Record<string, unknown>>, state: MessageState): void {
   let keys = Object.keys(record);
-  if (progress.kinds === 'json') keys = keys.filter((key) => record[key] !== undefined);
-  const slot = progress.find(keys);
+  if (state.kinds === 'json') keys = keys.filter((key) => record[key] !== undefined);
+  const slot = state.find(keys);
   if (slot === -1) {
     writer.writeUint8(RECORD);
-    if (progress.known) progress.known.write(writer, progress.listCount, keys);
+    if (state.keyCache) state.keyCache.write(writer, state.listCount, keys);
     else writeKeys(writer, keys);
-    progress.add(keys);
+    state.add(keys);
   } else {
-    writer.writeUint8(ALIKE + slot);
+    writer.writeUint8(REUSED_KEYS + slot);
   }
   for (const key of keys) {
     try {
-      writeValue(writer, record[key], progress);
+      writeValue(writer, record[key], state);
     } catch (error) {
       throw within(error, key);
     }
@@ -214,8 +234,10 @@ function writeKeys(writer: ByteWriter, keys: readonly string[]): void {
   for (const key of keys) writeText(writer, key);
 }
 
-/** The few classes whose instances can be sent. */
-function writeInstance(writer: ByteWriter, value: object, progress: Progress): void {
+/**
+ * Encodes an instance of one of the supported classes: a byte array, typed array, Set, Map or Date.
+ */
+function writeInstance(writer: ByteWriter, value: object, state: MessageState): void {
   const arrayName = typedArrayNameOf(value);
   if (isBytes(value)) {
     writer.writeUint8(BYTES);
@@ -225,18 +247,18 @@ function writeInstance(writer: ByteWriter, value: object, progress: Progress): v
     writeTypedArray(writer, value, arrayName);
   } else if (isSetObject(value)) {
     writer.writeUint8(SET);
-    writeItems(writer, [...value], progress);
+    writeItems(writer, [...value], state);
   } else if (isMapObject(value)) {
     writer.writeUint8(MAP);
-    writeItems(writer, [...value.keys()], progress);
-    writeItems(writer, [...value.values()], progress);
+    writeItems(writer, [...value.keys()], state);
+    writeItems(writer, [...value.values()], state);
   } else {
     writer.writeUint8(DATE);
     if (!writeDate(writer, value)) throw mismatch(value, 'plain data');
   }
 }
 
-function readValue(reader: ByteReader, progress: Progress): unknown {
+function readValue(reader: ByteReader, state: MessageState): unknown {
   const kind = reader.readUint8();
   switch (kind) {
     case NULL:
@@ -253,31 +275,31 @@ function readValue(reader: ByteReader, progress: Progress): unknown {
       return readText(reader);
     default:
   }
-  if (progress.kinds === 'json' && kind > RECORD && kind < ALIKE)
+  if (state.kinds === 'json' && kind > RECORD && kind < REUSED_KEYS)
     throw new MalformedBytesError(`a JSON value has no kind ${kind}`);
   if (kind === UNDEFINED) return undefined;
   if (kind === BIGINT) return readBigint(reader);
-  checkReadDepth(++progress.depth);
-  const value = readObject(reader, kind, progress);
-  progress.depth--;
+  checkReadDepth(++state.depth);
+  const value = readObject(reader, kind, state);
+  state.depth--;
   return value;
 }
 
-function readObject(reader: ByteReader, kind: number, progress: Progress): unknown {
-  if (kind >= ALIKE) return readRecord(reader, kind - ALIKE, progress);
+function readObject(reader: ByteReader, kind: number, state: MessageState): unknown {
+  if (kind >= REUSED_KEYS) return readRecord(reader, kind - REUSED_KEYS, state);
   switch (kind) {
     case LIST:
-      return readItems(reader, progress);
+      return readItems(reader, state);
     case RECORD:
-      return readRecord(reader, readKeys(reader, progress), progress);
+      return readRecord(reader, readKeys(reader, state), state);
     case BYTES:
-      return progress.mapBytes ? progress.mapBytes(readBytes(reader)) : readBytes(reader);
+      return state.mapBytes ? state.mapBytes(readBytes(reader)) : readBytes(reader);
     case DATE:
       return readDate(reader);
     case SET:
-      return readSet(reader, progress);
+      return readSet(reader, state);
     case MAP:
-      return readMap(reader, progress);
+      return readMap(reader, state);
     default: {
       const arrayName = TYPED_ARRAY_NAMES[kind - TYPED_ARRAY];
       if (arrayName === undefined) throw new MalformedBytesError(`a value has no kind ${kind}`);
@@ -286,26 +308,31 @@ function readObject(reader: ByteReader, kind: number, progress: Progress): unkno
   }
 }
 
-function readItems(reader: ByteReader, progress: Progress): unknown[] {
+function readItems(reader: ByteReader, state: MessageState): unknown[] {
   const count = reader.readCount();
   const items = new Array<unknown>(count);
-  for (let i = 0; i < count; i++) items[i] = readValue(reader, progress);
+  for (let i = 0; i < count; i++) items[i] = readValue(reader, state);
   return items;
 }
 
-/** Returns their index in `progress`. */
-function readKeys(reader: ByteReader, progress: Progress): number {
-  const { known, kinds, listCount } = progress;
-  const { keys, recordMemory, isUnusual } = known ? known.read(reader, listCount) : decodeKeys(reader, kinds);
-  const slot = progress.add(keys);
-  progress.costs[slot] = recordMemory;
-  if (isUnusual) progress.hasUnusualKeys = true;
+/** Decodes the keys of an object, stores them in `state`, and returns their slot. */
+function readKeys(reader: ByteReader, state: MessageState): number {
+  const { keyCache, kinds, listCount } = state;
+  const {
+    keys,
+    recordMemory,
+    hasSpecialKey: isUnusual,
+  } = keyCache ? keyCache.read(reader, listCount) : decodeKeys(reader, kinds);
+  const slot = state.add(keys);
+  state.costs[slot] = recordMemory;
+  if (isUnusual) state.hasSpecialKeys = true;
   return slot;
 }
 
 function decodeKeys(reader: ByteReader, kinds: AnyKinds): KeyList {
   const count = reader.readCount(2);
-  // Hidden classes, until the object becomes a hash table.
+  // Charge the decode budget for the hidden class that V8 creates for each new key. The charge is
+  // capped, because V8 stores an object with many keys as a hash table instead.
   reader.take(Math.min(count, 2 * FAST_KEYS) * ENTRY_MEMORY);
   const keys = new Array<string>(count);
   for (let i = 0; i < count; i++) keys[i] = readText(reader);
@@ -313,22 +340,23 @@ function decodeKeys(reader: ByteReader, kinds: AnyKinds): KeyList {
   return {
     keys,
     recordMemory: costOfRecord(keys, kinds),
-    isUnusual: keys.includes('__proto__') || keys.some(isSmallIndex),
+    hasSpecialKey: keys.includes('__proto__') || keys.some(isSmallIndex),
   };
 }
 
-function readRecord(reader: ByteReader, slot: number, progress: Progress): Record<string, unknown> {
-  const keys = progress.at(slot);
-  reader.take(progress.costs[slot] as number);
-  const record = progress.createRecord(keys.length);
-  if (progress.hasUnusualKeys) for (const key of keys) setEntry(record, key, readValue(reader, progress));
-  else for (let i = 0; i < keys.length; i++) record[keys[i] as string] = readValue(reader, progress);
+function readRecord(reader: ByteReader, slot: number, state: MessageState): Record<string, unknown> {
+  const keys = state.at(slot);
+  reader.take(state.costs[slot] as number);
+  const record = state.createRecord(keys.length);
+  if (state.hasSpecialKeys) for (const key of keys) setEntry(record, key, readValue(reader, state));
+  else for (let i = 0; i < keys.length; i++) record[keys[i] as string] = readValue(reader, state);
   return record;
 }
 
 /**
- * In bytes. Keys are sent once for all objects that are alike, but each object pays for their text:
- * a handler may turn it into JSON.
+ * Estimates the bytes that one object with these keys is charged to the decode budget. The keys are
+ * sent only once for all similar objects, but every object is charged for their length, because a
+ * handler may convert the value to JSON, which repeats them.
  */
 function costOfRecord(keys: readonly string[], kinds: AnyKinds): number {
   const fieldMemory = keys.length > FAST_KEYS ? SLOW_FIELD_MEMORY : FAST_FIELD_MEMORY;
@@ -345,22 +373,23 @@ function costOfRecord(keys: readonly string[], kinds: AnyKinds): number {
     lowest = Math.min(lowest, Number(key));
     highest = Math.max(highest, Number(key));
   }
-  // A schema copies the object, and V8 gives the copy a slot for each lower index.
+  // A schema copies the object when it validates it. For small integer keys, V8 gives the copy an
+  // array with a slot for every index up to the highest key.
   const copied = kinds === 'all' && lowest < MAX_INDEX_GAP ? highest * SLOT_MEMORY : 0;
   return bytes + (hasTable ? INDEX_MEMORY : 0) + copied;
 }
 
-function readSet(reader: ByteReader, progress: Progress): Set<unknown> {
-  const items = readItems(reader, progress);
+function readSet(reader: ByteReader, state: MessageState): Set<unknown> {
+  const items = readItems(reader, state);
   checkKeys(reader, items);
   const set = new Set(items);
   checkDistinct(set.size, items.length);
   return set;
 }
 
-function readMap(reader: ByteReader, progress: Progress): Map<unknown, unknown> {
-  const keys = readItems(reader, progress);
-  const values = readItems(reader, progress);
+function readMap(reader: ByteReader, state: MessageState): Map<unknown, unknown> {
+  const keys = readItems(reader, state);
+  const values = readItems(reader, state);
   if (keys.length !== values.length)
     throw new MalformedBytesError(`a map has ${keys.length} keys and ${values.length} values`);
   checkKeys(reader, keys);
@@ -369,7 +398,10 @@ function readMap(reader: ByteReader, progress: Progress): Map<unknown, unknown> 
   return map;
 }
 
-/** Takes what a Set or Map of these keys costs, before it is made. */
+/**
+ * Charges the decode budget for the memory and the hash collisions of a Set or Map with these keys.
+ * Call it before creating the collection.
+ */
 function checkKeys(reader: ByteReader, keys: readonly unknown[]): void {
   reader.take((keys.length + 4) * SET_ITEM_MEMORY);
   const collisions = watchCollisions(reader, keys.length);
@@ -390,20 +422,35 @@ const BYTES = 10;
 const DATE = 11;
 const SET = 12;
 const MAP = 13;
-/** From here on: one for each class of typed arrays. */
+/**
+ * The first kind byte for typed arrays. The index of the array's class in `TYPED_ARRAY_NAMES` is
+ * added to it.
+ */
 const TYPED_ARRAY = 32;
-/** From here on: an object with keys that were sent before, and their number. */
-const ALIKE = 128;
+/**
+ * The first kind byte for an object that reuses the keys of an earlier object. The slot of those
+ * keys is added to it.
+ */
+const REUSED_KEYS = 128;
 
-/** How many lists of keys are kept: comparing with more takes longer than it saves. */
+/**
+ * How many recent key lists are kept for back-references. Searching more lists would take longer
+ * than it saves.
+ */
 const MAX_KEY_LISTS = 32;
 
-/** Messages with fewer fields keep the hidden classes that handlers know from earlier ones. */
-const FEW_FIELDS = 2_000;
-/** Too few to fill a hidden class. */
-const KEYS_PER_MAKER = 1_000;
+/**
+ * The first this many fields of a message go into ordinary `{}` objects. Small messages thus keep
+ * the hidden classes that handlers have already seen in earlier messages.
+ */
+const MAX_ORDINARY_FIELDS = 2_000;
+/**
+ * The object constructor is replaced after this many key lists, which is too few to exhaust the
+ * transitions of a V8 hidden class.
+ */
+const KEY_LISTS_PER_FACTORY = 1_000;
 
-/** What values take of the decode budget, in bytes. */
+/** The estimated bytes that each kind of value is charged to the decode budget. */
 const SET_ITEM_MEMORY = 40;
 const RECORD_MEMORY = 64;
 const FAST_FIELD_MEMORY = 8;
@@ -411,7 +458,8 @@ const SLOW_FIELD_MEMORY = 72;
 const SLOT_MEMORY = 12;
 
 /**
- * V8 makes a hash table of an object with more keys, and of its indexes if the first is this high.
+ * Two thresholds of V8. An object with more than `FAST_KEYS` keys is stored as a hash table. Its
+ * integer keys are stored in a hash table if the lowest one is at least `MAX_INDEX_GAP`.
  */
 const FAST_KEYS = 16;
 const MAX_INDEX_GAP = 1_024;

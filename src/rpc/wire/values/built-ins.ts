@@ -1,6 +1,7 @@
 /**
- * Tests for built-in classes that also hold for values of another realm, such as those of Node.js
- * in a test that Jest runs.
+ * Type checks for built-in classes that, unlike `instanceof`, also work for values from another
+ * realm (`vm` context). In a Jest test, for example, the values that Node.js creates come from
+ * another realm.
  */
 
 /** Whether a value is a Date. */
@@ -26,7 +27,10 @@ export function isBytes(value: unknown): value is Uint8Array {
   return value instanceof Uint8Array || (ArrayBuffer.isView(value) && hasTag(value, '[object Uint8Array]'));
 }
 
-/** An object of this realm that is no instance only claims the tag. */
+/**
+ * Whether a value from another realm has this `toString` tag. Objects of the current realm are
+ * excluded: if such an object has already failed `instanceof`, its tag is a fake.
+ */
 function hasTag(value: unknown, tag: string): boolean {
   return !(value instanceof Object) && Object.prototype.toString.call(value) === tag;
 }

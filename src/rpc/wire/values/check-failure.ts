@@ -1,33 +1,37 @@
 import type { LayoutLiteral } from '../type-layout/layout.ts';
 import { type Expected, mismatch, outOfLimits, ValueMismatch } from './mismatch.ts';
 
-interface FailureOptions {
+interface CheckFailureOptions {
   readonly path?: readonly (string | number)[];
-  /** Default: `mismatch`. */
+  /** The function that creates the error. Default: `mismatch`. */
   readonly createError?: typeof outOfLimits | undefined;
 }
 
-/** A wrong part of a value, and the way to it. */
-export class Failure {
+/**
+ * A failed type check: the invalid part of a value, what was expected, and the path to that part.
+ * It is returned instead of thrown, which is cheaper when the members of a union are tried in turn.
+ */
+export class CheckFailure {
   readonly value: unknown;
   readonly expected: Expected;
   readonly path: readonly (string | number)[];
   readonly #createError: typeof outOfLimits | undefined;
 
-  constructor(value: unknown, expected: Expected, { path = [], createError }: FailureOptions = {}) {
+  constructor(value: unknown, expected: Expected, { path = [], createError }: CheckFailureOptions = {}) {
     this.value = value;
     this.expected = expected;
     this.path = path;
     this.#createError = createError;
   }
 
-  within(step: string | number): Failure {
-    return new Failure(this.value, this.expected, { path: [step, ...this.path], createError: this.#createError });
+  within(step: string | number): CheckFailure {
+    return new CheckFailure(this.value, this.expected, { path: [step, ...this.path], createError: this.#createError });
   }
 
   /**
-   * How near the value came to its type. A wrong literal or a missing property suggests that
-   * another member of a union was meant.
+   * A score for how close the value came to matching the type, used to choose which union member's
+   * failure to report. A failure deeper in the value scores higher. A wrong literal or a missing
+   * property lowers the score, because it suggests that another member was intended.
    */
   get closeness(): number {
     const isOtherMember = this.path.length > 0 && (this.value === undefined || typeof this.expected !== 'string');
@@ -37,7 +41,8 @@ export class Failure {
   }
 
   /**
-   * Whether the part has another type, and does not merely exceed a limit or have an unknown name.
+   * Whether the value has the wrong type, as opposed to exceeding a limit or being an unknown
+   * property.
    */
   get isWrongType(): boolean {
     return this.#createError === undefined;
@@ -50,22 +55,23 @@ export class Failure {
 }
 
 /**
- * The failure of the member that was probably meant. Members that fail at the same place are named
- * together.
+ * Chooses the failure to report when no member of a union accepts a value: that of the member that
+ * came closest. If several members fail equally at the same path, their expected types are combined
+ * into one failure.
  */
-export function closestFailure(value: unknown, failures: readonly Failure[]): Failure {
-  const [closest = new Failure(value, 'no value')] = [...failures].sort((a, b) => b.closeness - a.closeness);
-  const alike = failures.filter(
+export function closestFailure(value: unknown, failures: readonly CheckFailure[]): CheckFailure {
+  const [closest = new CheckFailure(value, 'no value')] = [...failures].sort((a, b) => b.closeness - a.closeness);
+  const equallyClose = failures.filter(
     ({ closeness, path }) => closeness === closest.closeness && String(path) === String(closest.path),
   );
-  if (alike.length <= 1 || !closest.isWrongType) return closest;
-  const expected = [...new Set(alike.flatMap((failure) => failure.expected))];
-  if (alike.every((failure) => typeof failure.expected !== 'string'))
-    return new Failure(closest.value, expected, { path: closest.path });
-  const words = alike.flatMap((failure) =>
+  if (equallyClose.length <= 1 || !closest.isWrongType) return closest;
+  const expected = [...new Set(equallyClose.flatMap((failure) => failure.expected))];
+  if (equallyClose.every((failure) => typeof failure.expected !== 'string'))
+    return new CheckFailure(closest.value, expected, { path: closest.path });
+  const words = equallyClose.flatMap((failure) =>
     typeof failure.expected === 'string' ? [failure.expected] : failure.expected.map(literalWord),
   );
-  return new Failure(closest.value, [...new Set(words)].join(' or '), { path: closest.path });
+  return new CheckFailure(closest.value, [...new Set(words)].join(' or '), { path: closest.path });
 }
 
 export function noSuchField(_: unknown, known: string, ...path: (string | number)[]): ValueMismatch {

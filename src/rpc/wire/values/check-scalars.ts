@@ -2,23 +2,27 @@ import { MalformedBytesError } from '../../../base/util/byte-reader.ts';
 import type { LayoutComposite, LayoutType } from '../type-layout/layout.ts';
 import { TYPED_ARRAY_NAMES } from '../type-layout/typed-array-names.ts';
 import { isBytes, isDate, isMapObject, isSetObject } from './built-ins.ts';
-import { Failure } from './check-failure.ts';
+import { CheckFailure } from './check-failure.ts';
 import { isRecord } from './containers.ts';
 import { outOfLimits } from './mismatch.ts';
 import { countCodePoints } from './text.ts';
 import { isTypedArray } from './typed-arrays.ts';
 
-/** Returns the value if it is a scalar of this name, and otherwise a {@link Failure}. */
+/**
+ * Returns the value if it is valid for the scalar type `name`, and otherwise a
+ * {@link CheckFailure}.
+ */
 export function checkScalar(value: unknown, name: string): unknown {
   const check = SCALAR_CHECKS.get(name);
   if (check === undefined)
     throw new MalformedBytesError(`the layout has a type that this version does not know: ${name}`);
-  return check[1](value) ? value : new Failure(value, check[0]);
+  return check[1](value) ? value : new CheckFailure(value, check[0]);
 }
 
 /**
- * Whether TypeScript takes the value for a scalar that allows less than its declared type, as
- * `int8` does of `number`.
+ * Whether a value has the TypeScript type of a scalar that allows only some values of that type.
+ * For example, 300 has the TypeScript type of `int8`, which is `number`, although it is out of
+ * range.
  */
 export function hasDeclaredType(value: unknown, name: string): boolean {
   if (name === 'json') return value !== undefined;
@@ -67,11 +71,14 @@ function fitsFloat32(value: number): boolean {
   return Number.isFinite(Math.fround(value)) || !Number.isFinite(value);
 }
 
-/** `limit(T, 'maxLength', 20)`, for a value that has the type `T`. */
+/**
+ * Checks a constraint such as `limit(T, 'maxLength', 20)`. The value has already been checked
+ * against the type `T`.
+ */
 export function checkLimit(value: unknown, type: LayoutComposite): unknown {
-  if (value instanceof Failure) return value;
+  if (value instanceof CheckFailure) return value;
   const [name, bound] = type.parts.slice(1).map((part) => (part.kind === 'literals' ? part.values[0] : undefined));
-  const fail = (expected: string): Failure => new Failure(value, expected, { createError: outOfLimits });
+  const fail = (expected: string): CheckFailure => new CheckFailure(value, expected, { createError: outOfLimits });
   const limit = bound as number;
   switch (name) {
     case 'min':

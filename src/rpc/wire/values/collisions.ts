@@ -1,19 +1,23 @@
 import { type ByteReader, LOW, MalformedBytesError } from '../../../base/util/byte-reader.ts';
 
 /**
- * Protects against items of a Set and keys of a Map that were chosen to collide.
+ * Protects against hash flooding: Set items or Map keys that a peer has chosen so that their hashes
+ * collide.
  *
- * V8 puts each key into one of many chains, by a hash, and compares it with all others of its
- * chain. It hashes numbers, bigints and, before Node 20.20.2 and 22.22.2, text such as `'65536'`
- * without a secret. So a peer can choose keys that all share one chain: 40,000 of them, in 320 KB,
- * block a process for seconds. This class calculates the same hashes and takes every comparison
- * from the message's budget before V8 makes it.
+ * V8 puts each key into a bucket (a chain) according to its hash, and compares the key with all
+ * others in that chain. It uses no secret seed to hash numbers, bigints and, before Node 20.20.2
+ * and 22.22.2, numeric strings such as `'65536'`. A peer can therefore choose keys that all land in
+ * one chain: 40,000 such keys, in 320 KB, block a process for seconds. This class computes the same
+ * hashes as V8, and charges the comparisons to the message's decode budget before V8 performs them.
  */
 export class Collisions {
   readonly #reader: ByteReader;
   readonly #hashes: Int32Array;
-  /** How many keys each chain has. V8 doubles their number when there are two keys for each. */
-  #chains: Int32Array = new Int32Array(FEW_KEYS);
+  /**
+   * The number of keys in each chain. Like V8, this class doubles the number of chains when there
+   * are two keys per chain on average.
+   */
+  #chains: Int32Array = new Int32Array(MAX_UNCHECKED_KEYS);
   #size = 0;
 
   constructor(reader: ByteReader, count: number) {
@@ -22,14 +26,15 @@ export class Collisions {
   }
 
   /**
-   * Call it with every key before it is added. @throws MalformedBytesError when too many collide
+   * Call this with each key before adding the key to the Set or Map.
+   * @throws MalformedBytesError when too many keys collide
    */
   check(key: unknown): void {
     checkKey(key);
     if (this.#size === this.#chains.length * 2) this.#grow();
     const hash = hashOf(key);
     this.#hashes[this.#size++] = hash;
-    if (hash === SECRET) return;
+    if (hash === SEEDED_HASH) return;
     const chain = hash & (this.#chains.length - 1);
     const comparisons = this.#chains[chain] as number;
     this.#chains[chain] = comparisons + 1;
@@ -40,26 +45,27 @@ export class Collisions {
     const chains = new Int32Array(this.#chains.length * 2);
     for (let i = 0; i < this.#size; i++) {
       const hash = this.#hashes[i] as number;
-      if (hash !== SECRET) (chains[hash & (chains.length - 1)] as number)++;
+      if (hash !== SEEDED_HASH) (chains[hash & (chains.length - 1)] as number)++;
     }
     this.#chains = chains;
   }
 }
 
 /**
- * Watches over the keys of a Set or Map with `count` entries. A few cannot collide much with each
- * other.
+ * Returns a hash-flooding check for the keys of a received Set or Map with `count` entries. For a
+ * small collection, only the length of each key is checked, because a few keys cannot cause many
+ * collisions.
  */
 export function watchCollisions(reader: ByteReader, count: number): Pick<Collisions, 'check'> | undefined {
   if (count === 0) return undefined;
-  return count <= FEW_KEYS ? LENGTH_ONLY : new Collisions(reader, count);
+  return count <= MAX_UNCHECKED_KEYS ? LENGTH_ONLY_CHECK : new Collisions(reader, count);
 }
 
-const LENGTH_ONLY = { check: checkKey };
+const LENGTH_ONLY_CHECK = { check: checkKey };
 
 /**
- * Call it before a received value is used as a key of any kind. @throws MalformedBytesError for a
- * text that is too long
+ * Checks the length of a received value before it is used as a property name, Map key or Set item.
+ * @throws MalformedBytesError for a string that is too long
  */
 export function checkKey(key: unknown): void {
   if (typeof key === 'string' && key.length > MAX_KEY_LENGTH) throw keyTooLong(key.length);
@@ -73,24 +79,37 @@ export function keyTooLong(length: number): MalformedBytesError {
 }
 
 /**
- * V8 hashes longer text by its length alone, in a table of the whole process. So such keys collide
- * with those of earlier messages, which no budget sees.
+ * The longest string that is accepted as a key. V8 hashes longer strings by their length alone, and
+ * stores them in a process-wide table. Such keys would collide with the keys of earlier messages,
+ * which the decode budget of a single message cannot detect.
  */
 export const MAX_KEY_LENGTH = 16_383;
 
-/** A power of two, as the number of chains always is. */
-const FEW_KEYS = 32;
+/**
+ * Collections with at most this many keys are not checked for collisions. This is also the initial
+ * number of chains, so it must be a power of two.
+ */
+const MAX_UNCHECKED_KEYS = 32;
 
-/** Chains of ordinary keys have one or two. */
+/**
+ * The number of comparisons per key that is not charged. With ordinary keys, a chain has only one
+ * or two entries.
+ */
 const FREE_COMPARISONS = 4;
 
-/** Charged for each comparison in a longer chain: the budget allows 4 million. */
+/**
+ * What each comparison in a long chain is charged to the decode budget. The budget of 64 MiB then
+ * allows 4 million comparisons.
+ */
 const COMPARISON_BYTES = 16;
 
-/** Stands for the hash of a key that V8 hashes with a secret: text, and objects. */
-const SECRET = -1;
+/**
+ * The placeholder hash for keys whose hashes a peer cannot predict: ordinary strings, which V8
+ * hashes with a secret seed, and objects.
+ */
+const SEEDED_HASH = -1;
 
-/** The hash that V8 gives a key: 30 bits. The same from Node 20 to 26. */
+/** Computes the 30-bit hash that V8 gives a key. The algorithm is the same from Node 20 to 26. */
 function hashOf(key: unknown): number {
   switch (typeof key) {
     case 'number':
@@ -98,13 +117,13 @@ function hashOf(key: unknown): number {
       FLOAT[0] = key;
       return hashLong(WORDS[LOW] as number, WORDS[1 - LOW] as number);
     case 'bigint':
-      // Only the lowest 64 bits count, without the sign.
-      LONG[0] = key < 0n ? -BigInt.asIntN(64, key) : key;
+      // V8 hashes only the lowest 64 bits of a bigint's absolute value.
+      INT64[0] = key < 0n ? -BigInt.asIntN(64, key) : key;
       return hashLong(WORDS[LOW] as number, WORDS[1 - LOW] as number);
     case 'string':
       return hashIndex(key);
     default:
-      return SECRET;
+      return SEEDED_HASH;
   }
 }
 
@@ -118,9 +137,10 @@ function hashInteger(key: number): number {
   return (hash ^ (hash >>> 16)) & 0x3fff_ffff;
 }
 
-/** V8's `ComputeLongHash`, with 64 bits in two words. */
+/** V8's `ComputeLongHash`, with the 64-bit key split into two 32-bit words. */
 function hashLong(lowWord: number, highWord: number): number {
-  // Each product has fewer than 53 bits, so it is exact. First ~key + (key << 18).
+  // Each product has fewer than 53 bits, so floating-point arithmetic is exact. The first step
+  // computes ~key + (key << 18).
   let product = (lowWord >>> 0) * 0x3_ffff - 1;
   let low = product | 0;
   let high = (Math.imul(highWord, 0x3_ffff) + Math.floor(product / 2 ** 32)) | 0;
@@ -138,25 +158,29 @@ function hashLong(lowWord: number, highWord: number): number {
 }
 
 /**
- * Text that could be the index of an array has its length and the low bits of its value for a hash.
+ * Computes V8's hash of a string that is a valid array index: the string's length combined with the
+ * low 24 bits of its numeric value. Returns `SEEDED_HASH` for any other string.
  */
 function hashIndex(key: string): number {
   const { length } = key;
-  if (length === 0 || length > MAX_INDEX_DIGITS || (length > 1 && key.charCodeAt(0) === ZERO)) return SECRET;
+  if (length === 0 || length > MAX_INDEX_DIGITS || (length > 1 && key.charCodeAt(0) === DIGIT_ZERO)) return SEEDED_HASH;
   let value = 0;
   for (let i = 0; i < length; i++) {
-    const digit = key.charCodeAt(i) - ZERO;
-    if (digit < 0 || digit > 9) return SECRET;
+    const digit = key.charCodeAt(i) - DIGIT_ZERO;
+    if (digit < 0 || digit > 9) return SEEDED_HASH;
     value = value * 10 + digit;
   }
-  return value > MAX_INDEX ? SECRET : (value & 0xff_ffff) | (length << 24);
+  return value > MAX_INDEX ? SEEDED_HASH : (value & 0xff_ffff) | (length << 24);
 }
 
-const ZERO = 48;
+const DIGIT_ZERO = 48;
 const MAX_INDEX = 2 ** 32 - 2;
 const MAX_INDEX_DIGITS = 10;
 
-/** A float, a bigint and two words in the same memory. */
+/**
+ * Scratch memory for splitting a float or a bigint into two 32-bit words. All three arrays view the
+ * same 8 bytes.
+ */
 const FLOAT = new Float64Array(1);
-const LONG = new BigInt64Array(FLOAT.buffer);
+const INT64 = new BigInt64Array(FLOAT.buffer);
 const WORDS = new Int32Array(FLOAT.buffer);

@@ -1,42 +1,48 @@
 import { MalformedBytesError } from '../../../base/util/byte-reader.ts';
 import type { LayoutComposite, LayoutField, LayoutLiteral, LayoutType, LayoutUnion } from '../type-layout/layout.ts';
 import { isDate, isMapObject, isSetObject } from './built-ins.ts';
-import { closestFailure, Failure, noSuchField } from './check-failure.ts';
+import { CheckFailure, closestFailure, noSuchField } from './check-failure.ts';
 import { checkLimit, checkScalar, hasDeclaredType } from './check-scalars.ts';
 import { checkWriteDepth, isObject, isRecord, setEntry } from './containers.ts';
 import { DroppedProperties, droppedNames } from './dropped-properties.ts';
 import { tupleParts } from './type-parts.ts';
 
 /**
- * Checks a value against a layout, and returns it without the properties that its type does not
- * have. What fits as it is, is not copied.
+ * Validates a value against a layout type, and returns the value without the properties that the
+ * type does not declare. Parts that need no change are not copied.
  *
- * In a union, the first member counts that takes the value as it is. If there is none, the value
- * keeps every property, at any depth, that one of the matching members has. It fails instead if
- * another member would have kept more, and refuses the value only for a limit, or for what is in
- * the properties that would be dropped. docs/internals/generator.md has the exact rule.
+ * For a union, the first member that accepts the value unchanged is chosen. If there is no such
+ * member, the value keeps every property, at any depth, that one of the matching members declares.
+ * There is one exception, which prevents silent data loss. The check fails if another member would
+ * have kept more properties, and rejects the value only because of a limit, or because of the
+ * content of the properties that would be dropped. docs/internals/generator.md has the exact rule.
  *
  * @throws ValueMismatch with the path to the first wrong part
  */
 export function conform(value: unknown, type: LayoutType, table: TypeTable): unknown {
-  const result = new Conformer(table).check(value, type, 0);
-  if (result instanceof Failure) throw result.toError();
+  const result = new TypeChecker(table).check(value, type, 0);
+  if (result instanceof CheckFailure) throw result.toError();
   return result;
 }
 
-/** What {@link conform} needs besides a type. */
+/**
+ * The context of a {@link conform} check: how to resolve references, and where the value comes
+ * from.
+ */
 export interface TypeTable {
   /** Follows a reference; returns other types as they are. */
   readonly resolve: (type: LayoutType) => LayoutType;
   /**
-   * Set for values that were parsed from JSON: returns what one stands for in a type, such as a
-   * Date for a text. People write JSON, so a property that the type has never had is an error
-   * there, and `null` for an optional property means that it is absent.
+   * Set if the value was parsed from JSON. The function converts a JSON value to the value that it
+   * represents for a type, such as a string to a Date. JSON is often written by hand, so two more
+   * rules apply then: a property that the type has never declared is an error, and `null` for an
+   * optional property means that the property is absent.
    */
   readonly fromJson?: (value: unknown, type: LayoutType) => unknown;
   /**
-   * Set for the values that a program sends. TypeScript lets those have further properties of any
-   * type, so a property of another type than a union's member has for it counts as unknown.
+   * True if the local program is sending the value. TypeScript allows such a value to have extra
+   * properties of any type. A property whose type differs from the one that a union member declares
+   * is therefore treated as an unknown property, and not as an error.
    */
   readonly isOutgoing?: boolean;
 }
@@ -44,16 +50,23 @@ export interface TypeTable {
 type Properties = Readonly<Record<string, unknown>>;
 
 /**
- * Its methods return the value, or a {@link Failure}: unions try their members, and an exception
- * for each would be slow.
+ * Performs one {@link conform} check. Its methods return either the checked value or a
+ * {@link CheckFailure}. They do not throw for a mismatch, because unions try each of their members,
+ * and an exception per member would be slow.
  */
-class Conformer {
+class TypeChecker {
   readonly #table: TypeTable;
-  /** By union and object. Without them, each union around an object could double the work. */
+  /**
+   * The cached result for each union and object. Without the cache, each union that encloses an
+   * object could double the work of checking that object.
+   */
   readonly #results = new Map<LayoutType, Map<unknown, unknown>>();
   readonly #leniency: Leniency | undefined;
   #hasExceededLimit = false;
-  /** Shared by nested unions, so that each object is compared once. */
+  /**
+   * The properties that unions have dropped so far. Nested unions share this record, so that each
+   * object is compared with its copy only once.
+   */
   #dropped: DroppedProperties | undefined;
 
   constructor(table: TypeTable, leniency?: Leniency) {
@@ -68,10 +81,12 @@ class Conformer {
     switch (type.kind) {
       case 'scalar': {
         const result = type.name === 'json' ? checkJson(value, depth) : checkScalar(value, type.name);
-        return result instanceof Failure && hasDeclaredType(value, type.name) ? this.#exceeded(value, result) : result;
+        return result instanceof CheckFailure && hasDeclaredType(value, type.name)
+          ? this.#handleExceededLimit(value, result)
+          : result;
       }
       case 'literals':
-        return type.values.includes(value as LayoutLiteral) ? value : new Failure(value, type.values);
+        return type.values.includes(value as LayoutLiteral) ? value : new CheckFailure(value, type.values);
       case 'struct':
         return this.#object(value, { fields: type.fields }, depth);
       case 'union':
@@ -90,24 +105,24 @@ class Conformer {
         return value === undefined ? value : this.#optional(value, first, depth);
       case 'limit': {
         const inner = this.check(value, first, depth);
-        if (inner instanceof Failure || this.#leniency !== undefined) return inner;
+        if (inner instanceof CheckFailure || this.#leniency !== undefined) return inner;
         const result = checkLimit(inner, type);
-        return result instanceof Failure ? this.#exceeded(inner, result) : result;
+        return result instanceof CheckFailure ? this.#handleExceededLimit(inner, result) : result;
       }
       case 'list':
-        return Array.isArray(value) ? this.#items(value, () => first, depth) : new Failure(value, 'an array');
+        return Array.isArray(value) ? this.#items(value, () => first, depth) : new CheckFailure(value, 'an array');
       case 'tuple':
         return this.#tuple(value, type, depth);
       case 'set':
-        return isSetObject(value) ? this.#collection(value, first, depth) : new Failure(value, 'a Set');
+        return isSetObject(value) ? this.#collection(value, first, depth) : new CheckFailure(value, 'a Set');
       case 'map':
         return isMapObject(value)
           ? this.#collection(value, { ...type, name: 'tuple' }, depth)
-          : new Failure(value, 'a Map');
+          : new CheckFailure(value, 'a Map');
       case 'record':
         return isRecord(value)
           ? this.#object(value, { fields: [], rest: first }, depth)
-          : new Failure(value, 'a plain object');
+          : new CheckFailure(value, 'a plain object');
       case 'open':
         return this.#object(value, { fields: first.kind === 'struct' ? first.fields : [], rest: second }, depth);
       case 'choice':
@@ -118,15 +133,18 @@ class Conformer {
     }
   }
 
-  /** A value has its type as far as TypeScript can tell, and is still not allowed. */
-  #exceeded(value: unknown, failure: Failure): unknown {
+  /**
+   * Handles a value that has the right TypeScript type but exceeds a limit, such as the range of
+   * `int8`. A strict check fails, and a lenient check accepts the value.
+   */
+  #handleExceededLimit(value: unknown, failure: CheckFailure): unknown {
     this.#hasExceededLimit = true;
     return this.#leniency === undefined ? failure : value;
   }
 
   #optional(value: unknown, type: LayoutType, depth: number): unknown {
     const result = this.check(value, type, depth);
-    return result instanceof Failure && value === null && this.#table.fromJson !== undefined ? undefined : result;
+    return result instanceof CheckFailure && value === null && this.#table.fromJson !== undefined ? undefined : result;
   }
 
   #items(items: readonly unknown[], typeAt: (index: number) => LayoutType, depth: number): unknown {
@@ -134,7 +152,7 @@ class Conformer {
     let copy: unknown[] | undefined;
     for (let index = 0; index < items.length; index++) {
       const result = this.check(items[index], typeAt(index), depth + 1);
-      if (result instanceof Failure) return result.within(index);
+      if (result instanceof CheckFailure) return result.within(index);
       if (Object.is(result, items[index])) continue;
       copy ??= [...items];
       copy[index] = result;
@@ -150,7 +168,7 @@ class Conformer {
       (rest === undefined && value.length > parts.length)
     ) {
       const more = rest === undefined ? (optional.length > 0 ? ` to ${parts.length}` : '') : ' or more';
-      return new Failure(value, `an array of ${required.length}${more} items`);
+      return new CheckFailure(value, `an array of ${required.length}${more} items`);
     }
     const optionalAt = (index: number): LayoutType | undefined => {
       const type = optional[index - required.length];
@@ -162,17 +180,17 @@ class Conformer {
   #collection(value: Set<unknown> | Map<unknown, unknown>, itemType: LayoutType, depth: number): unknown {
     const items = [...value];
     const result = this.#items(items, () => itemType, depth);
-    if (result instanceof Failure) return result;
+    if (result instanceof CheckFailure) return result;
     if (result === items) return value;
     return isSetObject(value) ? new Set(result as unknown[]) : new Map(result as [unknown, unknown][]);
   }
 
   #variant(value: unknown, { discriminant, variants }: LayoutUnion, depth: number): unknown {
-    if (!isObject(value)) return new Failure(value, 'an object');
+    if (!isObject(value)) return new CheckFailure(value, 'an object');
     const tags = variants.map(({ tag }) => tag);
     const type: LayoutType = { kind: 'literals', values: tags };
     const tag = this.check((value as Properties)[discriminant], type, depth);
-    if (tag instanceof Failure) return tag.within(discriminant);
+    if (tag instanceof CheckFailure) return tag.within(discriminant);
     const { fields = [] } = variants[tags.indexOf(tag as LayoutLiteral)] ?? {};
     return this.#object(
       value,
@@ -182,29 +200,30 @@ class Conformer {
   }
 
   #object(value: unknown, { fields, rest }: ObjectType, depth: number): unknown {
-    if (!isObject(value) || isBuiltIn(value)) return new Failure(value, 'an object');
+    if (!isObject(value) || isBuiltIn(value)) return new CheckFailure(value, 'an object');
     checkWriteDepth(depth);
     const object = value as Properties;
     const { names, ordered, removed } = sortedFields(fields);
-    const excused = this.#leniency?.excused?.of(object);
+    const ignoredProperties = this.#leniency?.ignoredProperties?.of(object);
     const entries: [string, unknown][] = [];
     for (const { name, type, optional } of ordered) {
       const given = object[name];
       if (optional && given === undefined) continue;
       const result = optional ? this.#optional(given, type, depth + 1) : this.check(given, type, depth + 1);
-      if (result instanceof Failure && !excused?.has(name)) return result.within(name);
-      if (!optional || result !== undefined) entries.push([name, result instanceof Failure ? given : result]);
+      if (result instanceof CheckFailure && !ignoredProperties?.has(name)) return result.within(name);
+      if (!optional || result !== undefined) entries.push([name, result instanceof CheckFailure ? given : result]);
     }
     const keys = Object.keys(object);
     for (const key of keys) {
       if (names.has(key) || object[key] === undefined) continue;
-      if (rest === undefined && (this.#table.fromJson === undefined || removed.has(key) || excused?.has(key))) continue;
+      if (rest === undefined && (this.#table.fromJson === undefined || removed.has(key) || ignoredProperties?.has(key)))
+        continue;
       const result =
         rest === undefined
-          ? new Failure(object[key], [...names].join(', '), { createError: noSuchField })
+          ? new CheckFailure(object[key], [...names].join(', '), { createError: noSuchField })
           : this.check(object[key], rest, depth + 1);
-      if (result instanceof Failure && !excused?.has(key)) return result.within(key);
-      entries.push([key, result instanceof Failure ? object[key] : result]);
+      if (result instanceof CheckFailure && !ignoredProperties?.has(key)) return result.within(key);
+      entries.push([key, result instanceof CheckFailure ? object[key] : result]);
     }
     const isSame =
       entries.length === keys.length &&
@@ -215,8 +234,8 @@ class Conformer {
 
   #union(value: unknown, type: LayoutComposite, depth: number): unknown {
     if (typeof value !== 'object') return this.#tryMembers(value, type, depth);
-    const settled = this.#leniency === undefined ? undefined : this.#leniency.strict.#union(value, type, depth);
-    if (settled !== undefined && !(settled instanceof Failure)) return settled;
+    const strictResult = this.#leniency === undefined ? undefined : this.#leniency.strict.#union(value, type, depth);
+    if (strictResult !== undefined && !(strictResult instanceof CheckFailure)) return strictResult;
     const known = this.#results.get(type) ?? new Map<unknown, unknown>();
     this.#results.set(type, known);
     if (!known.has(value)) known.set(value, this.#tryMembers(value, type, depth));
@@ -225,71 +244,85 @@ class Conformer {
 
   #tryMembers(value: unknown, { parts }: LayoutComposite, depth: number): unknown {
     const matches: unknown[] = [];
-    const refusals: Refusal[] = [];
+    const rejections: MemberRejection[] = [];
     for (const member of parts) {
       const result = this.check(value, member, depth);
       if (Object.is(result, value)) return value;
-      if (result instanceof Failure) refusals.push({ member, failure: result });
+      if (result instanceof CheckFailure) rejections.push({ member, failure: result });
       else matches.push(result);
     }
-    if (matches.length === 0) return closestFailure(value, refusals.map(failureOf));
-    const kept = matches.reduce(unite);
-    const meant = this.#keepingMore(refusals, value, kept, depth);
-    return meant.length === 0 ? kept : closestFailure(value, meant.map(failureOf));
+    if (matches.length === 0) return closestFailure(value, rejections.map(failureOf));
+    const kept = matches.reduce(mergeCopies);
+    const intended = this.#intendedMembers(rejections, value, kept, depth);
+    return intended.length === 0 ? kept : closestFailure(value, intended.map(failureOf));
   }
 
   /**
-   * The members that have refused a value, although they were meant and have a property that `kept`
-   * lacks.
+   * Returns the union members that rejected the value but were probably intended. Such a member
+   * accepts the value in a lenient check, and declares a property that is missing from `kept`, the
+   * result of the matching members.
    */
-  #keepingMore(refusals: readonly Refusal[], value: unknown, kept: unknown, depth: number): readonly Refusal[] {
+  #intendedMembers(
+    rejections: readonly MemberRejection[],
+    value: unknown,
+    kept: unknown,
+    depth: number,
+  ): readonly MemberRejection[] {
     const { isOutgoing = false } = this.#table;
-    if (refusals.length === 0 || this.#leniency !== undefined || (isOutgoing && !this.#hasExceededLimit)) return [];
+    if (rejections.length === 0 || this.#leniency !== undefined || (isOutgoing && !this.#hasExceededLimit)) return [];
     if (!isOutgoing) this.#dropped = (this.#dropped ?? new DroppedProperties()).add(value, kept);
-    return refusals.filter(({ member }) => {
-      const leniency = { strict: this, excused: this.#dropped };
-      const result = new Conformer(this.#table, leniency).check(value, member, depth);
-      return !(result instanceof Failure) && droppedNames(result, kept).length > 0;
+    return rejections.filter(({ member }) => {
+      const leniency = { strict: this, ignoredProperties: this.#dropped };
+      const result = new TypeChecker(this.#table, leniency).check(value, member, depth);
+      return !(result instanceof CheckFailure) && droppedNames(result, kept).length > 0;
     });
   }
 }
 
-/** A lenient check finds out whether a member of a union was meant. It passes over limits. */
+/**
+ * The settings of a lenient check, which finds out whether a union member that rejected a value was
+ * nevertheless the intended one. A lenient check ignores limits.
+ */
 interface Leniency {
-  /** The check that has reached the union. */
-  readonly strict: Conformer;
-  /** Set for a received value. These properties may then have any value. */
-  readonly excused: DroppedProperties | undefined;
+  /** The strict check that started this lenient check. */
+  readonly strict: TypeChecker;
+  /**
+   * The properties that the matching members would drop. The lenient check accepts any value for
+   * them. Set only when a received value is checked.
+   */
+  readonly ignoredProperties: DroppedProperties | undefined;
 }
 
-interface Refusal {
+interface MemberRejection {
   readonly member: LayoutType;
-  readonly failure: Failure;
+  readonly failure: CheckFailure;
 }
 
-function failureOf({ failure }: Refusal): Failure {
+function failureOf({ failure }: MemberRejection): CheckFailure {
   return failure;
 }
 
 /**
- * Of two copies of one value that lack different properties, one with the properties of both. Where
- * they differ otherwise, the first counts.
+ * Merges two copies of the same value, from which different properties were dropped, into a copy
+ * that has the properties of both. If the copies differ in any other way, the first one wins.
  */
-function unite(first: unknown, second: unknown): unknown {
+function mergeCopies(first: unknown, second: unknown): unknown {
   if (Object.is(first, second)) return first;
-  if (Array.isArray(first) && Array.isArray(second)) return first.map((item, index) => unite(item, second[index]));
-  if (isSetObject(first) && isSetObject(second)) return new Set(unite([...first], [...second]) as unknown[]);
-  if (isMapObject(first) && isMapObject(second)) return new Map(unite([...first], [...second]) as [unknown, unknown][]);
+  if (Array.isArray(first) && Array.isArray(second))
+    return first.map((item, index) => mergeCopies(item, second[index]));
+  if (isSetObject(first) && isSetObject(second)) return new Set(mergeCopies([...first], [...second]) as unknown[]);
+  if (isMapObject(first) && isMapObject(second))
+    return new Map(mergeCopies([...first], [...second]) as [unknown, unknown][]);
   if (!isRecord(first) || !isRecord(second)) return first;
   const entries = new Map(Object.entries(first as Properties));
   for (const [key, item] of Object.entries(second as Properties))
-    entries.set(key, entries.has(key) ? unite(entries.get(key), item) : item);
+    entries.set(key, entries.has(key) ? mergeCopies(entries.get(key), item) : item);
   return objectOf([...entries]);
 }
 
 interface ObjectType {
   readonly fields: readonly LayoutField[];
-  /** The type of all other properties. */
+  /** The type of the properties that are not in `fields`, if the object allows any. */
   readonly rest?: LayoutType;
 }
 
@@ -300,7 +333,10 @@ interface SortedFields {
   readonly removed: ReadonlySet<string>;
 }
 
-/** Literals come first: they rule out most members of a union at once. */
+/**
+ * Prepares and caches the fields of an object type. Fields with literal types are checked first,
+ * because they quickly rule out most members of a union.
+ */
 function sortedFields(fields: readonly LayoutField[]): SortedFields {
   const known = SORTED_FIELDS.get(fields);
   if (known !== undefined) return known;
@@ -314,7 +350,10 @@ function sortedFields(fields: readonly LayoutField[]): SortedFields {
 
 const SORTED_FIELDS = new WeakMap<readonly LayoutField[], SortedFields>();
 
-/** A type whose properties are all optional must not take one of these for an empty object. */
+/**
+ * Whether a value is a typed array, Date, Set or Map. Without this test, an object type whose
+ * properties are all optional would accept such a value as an empty object.
+ */
 function isBuiltIn(value: unknown): boolean {
   return !isRecord(value) && (ArrayBuffer.isView(value) || isDate(value) || isSetObject(value) || isMapObject(value));
 }
@@ -329,11 +368,11 @@ function checkJson(value: unknown, depth: number): unknown {
   if (value === null || typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean')
     return value;
   const isList = Array.isArray(value);
-  if (!isList && !isRecord(value)) return new Failure(value, 'a JSON value');
+  if (!isList && !isRecord(value)) return new CheckFailure(value, 'a JSON value');
   checkWriteDepth(depth);
   for (const [key, item] of isList ? value.entries() : Object.entries(value as Properties)) {
     const result = item === undefined && !isList ? item : checkJson(item, depth + 1);
-    if (result instanceof Failure) return result.within(key);
+    if (result instanceof CheckFailure) return result.within(key);
   }
   return value;
 }

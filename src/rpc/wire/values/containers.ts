@@ -5,11 +5,13 @@ import { checkKey } from './collisions.ts';
 import { tooDeep } from './mismatch.ts';
 
 /**
- * Begins a struct inside a message: its byte length, then its body. A reader that knows fewer
- * fields skips the rest.
+ * Begins a nested struct, which is encoded as its byte length followed by its body. The length lets
+ * a reader that knows fewer fields skip the rest. Returns the position of the body, for
+ * {@link closeStruct}.
  *
- * The length is unknown before the body is written. One byte is reserved for it, which is enough
- * for most. A body of 128 bytes or more is moved to make room for a longer length.
+ * The length is not known until the body has been written, so one byte is reserved for it, which is
+ * enough for most structs. A body of 128 bytes or more is later moved to make space for a longer
+ * length prefix.
  */
 export function openStruct(writer: ByteWriter): number {
   writer.ensure(1);
@@ -17,7 +19,7 @@ export function openStruct(writer: ByteWriter): number {
   return writer.position;
 }
 
-/** Ends the struct whose body began at `start`: writes its length before it. */
+/** Ends the struct whose body began at `start`, by writing the body's length in front of it. */
 export function closeStruct(writer: ByteWriter, start: number): void {
   const length = writer.position - start;
   if (length < 0x80) writer.buffer[start - 1] = length;
@@ -38,16 +40,19 @@ export function enterStruct(reader: ByteReader): number {
   return end;
 }
 
-/** What an object with few fields costs. */
+/** The bytes that an object with few fields is charged to the decode budget. */
 const OBJECT_MEMORY = 64;
 
-/** Skips the rest of the struct's body and widens the reader again. */
+/**
+ * Skips the rest of the struct's body, and restores the reader's `end` to the value that
+ * {@link enterStruct} returned.
+ */
 export function leaveStruct(reader: ByteReader, end: number): void {
   reader.position = reader.end;
   reader.end = end;
 }
 
-/** Whether the value can have fields. */
+/** Whether a value is an object other than an array or null. */
 export function isObject(value: unknown): boolean {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
@@ -67,12 +72,15 @@ export function checkReadDepth(depth: number): void {
   if (depth > MAX_DEPTH) throw new MalformedBytesError(`a value is nested more than ${MAX_DEPTH} levels deep`);
 }
 
-/** The write side of {@link checkReadDepth}. Also stops at an object that contains itself. */
+/**
+ * Rejects an outgoing value that is nested deeper than {@link MAX_DEPTH}. This also stops the
+ * recursion for an object that contains itself.
+ */
 export function checkWriteDepth(depth: number): void {
   if (depth > MAX_DEPTH) throw tooDeep(MAX_DEPTH);
 }
 
-/** How deep a type may contain itself. */
+/** The deepest nesting that is allowed in a value of a recursive or self-describing type. */
 export const MAX_DEPTH = 64;
 
 function moveForLength(writer: ByteWriter, start: number, length: number): void {
@@ -84,16 +92,20 @@ function moveForLength(writer: ByteWriter, start: number, length: number): void 
   writer.position += length;
 }
 
-/** Makes the fields writable: for building a struct with optional fields. */
+/**
+ * Makes all fields of `T` writable. Generated decoders use it to add the optional fields to a
+ * struct.
+ */
 export type Mutable<T> = { -readonly [Key in keyof T]: T[Key] };
 
 /**
- * Reads which optional fields are present. They come last in a struct's body: a word of presence
- * bits, then the fields. Without any, nothing is written. A word is a varint with 28 bits for
- * fields, least significant first; {@link MORE} means that another word follows.
+ * Reads the first *presence word* of a struct: a bit mask that says which optional fields are
+ * present. The optional fields come last in a struct's body, after their presence words. If no
+ * optional field is present, the words are omitted too. A word is a varint with 28 bits for fields,
+ * least significant first, and the bit {@link MORE} means that another word follows.
  *
- * A missing, a shorter and a longer word are all readable, so optional fields can be appended to
- * any struct.
+ * The reader accepts missing words, and words with fewer or more bits than it knows. Optional
+ * fields can therefore be appended to any struct without breaking compatibility.
  */
 export function readPresence(reader: ByteReader): number {
   const word = readWord(reader);
@@ -101,7 +113,7 @@ export function readPresence(reader: ByteReader): number {
   return word;
 }
 
-/** Reads the word after `previous`, if there is one. */
+/** Reads the presence word that follows the word `previous`. Returns 0 if there is none. */
 export function readNextPresence(reader: ByteReader, previous: number): number {
   if (previous < MORE) return 0;
   const word = readWord(reader);
@@ -109,7 +121,10 @@ export function readNextPresence(reader: ByteReader, previous: number): number {
   return word;
 }
 
-/** Skips words for fields that the reader does not know. */
+/**
+ * Skips any further presence words, which belong to fields that the reader does not know. `last` is
+ * the last word that was read.
+ */
 export function skipPresence(reader: ByteReader, last: number): void {
   let word = last;
   while (word >= MORE) word = readWord(reader);
@@ -124,12 +139,13 @@ function readWord(reader: ByteReader): number {
 }
 
 /**
- * V8 makes hidden classes for each new combination of optional fields. Uncounted, those of a 4 MiB
- * message can take over 200 MB.
+ * Charges the decode budget for each combination of optional fields that is new in this message. V8
+ * creates hidden classes for every such combination, and without this charge those of a 4 MiB
+ * message could take over 200 MB.
  */
 function chargeCombination(reader: ByteReader, previous: number, word: number): void {
   reader.combinations ??= new Map();
-  // Text, because a peer could choose numbers that collide.
+  // The key is a string, because a peer could choose numeric keys whose hashes collide.
   const key = `${previous}:${word}`;
   let number = reader.combinations.get(key);
   if (number === undefined) {
@@ -149,42 +165,47 @@ function countBits(word: number): number {
 const FIELD_MEMORY = 8;
 const CLASS_MEMORY = 64;
 /**
- * Combinations are not counted for the first eight optional fields, nor before a message has taken
- * so much of its budget.
+ * A combination of optional fields is not charged if it uses only the first eight fields (a word
+ * below `FEW_COMBINATIONS`), or if the message has used no more than `SMALL_MESSAGE_MEMORY` of its
+ * decode budget.
  */
 const FEW_COMBINATIONS = 2 ** 8;
 const SMALL_MESSAGE_MEMORY = 1024 * 1024;
 
 /**
- * Makes empty objects like `{}`, but with a tree of hidden classes of their own.
+ * Returns a constructor for empty objects that behave like `{}`, but have their own tree of V8
+ * hidden classes.
  *
- * A class remembers only 1,536 that follow it, and any peer can fill those of `{}` with the keys of
- * a record. After that, each object gets new classes for all its properties, and takes several
- * times the memory that it is charged.
+ * A hidden class stores at most 1,536 transitions to other classes, and any peer can use up the
+ * transitions of `{}` by sending a record with many keys. After that, every object gets new hidden
+ * classes for all of its properties, and takes several times the memory that it is charged to the
+ * decode budget.
  */
-export function createObjectMaker(): ObjectMaker {
+export function createObjectFactory(): ObjectFactory {
   function Plain(): void {}
   Plain.prototype = Object.prototype;
-  const Maker = Plain as unknown as ObjectMaker;
-  // V8 sizes all objects by the first few. This gives them the size of `{}`.
-  Object.assign(new Maker(), { a: 0, b: 0, c: 0, d: 0 });
-  return Maker;
+  const Factory = Plain as unknown as ObjectFactory;
+  // V8 chooses the size of a constructor's objects from its first few instances. An instance with
+  // four properties gives them the same size as `{}`.
+  Object.assign(new Factory(), { a: 0, b: 0, c: 0, d: 0 });
+  return Factory;
 }
 
-/** See {@link createObjectMaker}. */
-export type ObjectMaker = new () => Record<string, unknown>;
+/** See {@link createObjectFactory}. */
+export type ObjectFactory = new () => Record<string, unknown>;
 
 /**
- * Begins a struct that has only optional fields. Its tree of hidden classes has only names from
- * definitions.
+ * Creates the empty object for a struct that has only optional fields. These objects have their own
+ * tree of hidden classes. Only field names from service definitions enter that tree, so a peer
+ * cannot fill it with keys of its choice.
  */
 export function emptyStruct<T>(): T {
   return new Struct() as T;
 }
 
-const Struct = createObjectMaker();
+const Struct = createObjectFactory();
 
-/** Set when another word of presence bits follows. */
+/** The bit of a presence word that means that another presence word follows. */
 export const MORE: number = 2 ** 28;
 
 /** Whether a value is a Set. */
@@ -208,8 +229,8 @@ export function areDistinctFloats(collection: ReadonlySet<unknown> | ReadonlyMap
 }
 
 /**
- * Rejects a received Set or Map with a duplicate item or key: it would have fewer entries than were
- * sent.
+ * Rejects a received Set or Map that had a duplicate item or key, which shows in its `size` being
+ * smaller than the `count` that was sent.
  */
 export function checkDistinct(size: number, count: number): void {
   if (size !== count) throw new MalformedBytesError(`${count} entries were sent, but only ${size} of them differ`);
@@ -222,13 +243,15 @@ export function checkDistinct(size: number, count: number): void {
 export function isRecord(value: unknown): boolean {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return false;
   const prototype: unknown = Object.getPrototypeOf(value);
-  // Literals from another realm have another prototype, but that has no prototype either.
+  // An object literal from another realm has a different `Object.prototype`. It is recognized by
+  // the fact that its prototype has no prototype itself.
   return prototype === null || prototype === Object.prototype || Object.getPrototypeOf(prototype) === null;
 }
 
 /**
- * Sets a property of a received record, also one named `__proto__`, which an assignment would turn
- * into its prototype. `reader` is charged for it.
+ * Sets a property of a received record safely. The key `__proto__` becomes an ordinary property,
+ * whereas an assignment would replace the record's prototype (prototype pollution). If `reader` is
+ * given, the property is charged to its decode budget.
  */
 export function setEntry<T>(record: Record<string, T>, key: string, value: T, reader?: ByteReader): void {
   checkKey(key);
@@ -241,19 +264,27 @@ export function setEntry<T>(record: Record<string, T>, key: string, value: T, re
 }
 
 /**
- * Whether V8 may keep this key in an array with a slot for each lower number: `{ 1023: true }`
- * takes 12 KB.
+ * Whether the key is a small integer, which V8 may store in an array with a slot for every lower
+ * index. For example, `{ 1023: true }` takes 12 KB.
  */
 export function isSmallIndex(key: string): boolean {
-  return key.length > 0 && key.length <= 4 && key.charCodeAt(0) <= NINE && Number(key) >= 0 && Number(key) < 10_000;
+  return (
+    key.length > 0 && key.length <= 4 && key.charCodeAt(0) <= DIGIT_NINE && Number(key) >= 0 && Number(key) < 10_000
+  );
 }
 
-/** Whether V8 may keep this key in a hash table of the object's indexes. */
+/**
+ * Whether the key is a large integer, which V8 may store in a separate hash table for the object's
+ * integer keys.
+ */
 export function isLargeIndex(key: string): boolean {
-  return key.length > 4 && key.length <= 10 && key.charCodeAt(0) <= NINE && Number(key) >= 10_000;
+  return key.length > 4 && key.length <= 10 && key.charCodeAt(0) <= DIGIT_NINE && Number(key) >= 10_000;
 }
 
-/** Once an object has had a very high index, V8 keeps all its indexes in a hash table. */
+/**
+ * Makes V8 store the record's integer keys in a hash table instead of a mostly empty array. V8
+ * switches permanently once an object has had a very high index, so this sets and deletes one.
+ */
 function makeSparse(record: Record<string, unknown>): void {
   if (HIGHEST_INDEX in record) return;
   record[HIGHEST_INDEX] = undefined;
@@ -261,23 +292,26 @@ function makeSparse(record: Record<string, unknown>): void {
 }
 
 /**
- * What a property with a new name costs: V8 makes a hidden class for it, or an entry in a hash
- * table.
+ * The bytes that a property with a new name is charged to the decode budget. V8 creates a hidden
+ * class or a hash table entry for it.
  */
 export const ENTRY_MEMORY = 96;
 
-/** What a property costs whose name is a small number. */
+/** The bytes that a property is charged to the decode budget if its name is a small integer. */
 export const INDEX_MEMORY = 192;
 
-const NINE = 57;
+const DIGIT_NINE = 57;
 const HIGHEST_INDEX = 2 ** 32 - 2;
 
-/** Whether a value is an array with as many items as a tuple may have. */
+/** Whether a value is an array with at least `min` and at most `max` items. */
 export function isTuple(value: unknown, min: number, max: number): boolean {
   return Array.isArray(value) && value.length >= min && value.length <= max;
 }
 
-/** How many items of a tuple are present: `undefined` at the end counts as absent. */
+/**
+ * Returns the number of items that are present in a tuple. Optional items at the end that are
+ * `undefined` count as absent.
+ */
 export function tupleLength(value: readonly unknown[], required: number): number {
   let { length } = value;
   while (length > required && value[length - 1] === undefined) length--;

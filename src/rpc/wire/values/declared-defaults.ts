@@ -1,44 +1,53 @@
 /**
- * Finds the properties that a schema declares, and which of them have a default. Standard Schema
- * does not show them, and JSON Schema does not show all transformations. So this reads the
- * descriptions that zod 3 and 4, valibot and arktype give to tools. It runs no check and no
- * default.
+ * Inspects a schema to find the properties that it declares, and which of them have a default.
+ * Standard Schema does not expose this information, and JSON Schema omits some transformations.
+ * This file therefore reads the internal descriptions that zod 3 and 4, valibot and arktype provide
+ * for tools. It never runs a schema's checks or computes its defaults.
  */
 import { isRecord } from './containers.ts';
 
-/** The declared properties of a schema, by label. */
+/** The declared properties of a schema, keyed by the label that {@link labelOf} returns. */
 export type DeclaredDefaults = ReadonlyMap<string, DeclaredProperty>;
 
 /**
- * Several declarations can share a label, as in the members of a union. A flag is then set if it
- * holds for any of them.
+ * What a schema declares about one property. Several declarations can have the same label, for
+ * example in different members of a union. A flag is then true if it is true for any of them.
  */
 interface DeclaredProperty {
-  /** A default of the property's items counts too, because callers of 0.4.0 expect those labels. */
+  /**
+   * Whether the property has a default. A default for the property's items counts too, because
+   * clients of release 0.4.0 expect the server to list those properties.
+   */
   readonly hasDefault: boolean;
-  /** Whether a transformation gets the property's object, and so can delete the property. */
+  /**
+   * Whether the object that contains the property passes through a transformation, which could
+   * delete the property.
+   */
   readonly isDeletable: boolean;
 }
 
 /**
- * Names a property in all versions of a schema. `parent` is the nearest declared property around
- * it, or empty.
+ * Returns the label of a property, which identifies it across versions of a schema. `parent` is the
+ * name of the nearest enclosing declared property, or empty at the top level.
  */
 export function labelOf(parent: string, name: string): string {
   return `${parent}.${name}`;
 }
 
-/** The result is empty for a schema of another library. */
+/**
+ * Collects the declared properties of a schema, at every depth. The result is empty unless the
+ * schema comes from zod, valibot or arktype.
+ */
 export function declaredDefaults(schema: object): DeclaredDefaults {
   const found = new Map<string, DeclaredProperty>();
   const seen = new Map<unknown, Set<string>>();
   const queue: Visit[] = [{ node: schema, name: '', isTransformed: false }];
   for (const visit of queue) {
     const { node, property, isTransformed } = visit;
-    const places = seen.get(node) ?? new Set<string>();
-    const place = [isTransformed, property?.isDeletable, property?.label].join();
-    if (places.has(place) || queue.length > MAX_VISITS) continue;
-    seen.set(node, places.add(place));
+    const visitedContexts = seen.get(node) ?? new Set<string>();
+    const contextKey = [isTransformed, property?.isDeletable, property?.label].join();
+    if (visitedContexts.has(contextKey) || queue.length > MAX_VISITS) continue;
+    seen.set(node, visitedContexts.add(contextKey));
     try {
       const description = describe(node as Description);
       if (property) {
@@ -50,7 +59,8 @@ export function declaredDefaults(schema: object): DeclaredDefaults {
       }
       queue.push(...innerVisits(description, { ...visit, isTransformed: isTransformed || transforms(description) }));
     } catch {
-      // A lazy schema of valibot may need a value.
+      // The getter of a lazy valibot schema may throw when it is called without an input value.
+      // Such a schema is skipped.
     }
   }
   return found;
@@ -58,12 +68,16 @@ export function declaredDefaults(schema: object): DeclaredDefaults {
 
 /**
  * The schemas that apply at one position in a value. Following a value's path through the schema
- * tells the key of a record from a property of the same name, which labels alone cannot do.
+ * distinguishes a key of a record from a declared property with the same name, which a label alone
+ * cannot do.
  */
 export class SchemaPosition {
   /** The labels under which this position is declared. Empty unless it is a declared property. */
   readonly labels: readonly string[];
-  /** Whether a schema here supplies a missing value. A default of its items does not count. */
+  /**
+   * Whether a schema at this position supplies a value when the value is missing. A default for the
+   * items of a collection does not count.
+   */
   readonly hasDefault: boolean = false;
   readonly #containers: Container[] = [];
   readonly #children = new Map<string | undefined, SchemaPosition>();
@@ -82,13 +96,15 @@ export class SchemaPosition {
         this.#containers.push({ name, items, properties: new Map(propertiesOf(description)) });
         queue.push(...wrapped.map((inner) => ({ node: inner, name })));
       } catch {
-        // A lazy schema of valibot may need a value.
+        // The getter of a lazy valibot schema may throw when it is called without an input value.
+        // Such a schema is skipped.
       }
     }
   }
 
   /**
-   * The position of an object's entry, or without a key that of the items of a list, Set or Map.
+   * Returns the position of the property `key`. If `key` is undefined, returns the position of the
+   * items of a list, Set or Map.
    */
   child(key: string | undefined): SchemaPosition {
     const declaredKey =
@@ -103,14 +119,14 @@ export class SchemaPosition {
 
 interface NamedSchema {
   readonly node: unknown;
-  /** The name of the nearest property that holds the node. */
+  /** The name of the nearest enclosing property. */
   readonly name: string;
-  /** Only the schema of a declared property has one. */
+  /** The property's label. Set only if `node` is the schema of a declared property. */
   readonly label?: string;
 }
 
 interface Container {
-  /** The name of the nearest property that holds the container. */
+  /** The name of the nearest enclosing property. */
   readonly name: string;
   readonly properties: ReadonlyMap<string, unknown>;
   readonly items: readonly unknown[];
@@ -122,20 +138,23 @@ function schemasAt({ name, properties, items }: Container, key: string | undefin
   return items.map((node) => ({ node, name }));
 }
 
-/** A lazy schema may make new ones without end. */
+/** The most schema nodes that are visited. A lazy schema can create new nodes endlessly. */
 const MAX_VISITS = 10_000;
 
 type Description = Readonly<Record<string, unknown>>;
 
 interface Visit {
   readonly node: unknown;
-  /** The name of the nearest property that holds the node. */
+  /** The name of the nearest enclosing property. */
   readonly name: string;
   readonly property?: { readonly label: string; readonly isDeletable: boolean };
   readonly isTransformed: boolean;
 }
 
-/** A schema of valibot, and each part of arktype's description, describes itself. */
+/**
+ * Returns the object in which a schema's library stores its structure. A valibot schema, and each
+ * node of arktype's JSON description, is that object itself.
+ */
 function describe(node: Description): Description {
   const vendor = vendorOf(node);
   if (vendor === 'zod') return (node.def ?? node._def) as Description;
@@ -151,7 +170,10 @@ function transforms({ out, effect, pipe, morphs }: Description): boolean {
   );
 }
 
-/** A property's own transformation can act as its default. */
+/**
+ * Whether a schema can produce a value for a missing property. In addition to defaults and
+ * fallbacks, the property's own transformation can do that.
+ */
 function suppliesValue(description: Description): boolean {
   const hasDefault =
     description.default !== undefined || ['defaultValue', 'catchValue', 'fallback'].some((key) => key in description);
@@ -174,29 +196,31 @@ function innerVisits(description: Description, visit: Visit): readonly Visit[] {
 }
 
 /**
- * `wrapped` describe the same value as `node`. `items` describe its items, or its undeclared
- * entries.
+ * Returns the schemas directly inside `node`. The `wrapped` schemas apply to the same value as
+ * `node`. The `items` schemas apply to that value's items, or to its undeclared properties.
  */
 function innerSchemas(node: Description, description: Description): Record<'wrapped' | 'items', readonly unknown[]> {
   const at = (keys: readonly string[]): unknown[] => keys.flatMap((key) => description[key]);
-  // An asynchronous getter of valibot could reject without a value.
-  const lazy = description.async === true ? undefined : resolved(description.getter);
+  // The getter of an asynchronous lazy valibot schema is not called, because without an input value
+  // it could cause an unhandled rejection.
+  const lazy = description.async === true ? undefined : callIfFunction(description.getter);
   const [wrapped, items] = [[...at(WRAPPED_PARTS), lazy], at(ITEM_PARTS)];
-  // In zod 3, `type` is the item of a list, or the schema inside a brand.
+  // In zod 3, `type` holds the item schema of an array, or the wrapped schema of a branded type.
   ('element' in node ? items : wrapped).push(description.type);
-  // `value` is the item of a record, Map or Set in valibot, and a schema itself in arktype.
+  // In valibot, `value` holds the item schema of a record, Map or Set. In arktype, it holds a
+  // schema for the same value.
   (vendorOf(node) === 'valibot' ? items : wrapped).push(...at(['value']));
   return { wrapped: wrapped.filter(isObject), items: items.filter(isObject) };
 }
 
-/** Where a description has the schemas that describe the same value. */
+/** The properties under which each library stores nested schemas that apply to the same value. */
 const WRAPPED_PARTS = [
   'innerType schema in out left right options', // zod
   'wrapped pipe', // valibot
   'morphs prefix variadic optionals postfix branches', // arktype
 ].flatMap((keys) => keys.split(' '));
 
-/** Where a description has the schemas of its items. */
+/** The properties under which each library stores the schemas of a collection's items. */
 const ITEM_PARTS = [
   'element items rest catchall valueType', // zod
   'item', // valibot
@@ -217,11 +241,11 @@ function propertiesOf({
   required = [],
   optional = [],
 }: Description): readonly (readonly [string, unknown])[] {
-  const byName = resolved(shape) ?? entries;
+  const byName = callIfFunction(shape) ?? entries;
   if (isRecord(byName)) return Object.entries(byName as Description);
   return [required, optional].flat().map((property) => [String((property as Description).key), property]);
 }
 
-function resolved(part: unknown): unknown {
+function callIfFunction(part: unknown): unknown {
   return typeof part === 'function' ? part() : part;
 }

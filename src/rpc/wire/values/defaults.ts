@@ -1,30 +1,31 @@
 /**
- * Adds the defaults of a caller's schema to a response that lacks them, because its server has an
+ * Adds the defaults of the client's schema to a response that lacks them because the server has an
  * older schema.
  *
- * The server has transformed the value already, so the result of the caller's schema cannot replace
- * it. Nor does Standard Schema say what in that result is a default. So a property counts as one if
- * the schema looks for it in the received value, and then has it in its result. A transformation
- * can have the same effect, so `staysAbsent` also consults the schema's declarations.
+ * The client cannot simply use the output of its own schema, because the server has already applied
+ * the transformations, and they would run twice. Standard Schema also does not say which parts of
+ * the output are defaults. A property is therefore treated as a default if the schema tries to read
+ * it from the received value, does not find it, and has it in the output. A transformation can
+ * behave in the same way, so `staysAbsent` also consults the schema's declarations.
  */
 import { isCollection, isDate, isMapObject } from './built-ins.ts';
 import { isRecord, setEntry } from './containers.ts';
 import type { StaysAbsent, ValuePath } from './deletable-defaults.ts';
 
-/** The caller's schema. */
+/** The client's schema, and the rules for taking defaults from it. */
 export interface DefaultSource {
   readonly check: (value: unknown) => unknown;
   /**
-   * Whether an `undefined` that the server has sent stays, because a transformation may have made
-   * it.
+   * Whether an explicit `undefined` from the server is kept instead of being replaced by a default,
+   * because a transformation on the server may have produced it.
    */
   readonly keepsUndefined: boolean;
   readonly staysAbsent: StaysAbsent;
 }
 
 /**
- * Returns `value` with its defaults, or a promise of that if `check` returns one. `checked` is what
- * `check` has made of the value.
+ * Adds missing defaults to `value` and returns it. Returns a promise if `check` is asynchronous.
+ * `checked` is the output of `check` for this value.
  */
 export function withDefaults(
   value: unknown,
@@ -32,28 +33,32 @@ export function withDefaults(
   { check, keepsUndefined, staysAbsent }: DefaultSource,
 ): unknown {
   if (value === undefined) return keepsUndefined ? value : checked;
-  if (!mayHaveGap(value, checked)) return value;
+  if (!mayLackDefaults(value, checked)) return value;
   const lookups: Lookups = new Map();
   const filled = (): unknown => {
-    fill(value, checked, { lookups, keepsUndefined, staysAbsent, parents: [] });
+    fillDefaults(value, checked, { lookups, keepsUndefined, staysAbsent, parents: [] });
     return value;
   };
   try {
-    const outcome = check(watched(value, lookups));
+    const outcome = check(withLookupRecording(value, lookups));
     if (outcome instanceof Promise) return outcome.then(filled, filled);
   } catch {
-    // The schema has accepted the value itself. Only its lookups matter here.
+    // The schema has already accepted the original value. This second run only records which
+    // properties it reads, so an error does not matter.
   }
   return filled();
 }
 
 type Properties = Record<string, unknown>;
 
-/** For each object, the absent properties that a schema has looked for. */
+/** For each object in the response, the absent properties that the schema tried to read. */
 type Lookups = Map<unknown, Set<string | symbol>>;
 
-/** Most responses have none, so it calls itself only for objects. */
-function mayHaveGap(value: unknown, checked: unknown): boolean {
+/**
+ * Whether the schema's output `checked` may have a part that is missing from `value`. This runs for
+ * every response and usually finds nothing, so for speed it recurses only into objects.
+ */
+function mayLackDefaults(value: unknown, checked: unknown): boolean {
   if (
     value === checked ||
     typeof value !== 'object' ||
@@ -62,69 +67,76 @@ function mayHaveGap(value: unknown, checked: unknown): boolean {
     checked === null
   )
     return false;
-  if (Array.isArray(value)) return Array.isArray(checked) && mayHaveGapInItems(value, checked);
+  if (Array.isArray(value)) return Array.isArray(checked) && itemsMayLackDefaults(value, checked);
   if (ArrayBuffer.isView(checked)) return false;
   let hasKeys = false;
   for (const key in checked) {
     const own = (value as Properties)[key];
     hasKeys = true;
     if (own === undefined && (checked as Properties)[key] !== undefined) return true;
-    if (typeof own === 'object' && mayHaveGap(own, (checked as Properties)[key])) return true;
+    if (typeof own === 'object' && mayLackDefaults(own, (checked as Properties)[key])) return true;
   }
   return (
     !hasKeys &&
     isCollection(value) &&
     isCollection(checked) &&
-    mayHaveGapInItems([...value.values()], [...checked.values()])
+    itemsMayLackDefaults([...value.values()], [...checked.values()])
   );
 }
 
-function mayHaveGapInItems(items: readonly unknown[], checked: readonly unknown[]): boolean {
+function itemsMayLackDefaults(items: readonly unknown[], checked: readonly unknown[]): boolean {
   for (let index = 0; index < items.length; index++) {
     const item = items[index];
     if (
-      item === undefined ? checked[index] !== undefined : typeof item === 'object' && mayHaveGap(item, checked[index])
+      item === undefined
+        ? checked[index] !== undefined
+        : typeof item === 'object' && mayLackDefaults(item, checked[index])
     )
       return true;
   }
   return false;
 }
 
-/** Returns a copy whose objects record their lookups. */
-function watched(value: unknown, lookups: Lookups): unknown {
-  if (isMapObject(value)) return new Map(Array.from(value, ([key, item]) => [key, watched(item, lookups)]));
+/**
+ * Returns a deep copy of a value in which each object is a proxy that records reads of absent
+ * properties in `lookups`.
+ */
+function withLookupRecording(value: unknown, lookups: Lookups): unknown {
+  if (isMapObject(value)) return new Map(Array.from(value, ([key, item]) => [key, withLookupRecording(item, lookups)]));
   if (isCollection(value)) {
-    const items = Array.from(value.values(), (item) => watched(item, lookups));
+    const items = Array.from(value.values(), (item) => withLookupRecording(item, lookups));
     return Array.isArray(value) ? items : new Set(items);
   }
   if (!isRecord(value)) return value;
   const copy: Properties = {};
-  for (const [key, item] of Object.entries(value as Properties)) setEntry(copy, key, watched(item, lookups));
-  const note = (key: string | symbol): string | symbol => {
+  for (const [key, item] of Object.entries(value as Properties))
+    setEntry(copy, key, withLookupRecording(item, lookups));
+  const recordLookup = (key: string | symbol): string | symbol => {
     if (Reflect.get(copy, key) === undefined) lookups.set(value, (lookups.get(value) ?? new Set()).add(key));
     return key;
   };
   return new Proxy(copy, {
-    get: (_, key) => Reflect.get(copy, note(key)),
-    has: (_, key) => note(key) in copy,
-    getOwnPropertyDescriptor: (_, key) => Reflect.getOwnPropertyDescriptor(copy, note(key)),
+    get: (_, key) => Reflect.get(copy, recordLookup(key)),
+    has: (_, key) => recordLookup(key) in copy,
+    getOwnPropertyDescriptor: (_, key) => Reflect.getOwnPropertyDescriptor(copy, recordLookup(key)),
   });
 }
 
-interface Gaps extends Omit<DefaultSource, 'check'> {
+interface FillContext extends Omit<DefaultSource, 'check'> {
   readonly lookups: Lookups;
   /** The keys that lead to the value that is being filled. */
   readonly parents: ValuePath;
 }
 
-function fill(value: unknown, checked: unknown, gaps: Gaps): void {
-  const { lookups, keepsUndefined, staysAbsent, parents } = gaps;
+function fillDefaults(value: unknown, checked: unknown, context: FillContext): void {
+  const { lookups, keepsUndefined, staysAbsent, parents } = context;
   if (value === checked) return;
   if (isRecord(value) && isRecord(checked)) {
     for (const [key, item] of Object.entries(checked as Properties)) {
       const isSent = Object.hasOwn(value as Properties, key);
       const own = isSent ? (value as Properties)[key] : undefined;
-      if (own !== undefined || (isSent && keepsUndefined)) fill(own, item, { ...gaps, parents: [...parents, key] });
+      if (own !== undefined || (isSent && keepsUndefined))
+        fillDefaults(own, item, { ...context, parents: [...parents, key] });
       else if (item !== undefined && lookups.get(value)?.has(key) && !staysAbsent(parents, key))
         setEntry<unknown>(value as Properties, key, item);
     }
@@ -132,9 +144,9 @@ function fill(value: unknown, checked: unknown, gaps: Gaps): void {
     const others = [...checked.values()];
     const counterparts = pairItems([...value.values()], others);
     const hasDefault = !keepsUndefined && others.length === counterparts.length && !others.includes(undefined);
-    const itemGaps = { ...gaps, parents: [...parents, undefined] };
+    const itemContext = { ...context, parents: [...parents, undefined] };
     for (const [index, [key, item]] of [...value.entries()].entries()) {
-      if (item !== undefined) fill(item, counterparts[index], itemGaps);
+      if (item !== undefined) fillDefaults(item, counterparts[index], itemContext);
       else if (hasDefault && Array.isArray(value)) value[index] = others[index];
       else if (hasDefault && isMapObject(value)) value.set(key, others[index]);
     }
@@ -142,8 +154,9 @@ function fill(value: unknown, checked: unknown, gaps: Gaps): void {
 }
 
 /**
- * What has become of each item. A transformation may sort or filter a list, so items are matched by
- * the properties that have not changed.
+ * Returns, for each received item, the corresponding item in the schema's output `others`. A
+ * transformation may sort or filter a list, so items are matched by the properties that it left
+ * unchanged, and not by their index.
  */
 function pairItems(items: readonly unknown[], others: readonly unknown[]): readonly unknown[] {
   const keys = new Set(
@@ -155,7 +168,7 @@ function pairItems(items: readonly unknown[], others: readonly unknown[]): reado
     .slice(0, MAX_COMPARED_KEYS)
     .map((key) => [column(items, key), column(others, key)] as const);
   const unchanged = columns.filter(([own, other]) =>
-    own.length < other.length ? isWithin(own, other) : isWithin(other, own),
+    own.length < other.length ? isMultisetSubset(own, other) : isMultisetSubset(other, own),
   );
   const rowOf = (side: 0 | 1, index: number): string => unchanged.map((sides) => sides[side][index]).join();
   const byRow = new Map<string, unknown[]>();
@@ -167,18 +180,24 @@ function pairItems(items: readonly unknown[], others: readonly unknown[]): reado
   return paired.includes(undefined) && items.length === others.length ? others : paired;
 }
 
-/** Enough to tell rows apart. A list of records may have other keys in each item. */
+/**
+ * The most properties that are compared to match list items. That is enough to tell items apart,
+ * and it bounds the work for a list of records that each have different keys.
+ */
 const MAX_COMPARED_KEYS = 32;
 
-/** Whether `all` has each text at least as often as `some` has it. */
-function isWithin(some: readonly string[], all: readonly string[]): boolean {
+/** Whether every string occurs in `all` at least as often as in `some`. */
+function isMultisetSubset(some: readonly string[], all: readonly string[]): boolean {
   const counts = new Map<string, number>();
   for (const text of all) counts.set(text, (counts.get(text) ?? 0) + 1);
   for (const text of some) counts.set(text, (counts.get(text) ?? 0) - 1);
   return [...counts.values()].every((count) => count >= 0);
 }
 
-/** Describes the start of a value, which may be large or contain itself. */
+/**
+ * Summarizes a value as a string for comparing list items. Only the start of the value is used,
+ * because the value may be large or contain itself.
+ */
 function toText(value: unknown, depth = 0): string {
   if (typeof value !== 'object' || value === null)
     return typeof value === 'string' ? value.slice(0, 200) : String(value);

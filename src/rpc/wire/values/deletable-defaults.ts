@@ -5,17 +5,21 @@ import { isCollection } from './built-ins.ts';
 import { isRecord } from './containers.ts';
 import { type DeclaredDefaults, declaredDefaults, labelOf, SchemaPosition } from './declared-defaults.ts';
 
-/** Whether the caller must not add a missing property. `parents` lead to its object. */
+/**
+ * Returns whether the client must leave a missing property absent instead of adding its default.
+ * `parents` is the path to the object that lacks the property.
+ */
 export type StaysAbsent = (parents: ValuePath, name: string) => boolean;
 
 /** The keys that lead to a part of a value, with `undefined` for an item of a list, Set or Map. */
 export type ValuePath = readonly (string | undefined)[];
 
 /**
- * The properties with a default that a transformation of a response can delete. Such a response
- * looks like one of an older schema, so the server lists these properties after the value, and the
- * caller does not add their defaults. Nor does the caller add a property that its own schema
- * declares without a default.
+ * Tracks the properties of a response that have a default but that a transformation can delete. A
+ * response with such a property deleted looks like a response from a server with an older schema,
+ * so the client would wrongly add the default again. To prevent that, the server sends a list of
+ * these properties after the value, and the client does not add their defaults. The client also
+ * never adds a property that its own schema declares without a default.
  */
 export class DeletableDefaults {
   readonly #schema: object;
@@ -30,7 +34,10 @@ export class DeletableDefaults {
       .map(([label]) => hashText(label));
   }
 
-  /** Appends the list to a value that can have properties. */
+  /**
+   * Writes the hashes of the deletable properties' labels after an encoded value. Nothing is
+   * written for a value that cannot contain properties.
+   */
   write(writer: ByteWriter, value: unknown): void {
     if (typeof value !== 'object' || !(isRecord(value) || isCollection(value))) return;
     writer.writeVarint(this.#hashes.length);
@@ -38,8 +45,8 @@ export class DeletableDefaults {
   }
 
   /**
-   * Reads the server's list. A server before 0.4.0 sends none, and counts as having the caller's
-   * schema.
+   * Reads the server's list of deletable properties. A server older than 0.4.0 sends no list, and
+   * is assumed to have the same schema as the client.
    */
   read(reader: ByteReader): StaysAbsent {
     const hashes =
@@ -47,7 +54,8 @@ export class DeletableDefaults {
         ? this.#hashes
         : Array.from({ length: reader.readCount(4) }, () => reader.readUint32());
     let listed: ReadonlySet<number> | undefined;
-    // Positions are kept for one response only, because a recursive schema has no end of them.
+    // Schema positions are cached for one response only, because a recursive schema has an
+    // unlimited number of them.
     let root: SchemaPosition | undefined;
     const isListed = (label: string): boolean => {
       const property = this.#declared.get(label);
@@ -58,12 +66,16 @@ export class DeletableDefaults {
       root ??= new SchemaPosition([{ node: this.#schema, name: '' }]);
       const { labels, hasDefault } = parents.reduce((position, key) => position.child(key), root).child(name);
       if (labels.length === 0) return isListed(this.#guessLabel(parents, name));
-      // Without a default, the value can only come from running a transformation a second time.
+      // If the property has no default, its value in the schema's output can only come from running
+      // a transformation a second time, so it must not be added.
       return !hasDefault || labels.some(isListed);
     };
   }
 
-  /** For a path that cannot be followed through the schema, as with a recursive type of arktype. */
+  /**
+   * Guesses a property's label when its path cannot be followed through the schema, as happens with
+   * a recursive arktype schema.
+   */
   #guessLabel(parents: ValuePath, name: string): string {
     return labelOf(
       parents.findLast((parent) => parent !== undefined && this.#declared.get(labelOf(parent, name))?.hasDefault) ?? '',

@@ -6,26 +6,30 @@ import { conform, type TypeTable } from './conform.ts';
 import { formatPath, ValueMismatch } from './mismatch.ts';
 
 /**
- * Writes and reads the types of a service that have no compact layout. Their values describe
- * themselves (`any.ts`), and both sides check them against their type (`conform.ts`).
+ * Encodes and decodes the types of a generated service that have no compact encoding. Their values
+ * are sent in the self-describing format (`any.ts`), and both sides validate them against their
+ * type (`conform.ts`).
  */
 export class DescribedTypes {
   readonly #texts: readonly string[];
   readonly #types: LayoutType[] = [];
 
   /**
-   * @param texts the layout of each type, with its limits; they refer to each other by their index
+   * @param texts the layout text of each type, including its limits. The types refer to each other
+   * by their index in this list.
    */
   constructor(texts: readonly string[]) {
     this.#texts = texts;
   }
 
-  /** @throws ValueMismatch */
+  /** Validates a value against the type with this index, and encodes it. @throws ValueMismatch */
   write(writer: ByteWriter, index: number, value: unknown): void {
     writeAny(writer, conform(value, this.#type(index), this.#outgoing));
   }
 
-  /** @throws MalformedBytesError */
+  /**
+   * Decodes a value, and validates it against the type with this index. @throws MalformedBytesError
+   */
   read(reader: ByteReader, index: number): Untyped {
     const value = readAny(reader);
     try {
@@ -50,8 +54,9 @@ export class DescribedTypes {
 }
 
 /**
- * The type of values inside a generated codec whose definition has types that only the compiler can
- * relate, such as enums and brands. The codec checks them at run time.
+ * The type that a generated codec uses internally for its values if the service definition has
+ * types that the generated code cannot reproduce, such as enums and branded types. The codec
+ * validates these values at run time.
  */
 // biome-ignore lint/suspicious/noExplicitAny: generated code reads and builds values of every type through it
 export type Untyped = any;

@@ -1,12 +1,15 @@
 import { isCollection } from './built-ins.ts';
 import { isRecord } from './containers.ts';
 
-/** For each object in a value, the properties that a copy of the value lacks. */
+/**
+ * Records, for each object in a value, which of its properties are missing from a copy of the
+ * value.
+ */
 export class DroppedProperties {
   readonly #copies = new Map<unknown, unknown>();
   readonly #names = new Map<unknown, ReadonlySet<string>>();
 
-  /** The names that any object has lost. */
+  /** The names of the dropped properties of all objects. */
   get names(): readonly string[] {
     return [...this.#names.values()].flatMap((names) => [...names]);
   }
@@ -15,7 +18,10 @@ export class DroppedProperties {
     return this.#names.get(object);
   }
 
-  /** Compares a value with its copy, without the parts that were compared before. */
+  /**
+   * Compares a value with its copy and records the dropped properties. Parts that were compared
+   * before are skipped.
+   */
   add(value: unknown, copy: unknown): this {
     if (value === copy || typeof value !== 'object' || this.#copies.get(value) === copy) return this;
     this.#copies.set(value, copy);

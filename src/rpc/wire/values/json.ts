@@ -8,8 +8,8 @@ import { readAny, writeAny } from './any.ts';
 import { keyTooLong, MAX_KEY_LENGTH } from './collisions.ts';
 
 /**
- * A self-describing value: the type of `Json` and `unknown` in a definition. Unlike in JSON text,
- * numbers can be NaN, infinite or -0.
+ * Any JSON value. A service definition uses this type for `Json` and `unknown`. The value is sent
+ * in a binary format, so unlike in JSON text, numbers can be NaN, infinite or -0.
  */
 export type Json = null | boolean | number | string | readonly Json[] | { readonly [key: string]: Json };
 
@@ -29,12 +29,13 @@ export function readJson(reader: ByteReader): Json {
 }
 
 /**
- * Encodes values as JSON text, for the few methods that tools without generated code also call. An
- * empty message means an empty object.
+ * Creates a codec that encodes values as JSON text, for the few methods that tools without
+ * generated code also call. An empty message is decoded as an empty object.
  *
- * `write` returns what is written. `read` checks the parsed JSON and throws when it is invalid.
- * JSON text takes much memory and time to parse, and no budget limits that, so only responses may
- * have more than the 4,096 bytes that are the default of `limits`.
+ * `write` converts a value to the data that is serialized. `read` validates the parsed JSON, and
+ * throws if it is invalid. Parsing JSON text takes a lot of memory and time, and the decode budget
+ * does not cover it. `limits.maxBytes` therefore defaults to 4,096, and should be raised only for
+ * responses.
  */
 export function jsonCodec<T>(
   write: (value: T) => unknown,
@@ -50,7 +51,7 @@ export function jsonCodec<T>(
       if (reader.remaining > maxBytes)
         throw new MalformedBytesError(`${reader.remaining} bytes of JSON, the limit is ${maxBytes}`);
       const bytes = reader.readRest();
-      expectModest(bytes, limits);
+      expectWithinLimits(bytes, limits);
       const text = bytes.toString();
       try {
         return read(text === '' ? {} : JSON.parse(text));
@@ -62,22 +63,23 @@ export function jsonCodec<T>(
 }
 
 /**
- * How large JSON text may be. V8 needs seconds for some thousand objects with a hundred new keys
- * each.
+ * Limits on the size of received JSON text. The number of keys matters too: V8 needs seconds to
+ * parse a few thousand objects that each have a hundred new keys.
  */
 export interface JsonLimits {
   readonly maxBytes?: number;
-  /** Properties of all objects. */
+  /** The most properties in all objects together. */
   readonly maxKeys?: number;
-  /** Properties of one object. */
+  /** The most properties in one object. */
   readonly maxWidth?: number;
 }
 
 /**
- * Refuses JSON that would take seconds to read, or overflow the stack when it is written again.
+ * Rejects JSON that would take seconds to parse, or that would overflow the stack when it is
+ * serialized again.
  * @throws MalformedBytesError
  */
-function expectModest(bytes: Buffer, { maxKeys = bytes.length, maxWidth = maxKeys }: JsonLimits): void {
+function expectWithinLimits(bytes: Buffer, { maxKeys = bytes.length, maxWidth = maxKeys }: JsonLimits): void {
   const { depth, containers, keys, width, keyBytes } = measureJson(bytes);
   if (keys > maxKeys) throw new MalformedBytesError(`the JSON has more than ${maxKeys} keys`);
   if (width > maxWidth) throw new MalformedBytesError(`the JSON has an object with more than ${maxWidth} keys`);
@@ -88,7 +90,10 @@ function expectModest(bytes: Buffer, { maxKeys = bytes.length, maxWidth = maxKey
 }
 
 const MAX_DEPTH = 16;
-/** A view of a cluster has two for each node, a report some dozens for each method. */
+/**
+ * The most objects and arrays in one JSON message. A cluster's member list has two per node, and a
+ * statistics report has a few dozen per method.
+ */
 const MAX_CONTAINERS = 100_000;
 
 /**

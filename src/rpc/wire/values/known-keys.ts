@@ -4,18 +4,22 @@ import type { ByteWriter } from '../../../base/util/byte-writer.ts';
 /** The keys of an object in a message. */
 export interface KeyList {
   readonly keys: readonly string[];
-  /** What an object with these keys takes of the decode budget. */
+  /** The bytes that one object with these keys is charged to the decode budget. */
   readonly recordMemory: number;
-  /** Whether a plain assignment must not set one of them. */
-  readonly isUnusual: boolean;
+  /**
+   * Whether one of the keys must be set with `setEntry` instead of a plain assignment: `__proto__`
+   * or a small integer.
+   */
+  readonly hasSpecialKey: boolean;
 }
 
 /**
- * The lists of keys in the last message of a codec, by their order in it. The next message usually
- * has the same, and comparing them costs a fraction of encoding or decoding them. Results and
- * limits are the same either way.
+ * Caches the object key lists of a codec's previous message, by their order of appearance. The next
+ * message usually has the same lists, and comparing a list with the cache is much cheaper than
+ * encoding or decoding it. The cache changes neither the results nor the charges to the decode
+ * budget.
  */
-export class KnownKeys {
+export class KeyListCache {
   readonly #written: { readonly keys: readonly string[]; readonly bytes: Uint8Array }[] = [];
   readonly #read: {
     readonly list: KeyList;
@@ -26,25 +30,25 @@ export class KnownKeys {
   readonly #encode: (writer: ByteWriter, keys: readonly string[]) => void;
   readonly #decode: (reader: ByteReader) => KeyList;
 
-  /** The functions get the lists that are not known. */
+  /** `encode` and `decode` are called for the key lists that are not in the cache. */
   constructor(encode: (writer: ByteWriter, keys: readonly string[]) => void, decode: (reader: ByteReader) => KeyList) {
     this.#encode = encode;
     this.#decode = decode;
   }
 
-  /** Writes the list at this place of a message. */
-  write(writer: ByteWriter, place: number, keys: readonly string[]): void {
-    const known = this.#written[place];
-    if (known !== undefined && areSame(known.keys, keys)) return writer.writeRaw(known.bytes);
+  /** Encodes a key list. `listIndex` is the number of key lists that precede it in the message. */
+  write(writer: ByteWriter, listIndex: number, keys: readonly string[]): void {
+    const known = this.#written[listIndex];
+    if (known !== undefined && areSameKeys(known.keys, keys)) return writer.writeRaw(known.bytes);
     const { position } = writer;
     this.#encode(writer, keys);
-    if (isWorthKeeping(place, writer.position - position))
-      this.#written[place] = { keys, bytes: new Uint8Array(writer.buffer.subarray(position, writer.position)) };
+    if (isWorthKeeping(listIndex, writer.position - position))
+      this.#written[listIndex] = { keys, bytes: new Uint8Array(writer.buffer.subarray(position, writer.position)) };
   }
 
-  /** Reads the list at this place of a message. */
-  read(reader: ByteReader, place: number): KeyList {
-    const known = this.#read[place];
+  /** Decodes a key list. `listIndex` is the number of key lists that precede it in the message. */
+  read(reader: ByteReader, listIndex: number): KeyList {
+    const known = this.#read[listIndex];
     if (known !== undefined && beginsWith(reader, known.bytes)) {
       reader.skip(known.bytes.length);
       reader.take(known.memory);
@@ -53,9 +57,9 @@ export class KnownKeys {
     }
     const { position, memoryTaken, wideTextBytes } = reader;
     const list = this.#decode(reader);
-    if (!isWorthKeeping(place, reader.position - position)) return list;
+    if (!isWorthKeeping(listIndex, reader.position - position)) return list;
     const bytes = new Uint8Array(reader.bytes.subarray(position, reader.position));
-    this.#read[place] = {
+    this.#read[listIndex] = {
       list,
       bytes,
       memory: reader.memoryTaken - memoryTaken,
@@ -65,7 +69,7 @@ export class KnownKeys {
   }
 }
 
-export function areSame(one: readonly string[], other: readonly string[]): boolean {
+export function areSameKeys(one: readonly string[], other: readonly string[]): boolean {
   if (one.length !== other.length) return false;
   for (let i = 0; i < one.length; i++) if (one[i] !== other[i]) return false;
   return true;
@@ -77,9 +81,12 @@ function beginsWith({ bytes, position, end }: ByteReader, expected: Uint8Array):
   return true;
 }
 
-/** Both limits bound what a peer can make a codec keep. */
-function isWorthKeeping(place: number, bytes: number): boolean {
-  return place < MAX_LISTS && bytes <= MAX_LIST_BYTES;
+/**
+ * Whether a key list may be cached. The limits on number and size bound the memory that a peer can
+ * make a codec retain.
+ */
+function isWorthKeeping(listIndex: number, bytes: number): boolean {
+  return listIndex < MAX_LISTS && bytes <= MAX_LIST_BYTES;
 }
 
 const MAX_LISTS = 8;

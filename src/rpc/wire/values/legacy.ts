@@ -1,4 +1,5 @@
-// What code of earlier generators imports, and current code does not.
+// Functions that only code from earlier versions of the generator imports. They exist so that such
+// code keeps working.
 import type { ByteReader } from '../../../base/util/byte-reader.ts';
 
 /** @deprecated Run `rpcnet-gen` again: its code calls `pattern.test`. */

@@ -9,12 +9,12 @@ import type { LiteralValue } from './scalars.ts';
 import { countCodePoints } from './text.ts';
 
 /**
- * A value does not match its type. Collects the path to the value as it is rethrown;
- * {@link toEncodeError} turns it into an RpcError.
+ * Thrown when a value does not match its type. Each enclosing encoder adds its step to `path` and
+ * rethrows the error. {@link toEncodeError} finally converts it to an RpcError.
  */
 export class ValueMismatch extends Error {
   override readonly name = 'ValueMismatch';
-  /** From the outside in: field names and indexes. */
+  /** The field names and indexes that lead to the invalid value, outermost first. */
   readonly path: (string | number)[];
 
   constructor(message: string, path: (string | number)[]) {
@@ -36,15 +36,18 @@ export function tooDeep(limit: number): ValueMismatch {
   return new ValueMismatch(`expected at most ${limit} levels of nesting, got more`, []);
 }
 
-/** Adds the way to a nested value to the front of its error's path. */
+/**
+ * Prepends steps to the path of a `ValueMismatch`, and returns the error for rethrowing. Other
+ * errors are returned unchanged.
+ */
 export function within(error: unknown, ...path: (string | number)[]): unknown {
   if (error instanceof ValueMismatch) error.path.unshift(...path);
   return error;
 }
 
 /**
- * The error of a codec's `encode`: names the method, the path to the value, what was expected and
- * what was passed.
+ * Creates the error that a codec's `encode` throws. Its message names the method, the path to the
+ * invalid value, what was expected and what was passed.
  */
 export function toEncodeError(method: string, root: string, error: unknown): RpcError {
   if (error instanceof ValueMismatch) {
@@ -57,7 +60,8 @@ export function toEncodeError(method: string, root: string, error: unknown): Rpc
 }
 
 /**
- * The error of a codec's `decode`: names the method, the part, and what is wrong with the bytes.
+ * Creates the error that a codec's `decode` throws. Its message names the method, the kind of
+ * message (`root`), and what is wrong with the bytes.
  */
 export function toDecodeError(method: string, root: string, error: unknown): MalformedBytesError {
   const { message } = RpcError.from(error);
@@ -101,9 +105,9 @@ function describeObject(value: object | null): string {
   if (isMapObject(value)) return 'a Map';
   if (Object.prototype.toString.call(value) === '[object Date]')
     return Number.isNaN(Number(value)) ? 'an invalid Date' : 'a Date';
-  const maker: unknown = value.constructor;
-  return typeof maker === 'function' && maker !== Object && maker.name !== ''
-    ? `an instance of ${maker.name}`
+  const valueClass: unknown = value.constructor;
+  return typeof valueClass === 'function' && valueClass !== Object && valueClass.name !== ''
+    ? `an instance of ${valueClass.name}`
     : 'an object';
 }
 
@@ -116,7 +120,10 @@ function quote(text: string): string {
   return `'${text.length > 40 ? `${text.slice(0, 40)}…` : text}'`;
 }
 
-/** The way to a nested value as text: `request.items[2].name`. */
+/**
+ * Formats the path to a nested value, for example `request.items[2].name`. The middle of a very
+ * long path is omitted.
+ */
 export function formatPath(root: string, path: readonly (string | number)[]): string {
   const isLong = path.length > 16;
   const text = appendPath(root, isLong ? path.slice(0, 8) : path);
@@ -133,17 +140,20 @@ function appendPath(root: string, path: readonly (string | number)[]): string {
   return text;
 }
 
-/** Longer bigints are not shown. */
+/** Error messages show the value of a bigint only if it fits into this many bits. */
 const SHOWN_BITS = 128;
 
 /** An RpcError whose details have a service's own error type. */
 export type TypedError<T> = RpcError & { readonly details: T };
 
-/** The parts of a typed error besides its details. */
+/** The options for creating a typed error, apart from its details. */
 export interface TypedErrorOptions extends Omit<RpcErrorOptions, 'details' | 'notTaken'> {
   /** Default: `ABORTED`. */
   readonly code?: ErrorCode;
-  /** For people: programs branch on the details. Default: the service and the kind of error. */
+  /**
+   * A message for people to read; programs should branch on the details instead. Default: the
+   * service and the kind of error.
+   */
   readonly message?: string;
 }
 
@@ -158,27 +168,32 @@ export function createTypedError<T>(
 }
 
 /**
- * Whether an error is an RpcError from a handler with details of this type, that is, details that
- * can be encoded.
+ * Whether an error is an RpcError from a handler whose details have the type of `codec`. The
+ * details have that type if the codec can encode them.
  */
 export function hasDetails(error: unknown, codec: Codec<unknown>): boolean {
-  // If the call reached no handler, the details are the server's own, for example why it refused.
+  // If the call reached no handler, the details come from RpcNet and not from the service. For
+  // example, they say why the server refused the call.
   if (!(error instanceof RpcError) || error.details === undefined || error.notTaken) return false;
   try {
     codec.encode(error.details, new ByteWriter(256));
     return true;
   } catch {
-    // The details belong to another service.
+    // The codec rejected the details, so they belong to another service.
     return false;
   }
 }
 
-/** The error for a value that exceeds its limits. */
+/**
+ * Creates the error for an outgoing value that violates a declared limit, such as a maximum length.
+ */
 export function outOfLimits(value: unknown, expected: string, ...path: (string | number)[]): ValueMismatch {
   return new ValueMismatch(`expected ${expected}, got ${describeSize(value)}`, path);
 }
 
-/** The error for a received value that exceeds its limits. */
+/**
+ * Creates the error for a received value that violates a declared limit, such as a maximum length.
+ */
 export function receivedOutOfLimits(value: unknown, expected: string, name: string): MalformedBytesError {
   return new MalformedBytesError(`${name}: expected ${expected}, got ${describeSize(value)}`);
 }
@@ -198,5 +213,7 @@ function describeBigint(value: bigint): string {
   return BigInt.asIntN(SHOWN_BITS, value) === value ? String(value) : `a bigint of more than ${SHOWN_BITS} bits`;
 }
 
-/** Enough characters to recognize a text. */
+/**
+ * How many characters of a string an error message shows, which is enough to recognize the string.
+ */
 const MAX_SHOWN = 40;

@@ -8,17 +8,17 @@ import {
 import type { ByteWriter } from '../../../base/util/byte-writer.ts';
 
 /**
- * Writes a bigint as its byte length and the fewest bytes of two's complement, least significant
- * first; 0 has none. Returns `false` when the value is not a bigint or has more than
- * {@link MAX_BIGINT_BYTES}.
+ * Writes a bigint as its byte length, followed by its shortest two's complement form in
+ * little-endian order. The value 0 has length 0. Returns `false` if the value is not a bigint or
+ * needs more than {@link MAX_BIGINT_BYTES} bytes.
  */
 export function writeBigint(writer: ByteWriter, value: unknown): boolean {
   if (typeof value !== 'bigint') return false;
   if (BigInt.asIntN(64, value) === value) {
-    writeShort(writer, value);
+    writeSmallBigint(writer, value);
     return true;
   }
-  return writeDigits(writer, value);
+  return writeLargeBigint(writer, value);
 }
 
 /** Reads what {@link writeBigint} wrote. */
@@ -28,8 +28,8 @@ export function readBigint(reader: ByteReader): bigint {
     throw new MalformedBytesError(`a bigint claims ${length} bytes, the limit is ${MAX_BIGINT_BYTES}`);
   const start = reader.skip(length);
   reader.take(BIGINT_MEMORY);
-  if (length <= 8) return readShort(reader.bytes, start, length);
-  if (length <= BY_WORDS_BYTES) return readWords(reader.bytes, start, length);
+  if (length <= 8) return readSmallBigint(reader.bytes, start, length);
+  if (length <= MAX_WORDWISE_BYTES) return readWords(reader.bytes, start, length);
   const digits = Buffer.from(reader.bytes.subarray(start, start + length)).reverse();
   return BigInt.asIntN(length * 8, BigInt(`0x${digits.toString('hex')}`));
 }
@@ -40,7 +40,7 @@ export function readBigint(reader: ByteReader): bigint {
  */
 export const MAX_BIGINT_BYTES = 65_536;
 
-function writeShort(writer: ByteWriter, value: bigint): void {
+function writeSmallBigint(writer: ByteWriter, value: bigint): void {
   writer.ensure(9);
   const { buffer, position } = writer;
   writer.position = position + 1;
@@ -52,31 +52,40 @@ function writeShort(writer: ByteWriter, value: bigint): void {
   writer.position = position + 1 + length;
 }
 
-/** The byte that extends the sign of the first `length` bytes. */
+/**
+ * Returns the sign-extension byte (0 or 0xff) for the number in the `length` bytes after
+ * `position`.
+ */
 function signOf(buffer: Buffer, position: number, length: number): number {
   return length > 0 && (buffer[position + length] as number) >= 0x80 ? 0xff : 0;
 }
 
-/** Extends the sign to 64 bits. */
-function readShort(bytes: Buffer, start: number, length: number): bigint {
+/** Reads a bigint of at most 8 bytes, by extending its sign to 64 bits. */
+function readSmallBigint(bytes: Buffer, start: number, length: number): bigint {
   if (length === 0) return 0n;
   const fill = (bytes[start + length - 1] as number) >= 0x80 ? 0xff : 0;
-  for (let i = 0; i < 8; i++) LONG[i] = i < length ? (bytes[start + i] as number) : fill;
-  return readSignedLong(LONG, 0);
+  for (let i = 0; i < 8; i++) INT64_SCRATCH[i] = i < length ? (bytes[start + i] as number) : fill;
+  return readSignedLong(INT64_SCRATCH, 0);
 }
 
-/** From the highest word down, which has the sign and may be short. */
+/**
+ * Reads a bigint in 64-bit words, starting with the most significant word. That word carries the
+ * sign, and may have fewer than 8 bytes.
+ */
 function readWords(bytes: Buffer, start: number, length: number): bigint {
   let at = (length - 1) & ~7;
-  let value = readShort(bytes, start + at, length - at);
+  let value = readSmallBigint(bytes, start + at, length - at);
   for (at -= 8; at >= 0; at -= 8) value = (value << 64n) | readUnsignedLong(bytes, start + at);
   return value;
 }
 
-/** Shifting takes quadratic time, but up to here less than the way through hexadecimal text. */
-const BY_WORDS_BYTES = 64;
+/**
+ * The longest bigint that is decoded by shifting words. Shifting takes quadratic time, but up to
+ * this size it is still faster than parsing a hexadecimal string.
+ */
+const MAX_WORDWISE_BYTES = 64;
 
-function writeDigits(writer: ByteWriter, value: bigint): boolean {
+function writeLargeBigint(writer: ByteWriter, value: bigint): boolean {
   const negative = value < 0n;
   // ~value inverts the bits and is not negative: its digits, inverted again, are the two's
   // complement.
@@ -93,15 +102,16 @@ function writeDigits(writer: ByteWriter, value: bigint): boolean {
   return true;
 }
 
-/** A bigint of fewer bytes while its sign is extended. */
-const LONG = Buffer.alloc(8);
+/** Scratch memory for extending the sign of a short bigint to 8 bytes. */
+const INT64_SCRATCH = Buffer.alloc(8);
 
 /**
  * Writes an integer from `-max - 1` to `max`, which is at most 2^31 - 1, as a zigzag varint: 0, -1,
  * 1, -2 are 0, 1, 2, 3. Returns `false` for anything else. -0 arrives as 0.
  */
 export function writeSigned(writer: ByteWriter, value: unknown, max: number): boolean {
-  // The type comes first: `| 0` would turn nested arrays into text, which can take seconds.
+  // Check the type first, because `| 0` would convert a nested array to a string, which can take
+  // seconds.
   if (typeof value !== 'number' || (value | 0) !== value || value > max || value < -max - 1) return false;
   writeVarint32(writer, ((value << 1) ^ (value >> 31)) >>> 0);
   return true;
@@ -182,7 +192,10 @@ function putWord(buffer: Buffer, at: number, word: number): void {
   buffer[at + 3] = word >>> 24;
 }
 
-/** The same 8 bytes as a signed and an unsigned integer, and as two words. */
+/**
+ * Scratch memory for converting between a 64-bit bigint and two 32-bit words. All three arrays view
+ * the same 8 bytes.
+ */
 const SIGNED = new BigInt64Array(1);
 const UNSIGNED = new BigUint64Array(SIGNED.buffer);
 const WORDS = new Int32Array(SIGNED.buffer);
@@ -214,8 +227,8 @@ export function readUint64(reader: ByteReader): bigint {
 }
 
 /**
- * Writes a number as 8 bytes, also NaN, infinities and -0. Returns `false` when the value is not a
- * number.
+ * Writes a number as an 8-byte float, which preserves NaN, the infinities and -0. Returns `false`
+ * when the value is not a number.
  */
 export function writeNumber(writer: ByteWriter, value: unknown): boolean {
   if (typeof value !== 'number') return false;
@@ -240,9 +253,9 @@ export function readNumbers(reader: ByteReader): number[] {
 }
 
 /**
- * Writes a number in 4 bytes, rounded to the nearest value that fits, also NaN, infinities and -0.
- * Returns `false` when the value is not a number, or a finite one beyond ±3.4e38, which would
- * become infinite.
+ * Writes a number as a 4-byte float, rounded to the nearest representable value. NaN, the
+ * infinities and -0 are preserved. Returns `false` when the value is not a number, or is a finite
+ * number beyond ±3.4e38, which would become infinite.
  */
 export function writeFloat32(writer: ByteWriter, value: unknown): boolean {
   if (typeof value !== 'number') return false;
@@ -258,5 +271,5 @@ export function readFloat32(reader: ByteReader): number {
   return reader.bytes.readFloatLE(reader.skip(4));
 }
 
-/** What a bigint takes of the decode budget. */
+/** The bytes that a bigint is charged to the decode budget. */
 const BIGINT_MEMORY = 24;

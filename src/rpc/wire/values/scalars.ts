@@ -11,9 +11,9 @@ export function writeBytes(writer: ByteWriter, value: unknown): boolean {
 }
 
 /**
- * Reads what {@link writeBytes} wrote. Short values are copied. From {@link COPY_BELOW_BYTES} on
- * the result is a view of the received memory, which is never overwritten: that saves a copy and
- * keeps the memory alive as long as the view.
+ * Reads what {@link writeBytes} wrote. Values shorter than {@link COPY_BELOW_BYTES} are copied. A
+ * longer value is returned as a view of the received memory, which is never overwritten. The view
+ * saves a copy, but keeps that memory alive for as long as the view exists.
  */
 export function readBytes(reader: ByteReader): Uint8Array {
   const length = reader.readVarint();
@@ -21,12 +21,12 @@ export function readBytes(reader: ByteReader): Uint8Array {
   reader.take(VIEW_MEMORY);
   const { bytes } = reader;
   if (length >= COPY_BELOW_BYTES) {
-    reader.lend(length);
+    reader.protectInput(length);
     return new Uint8Array(bytes.buffer, bytes.byteOffset + start, length);
   }
   if (length > LOOP_UP_TO_BYTES)
     return reader.isSharing ? copyToSlab(reader, start, length) : new Uint8Array(bytes.subarray(start, start + length));
-  const view = reader.viewIfOften();
+  const view = reader.dataViewIfHot();
   return view === undefined ? copyByLoop(bytes, start, length) : copyByWords(view, start, length);
 }
 
@@ -52,7 +52,8 @@ function copyByWords(view: DataView, start: number, length: number): Uint8Array 
 function copyByLoop(bytes: Buffer, start: number, length: number): Uint8Array {
   const copy = new Uint8Array(length);
   let to = 0;
-  // Eight at a time takes half the time of a plain loop.
+  // The loop is unrolled to copy eight bytes per iteration, which takes half the time of a plain
+  // loop.
   for (let from = start; to + 8 <= length; to += 8, from += 8) {
     copy[to] = bytes[from] as number;
     copy[to + 1] = bytes[from + 1] as number;
@@ -67,9 +68,13 @@ function copyByLoop(bytes: Buffer, start: number, length: number): Uint8Array {
   return copy;
 }
 
-/** Separate memory for each value would cost several times as much as the copy. */
+/**
+ * Copies a short byte array into a buffer (the slab) that many decoded values share. Allocating a
+ * separate buffer for each value would cost several times as much as the copy.
+ */
 function copyToSlab(reader: ByteReader, start: number, length: number): Uint8Array {
-  // A slab that the application has detached has the length 0.
+  // This also replaces a slab that the application has detached by transferring it, because its
+  // length is then 0.
   if (slabUsed + length > slab.length) {
     slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
     slabUsed = 0;
@@ -85,12 +90,15 @@ function copyToSlab(reader: ByteReader, start: number, length: number): Uint8Arr
 /** A Uint8Array takes 200 bytes besides its content (measured on Node 20 and 26). */
 const VIEW_MEMORY = 200;
 
-/** A view keeps a whole chunk of input in memory: below this size a copy is cheaper. */
+/**
+ * Decoded byte arrays below this size are copied. A view would keep a whole chunk of input in
+ * memory, which costs more than a small copy.
+ */
 export const COPY_BELOW_BYTES = 1024;
 
 /**
- * Up to here V8 keeps the bytes in its own heap, and a loop beats the native copy (measured on Node
- * 20 and 26).
+ * Byte arrays up to this size are copied with a JavaScript loop. V8 stores such small arrays in its
+ * own heap, and the loop is faster than the native copy (measured on Node 20 and 26).
  */
 const LOOP_UP_TO_BYTES = 64;
 
@@ -150,8 +158,8 @@ export function writeBoolean(writer: ByteWriter, value: unknown): boolean {
 }
 
 /**
- * Reads what {@link writeBoolean} wrote, or whether a nullable value follows. Bytes other than 0
- * and 1 are malformed.
+ * Reads what {@link writeBoolean} wrote. The same encoding says whether a nullable value is
+ * present. Bytes other than 0 and 1 are malformed.
  */
 export function readBoolean(reader: ByteReader): boolean {
   const byte = reader.readUint8();
@@ -160,8 +168,8 @@ export function readBoolean(reader: ByteReader): boolean {
 }
 
 /**
- * Writes `null` as a zero byte: if it took no bytes, a count could claim any number of them.
- * Returns `false` for anything else.
+ * Writes `null` as a zero byte, and returns `false` for any other value. If `null` took no bytes, a
+ * tiny message could claim to contain a list of any number of nulls.
  */
 export function writeNull(writer: ByteWriter, value: unknown): boolean {
   if (value !== null) return false;
@@ -177,8 +185,8 @@ export function readNull(reader: ByteReader): null {
 }
 
 /**
- * For requests without parameters and responses without a value: no bytes. Skips bytes from newer
- * peers.
+ * The codec for requests without parameters and responses without a value. It writes no bytes. When
+ * decoding, it skips any bytes, which a peer with a newer definition may send.
  */
 export const emptyCodec: Codec<void> = {
   encode() {},

@@ -2,17 +2,19 @@ import { type ByteReader, MalformedBytesError } from '../../../base/util/byte-re
 import { type ByteWriter, varintBytes } from '../../../base/util/byte-writer.ts';
 
 /**
- * Writes a string as its byte length and UTF-8. Returns `false` when the value is not a string.
+ * Writes a string as its byte length, followed by its UTF-8 bytes. Returns `false` when the value
+ * is not a string.
  *
- * Text that was cut in the middle of an emoji has half of a surrogate pair. UTF-8 has no such
- * character, so the half is written as the three bytes that its number would have: the receiver
- * gets the same string and can put the halves together again.
+ * A string that was cut in the middle of an emoji contains a lone surrogate, which UTF-8 cannot
+ * represent. The surrogate is written as the three bytes that its code point would have, an
+ * encoding known as WTF-8. The receiver thus gets the same string, and can join the two halves
+ * again.
  */
 export function writeText(writer: ByteWriter, value: unknown): boolean {
   if (typeof value !== 'string') return false;
   const { length } = value;
   writer.ensure(MAX_PREFIX_BYTES + length * 3);
-  return (length < SHORT_TO_WRITE && writeAscii(writer, value)) || writeUtf8(writer, value);
+  return (length < LOOP_WRITE_BELOW && writeAscii(writer, value)) || writeUtf8(writer, value);
 }
 
 /** Reads what {@link writeText} wrote. Other bytes are malformed. */
@@ -23,16 +25,16 @@ export function readText(reader: ByteReader): string {
   const { bytes } = reader;
   reader.take(TEXT_MEMORY);
   if (length <= SHORT_ASCII) return readShortAscii(bytes, start, length) ?? readUtf8(reader, start, end);
-  if (length > LONGEST_TO_CUT || !isAscii(bytes, start, end)) return readUtf8(reader, start, end);
-  // Cut out of a larger piece that was decoded at once: this takes a third of the time of a native
-  // call for each string.
+  if (length > MAX_SLICED_BYTES || !isAscii(bytes, start, end)) return readUtf8(reader, start, end);
+  // Slice the string from a larger part of the input that was decoded in one call. This takes a
+  // third of the time of a native call for each string.
   if (start < reader.latin1Start || end > reader.latin1End) reader.moveLatin1(start);
   return reader.latin1.substring(start - reader.latin1Start, end - reader.latin1Start);
 }
 
 /**
- * Whether a text has more code points than `limit`. JSON Schema and databases count those, and
- * `length` counts two for an emoji.
+ * Whether a string has more than `limit` Unicode code points. JSON Schema and databases measure
+ * strings in code points, whereas `length` counts an emoji as two.
  */
 export function isLongerThan(text: string, limit: number): boolean {
   return text.length > limit && (text.length > 2 * limit || countCodePoints(text) > limit);
@@ -43,7 +45,7 @@ export function isShorterThan(text: string, limit: number): boolean {
   return !isLongerThan(text, limit - 1);
 }
 
-/** Half of a surrogate pair counts as one. */
+/** Counts the Unicode code points of a string. A lone surrogate counts as one. */
 export function countCodePoints(text: string): number {
   let count = 0;
   for (let i = 0; i < text.length; count++) i += (text.codePointAt(i) as number) > 0xffff ? 2 : 1;
@@ -53,8 +55,8 @@ export function countCodePoints(text: string): number {
 function readUtf8(reader: ByteReader, start: number, end: number): string {
   const text = decodeText(reader, start, end);
   const length = end - start;
-  // One character above U+00FF makes V8 use two bytes for each. Looking for it would take time, so
-  // all but ASCII counts.
+  // V8 stores a string with two bytes per character if any character is above U+00FF. Searching for
+  // such a character would take time, so every string that is not pure ASCII is counted that way.
   if (text.length !== length) reader.wideTextBytes += Math.max(0, text.length * 2 - length);
   return text;
 }
@@ -62,15 +64,17 @@ function readUtf8(reader: ByteReader, start: number, end: number): string {
 function decodeText(reader: ByteReader, start: number, end: number): string {
   const { bytes } = reader;
   const length = end - start;
-  if (length > LONG_TEXT) return readHalves(reader, bytes.subarray(start, end));
+  if (length > LONG_TEXT) return readWithLoneSurrogates(reader, bytes.subarray(start, end));
   const text = bytes.utf8Slice(start, end);
-  // U+FFFD may have replaced invalid bytes.
-  return text.includes(REPLACEMENT) ? readHalves(reader, bytes.subarray(start, end)) : text;
+  // `utf8Slice` replaces invalid bytes, including lone surrogates, with U+FFFD. If that character
+  // appears, decode the bytes again strictly.
+  return text.includes(REPLACEMENT) ? readWithLoneSurrogates(reader, bytes.subarray(start, end)) : text;
 }
 
 /**
- * Returns undefined for invalid UTF-8. Slower for short text, but it validates first, so long text
- * is never decoded twice.
+ * Decodes UTF-8 strictly, and returns undefined if the bytes are invalid. For short strings this is
+ * slower than `utf8Slice`, but it needs no second pass to validate, so a long string is never
+ * decoded twice.
  */
 export function decodeUtf8(bytes: Buffer): string | undefined {
   try {
@@ -84,19 +88,20 @@ export function decodeUtf8(bytes: Buffer): string | undefined {
 }
 
 /**
- * Reads text that may have halves of surrogate pairs. Two that belong together must have come as
- * one character, so that a text has only one form.
+ * Decodes a string that may contain lone surrogates (WTF-8). A high surrogate directly followed by
+ * a low surrogate is rejected: such a pair must be encoded as one character, so that each string
+ * has only one encoding.
  */
-function readHalves(reader: ByteReader, bytes: Buffer): string {
-  const first = bytes.indexOf(HALF);
+function readWithLoneSurrogates(reader: ByteReader, bytes: Buffer): string {
+  const first = bytes.indexOf(SURROGATE_LEAD_BYTE);
   let text = '';
   let read = 0;
   let isAfterHigh = false;
   for (let at = first; at >= 0 && at + 2 < bytes.length; at++) {
-    if (bytes[at] !== HALF) continue;
+    if (bytes[at] !== SURROGATE_LEAD_BYTE) continue;
     const [second, third] = [bytes[at + 1] as number, bytes[at + 2] as number];
     if ((second & 0xe0) !== 0xa0 || (third & 0xc0) !== 0x80) continue;
-    reader.take(HALF_MEMORY);
+    reader.take(SURROGATE_MEMORY);
     const isHigh = second < 0xb0;
     if (isAfterHigh && !isHigh && at === read) throw new MalformedBytesError(NOT_UTF8);
     text +=
@@ -114,37 +119,42 @@ function checkedText(bytes: Buffer): string {
 }
 
 /**
- * Where `value` was written as UTF-8, puts the halves of surrogate pairs in the place of the U+FFFD
- * that stand for them. Both have three bytes.
+ * Restores the lone surrogates of `value` after `utf8Write` has written it at `start`. `utf8Write`
+ * writes U+FFFD for each lone surrogate. Both encodings take three bytes, so they can be replaced
+ * in place.
  */
-function patchHalves(buffer: Buffer, start: number, value: string): void {
+function patchLoneSurrogates(buffer: Buffer, start: number, value: string): void {
   let at = start;
   let afterHigh = 0;
-  // Arithmetic instead of conditions: in mixed text the processor cannot predict them, and the loop
-  // takes several times as long.
+  // This loop uses arithmetic instead of branches. In mixed text the processor cannot predict the
+  // branches, which would make the loop several times slower.
   for (let index = 0; index < value.length; index++) {
     const code = value.charCodeAt(index);
     const isLow = isBelow(code ^ 0xdc00, 0x400);
-    if (isLow !== afterHigh) writeHalf(buffer, at++ - 2 * afterHigh, value.charCodeAt(index - afterHigh));
+    if (isLow !== afterHigh) writeSurrogate(buffer, at++ - 2 * afterHigh, value.charCodeAt(index - afterHigh));
     afterHigh = isBelow(code ^ 0xd800, 0x400);
-    // Each half of a pair counts as two bytes.
+    // Advance by the character's length in UTF-8. A surrogate pair takes four bytes, so each half
+    // counts as two.
     at += 3 - isBelow(code, 0x80) - isBelow(code, 0x800) - isLow - afterHigh;
   }
-  if (afterHigh === 1) writeHalf(buffer, at - 2, value.charCodeAt(value.length - 1));
+  if (afterHigh === 1) writeSurrogate(buffer, at - 2, value.charCodeAt(value.length - 1));
 }
 
-/** 1 or 0. */
+/** Returns 1 if `code` is below `limit`, and otherwise 0, without a branch. */
 function isBelow(code: number, limit: number): number {
   return (code - limit) >>> 31;
 }
 
-function writeHalf(buffer: Buffer, at: number, code: number): void {
-  buffer[at] = HALF;
+function writeSurrogate(buffer: Buffer, at: number, code: number): void {
+  buffer[at] = SURROGATE_LEAD_BYTE;
   buffer[at + 1] = 0x80 | ((code >> 6) & 0x3f);
   buffer[at + 2] = 0x80 | (code & 0x3f);
 }
 
-/** Eight bytes at once, then one by one. */
+/**
+ * Whether a range of bytes is pure ASCII. Checks eight bytes per iteration, and the rest one by
+ * one.
+ */
 function isAscii(bytes: Buffer, start: number, end: number): boolean {
   let at = start;
   for (; at + 8 <= end; at += 8) {
@@ -159,8 +169,8 @@ function isAscii(bytes: Buffer, start: number, end: number): boolean {
 }
 
 /**
- * For short ASCII text a loop is faster than the native call. False for any other text: the caller
- * starts again.
+ * Writes a short ASCII string with a loop, which is faster than the native call. Returns false if
+ * the string is not ASCII, and the caller then starts over with `writeUtf8`.
  */
 function writeAscii(writer: ByteWriter, value: string): boolean {
   const { buffer, position } = writer;
@@ -178,31 +188,37 @@ function writeAscii(writer: ByteWriter, value: string): boolean {
 }
 
 /**
- * Writes the text after room for the prefix that ASCII would need, then the prefix. Other text may
- * need a longer one and is moved.
+ * Writes a string with the native encoder. The byte length is not known in advance, so this
+ * reserves the length prefix that an ASCII string would need. If the encoded string needs a longer
+ * prefix, its bytes are moved.
  */
 function writeUtf8(writer: ByteWriter, value: string): true {
   const { buffer, position } = writer;
   const { length } = value;
-  const room = varintBytes(length);
-  const byteLength = buffer.utf8Write(value, position + room);
-  // One byte per character is ASCII.
-  if (byteLength !== length && !value.isWellFormed()) patchHalves(buffer, position + room, value);
+  const reservedBytes = varintBytes(length);
+  const byteLength = buffer.utf8Write(value, position + reservedBytes);
+  // If there is one byte per character, the string is ASCII and cannot contain a lone surrogate.
+  if (byteLength !== length && !value.isWellFormed()) patchLoneSurrogates(buffer, position + reservedBytes, value);
   const needed = varintBytes(byteLength);
-  if (needed !== room) buffer.copyWithin(position + needed, position + room, position + room + byteLength);
+  if (needed !== reservedBytes)
+    buffer.copyWithin(position + needed, position + reservedBytes, position + reservedBytes + byteLength);
   writer.writeVarint(byteLength);
   writer.position = position + needed + byteLength;
   return true;
 }
 
-/** Below this many characters the loop is faster than `utf8Write` (measured on Node 20). */
-const SHORT_TO_WRITE = 28;
+/**
+ * Below this many characters, a JavaScript loop encodes a string faster than `utf8Write` (measured
+ * on Node 20).
+ */
+const LOOP_WRITE_BELOW = 28;
 
 /**
- * For longer strings the cost of a native call hardly matters, and such a string keeps no other
- * text in memory.
+ * The longest string that is sliced from the reader's Latin-1 cache. A longer string is decoded on
+ * its own, because the overhead of the native call hardly matters then, and the result does not
+ * keep the cache in memory.
  */
-const LONGEST_TO_CUT = 64;
+const MAX_SLICED_BYTES = 64;
 
 /** The longest length prefix of a string that fits in memory. */
 const MAX_PREFIX_BYTES = 8;
@@ -213,16 +229,18 @@ const LONG_TEXT = 65_536;
 const NOT_UTF8 = 'a string is not UTF-8';
 const REPLACEMENT = '\ufffd';
 
-/** The first byte of half a surrogate pair, and of ordinary characters too. */
-const HALF = 0xed;
+/**
+ * The first byte of an encoded lone surrogate. Some ordinary characters begin with this byte too.
+ */
+const SURROGATE_LEAD_BYTE = 0xed;
 
 /**
- * Reads up to {@link SHORT_ASCII} bytes of ASCII as text. Returns `undefined` for longer or other
- * text.
+ * Decodes an ASCII string of up to {@link SHORT_ASCII} bytes. Returns `undefined` if the string is
+ * longer or is not ASCII.
  *
- * A single call with a character for each byte takes a third of the time of the native call
- * (measured on Node 20). Text that is concatenated from parts would have to be flattened when it is
- * used.
+ * One call of `String.fromCharCode` with an argument for each byte takes a third of the time of the
+ * native decoder (measured on Node 20). The code is unrolled, because V8 would later have to
+ * flatten a string that a loop has concatenated.
  */
 export function readShortAscii(bytes: Buffer, start: number, length: number): string | undefined {
   if (length === 0) return '';
@@ -270,6 +288,6 @@ export const SHORT_ASCII = 12;
 
 const text = String.fromCharCode;
 
-/** What a string takes of the decode budget, and what each lone surrogate adds. */
+/** The bytes that each string, and each lone surrogate in it, are charged to the decode budget. */
 const TEXT_MEMORY = 24;
-const HALF_MEMORY = 96;
+const SURROGATE_MEMORY = 96;

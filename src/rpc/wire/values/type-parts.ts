@@ -1,7 +1,10 @@
 import type { LayoutField, LayoutType } from '../type-layout/layout.ts';
 
-/** The optional fields of an object in groups: one presence word stands for each. */
-export const optionalWords: (fields: readonly LayoutField[]) => readonly (readonly LayoutField[])[] = remembered(
+/**
+ * Splits the optional fields of an object into groups of 28. Each group corresponds to one presence
+ * word, the bit mask that says which of its fields are present.
+ */
+export const optionalWords: (fields: readonly LayoutField[]) => readonly (readonly LayoutField[])[] = memoize(
   (fields) => {
     const optional = fields.filter((field) => field.optional);
     const words: LayoutField[][] = [];
@@ -14,11 +17,13 @@ export const optionalWords: (fields: readonly LayoutField[]) => readonly (readon
 export interface TupleParts {
   readonly required: readonly LayoutType[];
   readonly optional: readonly LayoutType[];
-  /** Of all items after these. */
+  /**
+   * The type of all items after the required and optional ones, if the tuple has a rest element.
+   */
   readonly rest: LayoutType | undefined;
 }
 
-export const tupleParts: (parts: readonly LayoutType[]) => TupleParts = remembered((parts) => {
+export const tupleParts: (parts: readonly LayoutType[]) => TupleParts = memoize((parts) => {
   const named = (name: string): LayoutType[] =>
     parts.flatMap((part) => (part.kind === 'composite' && part.name === name ? part.parts : []));
   const required = parts.filter(
@@ -27,11 +32,17 @@ export const tupleParts: (parts: readonly LayoutType[]) => TupleParts = remember
   return { required, optional: named('optional'), rest: named('rest')[0] };
 });
 
-/** Works out something about a part of a layout once, and not for every value. */
-export function remembered<T extends object, R>(workOut: (part: T) => R): (part: T) => R {
+/**
+ * Memoizes a function of a part of a layout, so that the result is computed once per type and not
+ * once per value.
+ */
+export function memoize<T extends object, R>(compute: (part: T) => R): (part: T) => R {
   const known = new WeakMap<T, R>();
-  return (part) => known.get(part) ?? (known.set(part, workOut(part)).get(part) as R);
+  return (part) => known.get(part) ?? (known.set(part, compute(part)).get(part) as R);
 }
 
-/** The bits below `MORE`. */
+/**
+ * The number of optional fields per presence word. They use the bits below the continuation bit
+ * `MORE`.
+ */
 const FIELDS_PER_WORD = 28;

@@ -6,8 +6,8 @@ import { isTypedArrayName, type TypedArrayName } from '../type-layout/typed-arra
 export type TypedArrayOf<TName extends TypedArrayName = TypedArrayName> = InstanceType<(typeof globalThis)[TName]>;
 
 /**
- * The name of a value's class, if it is a typed array other than `Uint8Array`. It may belong to
- * another realm.
+ * Returns the class name of a typed array other than `Uint8Array`, or undefined for any other
+ * value. This also works for arrays from another realm.
  */
 export function typedArrayNameOf(value: unknown): TypedArrayName | undefined {
   const name = ArrayBuffer.isView(value) ? (value as Float32Array)[Symbol.toStringTag] : undefined;
@@ -32,8 +32,8 @@ export function writeTypedArray(writer: ByteWriter, value: unknown, name: TypedA
 }
 
 /**
- * Reads what {@link writeTypedArray} wrote. The result has memory of its own, because items must be
- * aligned.
+ * Reads what {@link writeTypedArray} wrote. The bytes are always copied, because a typed array's
+ * items must be aligned in memory, and the input may not be.
  */
 export function readTypedArray<TName extends TypedArrayName>(reader: ByteReader, name: TName): TypedArrayOf<TName> {
   const Class = globalThis[name] as Float32ArrayConstructor;
@@ -53,5 +53,5 @@ function swapItems(bytes: Uint8Array, itemBytes: number): Uint8Array {
 
 const IS_LITTLE_ENDIAN = new Uint8Array(Uint16Array.of(1).buffer)[0] === 1;
 
-/** What a typed array takes of the decode budget besides its content, in bytes. */
+/** The bytes that a typed array is charged to the decode budget, in addition to its content. */
 const ARRAY_MEMORY = 200;

@@ -297,7 +297,7 @@ describe('a property that the schema declares without a default', () => {
     assert.deepEqual(error.details, { id: 1 });
   });
 
-  it('is not added after a server of 0.3.0 or 0.4.0, and takes no room in the list after the value', () => {
+  it('is not added after a server of 0.3.0 or 0.4.0, and takes no space in the list after the value', () => {
     const { response } = defineService('Accounts', { get: { output: Account } }).methods.get;
     const value = encode({ encode: (one, writer) => writeAny(writer, one) }, { id: 1 });
     const withEmptyList = Uint8Array.of(...value, 0);
