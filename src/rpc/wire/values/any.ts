@@ -318,14 +318,10 @@ function readItems(reader: ByteReader, state: MessageState): unknown[] {
 /** Decodes the keys of an object, stores them in `state`, and returns their slot. */
 function readKeys(reader: ByteReader, state: MessageState): number {
   const { keyCache, kinds, listCount } = state;
-  const {
-    keys,
-    recordMemory,
-    hasSpecialKey: isUnusual,
-  } = keyCache ? keyCache.read(reader, listCount) : decodeKeys(reader, kinds);
+  const { keys, recordMemory, hasSpecialKey } = keyCache ? keyCache.read(reader, listCount) : decodeKeys(reader, kinds);
   const slot = state.add(keys);
   state.costs[slot] = recordMemory;
-  if (isUnusual) state.hasSpecialKeys = true;
+  if (hasSpecialKey) state.hasSpecialKeys = true;
   return slot;
 }
 
