@@ -2,34 +2,39 @@ import { expectNumber } from '../../base/errors/expect.ts';
 import { parseAddress } from '../../base/util/address.ts';
 
 /**
- * Notices that this node can reach only part of the cluster. A hint, not consensus: no node can
- * tell a partition from a crash of the others.
+ * Detects a network partition (split brain), in which the local node can reach only part of the
+ * cluster. The result is a hint and not a consensus, because no node can distinguish a partition
+ * from a crash of the other nodes.
  *
- * The cluster counts as split if at most `threshold` of the expected nodes is reachable, or if many
- * were lost together and are still missed. The first is how a smaller side finds out, the second
- * how the larger side does.
+ * The cluster looks split in two cases. In the first, at most the fraction `threshold` of the
+ * expected nodes is reachable, which is how the smaller side notices. In the second, many nodes
+ * failed at about the same time and are still missing, which is how the larger side notices. The
+ * reported changes are in parentheses:
  * ```
- * whole       -> doubtful     split                               (suspected, if many were lost together)
- * doubtful    -> whole        not split any more
- *             -> partitioned  the grace time is over              (detected)
- * partitioned -> partitioned  this side became the minority       (detected, once more)
- *             -> whole        the others came back, were replaced, or left for good   (healed)
+ * whole       -> doubtful     the cluster looks split (suspected, if many failed together)
+ * doubtful    -> whole        the cluster no longer looks split
+ *             -> partitioned  the grace time is over (detected)
+ * partitioned -> partitioned  the local side became the minority (detected, once more)
+ *             -> whole        the missing nodes came back, were replaced or left (healed)
  * ```
- * The minority is the smaller side, and at exactly half the side without the lowest node id. Times
- * are monotonic milliseconds.
+ * The minority is the smaller side. If both sides are equally large, it is the side without the
+ * lowest node id. Times are monotonic milliseconds.
  */
 export class PartitionDetector {
   readonly #settings: PartitionSettings;
   readonly #nodeId: string;
   readonly #nodes: ExpectedNodes;
-  #doubtfulSinceMs: number | undefined;
+  #graceStartedAtMs: number | undefined;
   #isPartitioned = false;
-  /** The present loss of many nodes was reported. */
+  /** Whether `suspected` has already been reported for the current loss of many nodes. */
   #isSuspected = false;
-  /** The last verdict was that this side is the minority. */
-  #isMinorityTold = false;
+  /** Whether the latest `detected` change reported the local side as the minority. */
+  #isMinorityReported = false;
 
-  /** `nodeId`: this node. @throws RpcError `INVALID_ARGUMENT` for settings that make no sense. */
+  /**
+   * @param nodeId the id of the local node
+   * @throws RpcError `INVALID_ARGUMENT` if a setting is out of range.
+   */
   constructor(nodeId: string, options: Partial<PartitionSettings> = {}) {
     this.#nodeId = nodeId;
     this.#settings = { ...DEFAULTS, ...options };
@@ -41,64 +46,75 @@ export class PartitionDetector {
     this.#nodes = new ExpectedNodes(this.#settings);
   }
 
-  /** A node is alive or suspect, at this RPC address. May be repeated. */
-  noteReachable(nodeId: string, address: string, nowMs: number): void {
+  /**
+   * Records that a node is alive or suspect at this RPC address. Repeated calls update the address.
+   */
+  recordReachable(nodeId: string, address: string, nowMs: number): void {
     this.#nodes.arrive(nodeId, address, nowMs);
   }
 
-  noteLost(nodeId: string, times: LossTimes): void {
+  recordLost(nodeId: string, times: LossTimes): void {
     this.#nodes.lose(nodeId, times);
   }
 
-  /** A node left, so it is no longer expected. A failed node that is merely forgotten still is. */
-  noteGone(nodeId: string, nowMs: number): void {
+  /**
+   * Records that a node has left, so that it is no longer expected. Do not call this method for a
+   * failed node that was merely removed from the member table, because that node is still expected.
+   */
+  recordGone(nodeId: string, nowMs: number): void {
     this.#nodes.remove(nodeId, nowMs);
   }
 
-  /** Whether a partition was detected and is not over. */
+  /** Whether a partition was detected and has not healed yet. */
   get isPartitioned(): boolean {
     return this.#isPartitioned;
   }
 
-  /** True for a node that failed and is still expected. It should not be forgotten. */
+  /**
+   * Whether a node has failed but is still expected to come back. The membership engine keeps such
+   * a node in its member table.
+   */
   isMissed(nodeId: string, nowMs: number): boolean {
     const lostMs = this.#nodes.missedSinceMs(nodeId);
     return lostMs !== undefined && (this.#isPartitioned || nowMs - lostMs < this.#settings.expectForMs);
   }
 
   /**
-   * This process was blocked for `byMs` and could hear no other node, so that time does not count
-   * towards the grace time.
+   * Extends the grace time by `byMs`, the time for which the event loop was blocked and the local
+   * node could not receive anything.
    */
   shift(byMs: number): void {
-    if (this.#doubtfulSinceMs !== undefined) this.#doubtfulSinceMs += byMs;
+    if (this.#graceStartedAtMs !== undefined) this.#graceStartedAtMs += byMs;
   }
 
   /**
-   * Whether this side reaches more than half of the expected nodes, or exactly half with the lowest
-   * node id. Ignores the grace time.
+   * Whether the local node reaches more than half of the expected nodes, or exactly half including
+   * the node with the lowest id. The grace time does not delay this result.
    */
   hasQuorum(nowMs: number): boolean {
     const { reachable, expected } = this.#nodesAt(nowMs);
     return reachable === expected || !this.#isMinority(reachable, expected);
   }
 
-  /** Nodes that are away and expected. */
+  /** Returns the ids of the nodes that have failed but are still expected to come back. */
   missedIds(nowMs: number): readonly string[] {
     return [...this.#nodesAt(nowMs).missedIds()];
   }
 
-  /** The next change of the verdict, if there is one. Call it until there is none. */
+  /**
+   * Updates the detector's state, and returns the next change to report. Call this method
+   * repeatedly until it returns undefined.
+   */
   evaluate(nowMs: number): PartitionChange | undefined {
     const nodes = this.#nodesAt(nowMs);
     const { reachable, expected } = nodes;
     const lost = reachable === expected ? 0 : nodes.lostTogether;
     const { threshold } = this.#settings;
     if (threshold === 0 || reachable === expected || (lost === 0 && reachable > expected * threshold))
-      return this.#beWhole(reachable, expected);
-    this.#doubtfulSinceMs ??= nowMs;
+      return this.#resetToWhole(reachable, expected);
+    this.#graceStartedAtMs ??= nowMs;
     if (this.#isPartitioned)
-      return this.#isMinorityTold || !this.#isMinority(reachable, expected) ? undefined : this.#detect();
+      return this.#isMinorityReported || !this.#isMinority(reachable, expected) ? undefined : this.#detect();
     if (lost > 0 && !this.#isSuspected) {
       this.#isSuspected = true;
       return { kind: 'suspected', lost, reachable, expected };
@@ -106,14 +122,20 @@ export class PartitionDetector {
     return nowMs < (this.deadlineMs ?? 0) ? undefined : this.#detect();
   }
 
-  /** When to evaluate again even if nothing happens: the end of the grace time. */
+  /**
+   * The end of the grace time, at which {@link evaluate} must be called even if no member has
+   * changed. Undefined if the grace time is not running.
+   */
   get deadlineMs(): number | undefined {
-    return this.#isPartitioned || this.#doubtfulSinceMs === undefined
+    return this.#isPartitioned || this.#graceStartedAtMs === undefined
       ? undefined
-      : this.#doubtfulSinceMs + this.#settings.graceMs;
+      : this.#graceStartedAtMs + this.#settings.graceMs;
   }
 
-  /** During a partition, no node stops being expected just because time passes. */
+  /**
+   * Returns the expected nodes after expiring old failures. Nothing expires during a partition,
+   * because the partition would otherwise appear to heal just by lasting long enough.
+   */
   #nodesAt(nowMs: number): ExpectedNodes {
     if (!this.#isPartitioned) this.#nodes.expire(nowMs);
     return this.#nodes;
@@ -123,13 +145,13 @@ export class PartitionDetector {
     const { reachable, expected } = this.#nodes;
     const isMinority = this.#isMinority(reachable, expected);
     this.#isPartitioned = true;
-    this.#isMinorityTold = isMinority;
+    this.#isMinorityReported = isMinority;
     return { kind: 'detected', reachable, expected, isMinority };
   }
 
-  #beWhole(reachable: number, expected: number): PartitionChange | undefined {
+  #resetToWhole(reachable: number, expected: number): PartitionChange | undefined {
     const wasPartitioned = this.#isPartitioned;
-    this.#doubtfulSinceMs = undefined;
+    this.#graceStartedAtMs = undefined;
     this.#isSuspected = false;
     this.#isPartitioned = false;
     return wasPartitioned ? { kind: 'healed', reachable, expected } : undefined;
@@ -147,26 +169,33 @@ function lowest(nodeIds: Iterable<string>): string {
   return result ?? '';
 }
 
-/** When a cluster counts as split. */
+/** The settings that determine when the cluster counts as partitioned. */
 export interface PartitionSettings {
   /**
-   * A partition is detected if at most this share of the expected nodes is reachable, or if many
-   * were lost together. 0 turns detection off. Default 0.5.
+   * A partition is detected if at most this fraction of the expected nodes is reachable, or if many
+   * nodes failed at about the same time. 0 turns detection off. Default 0.5.
    */
   readonly threshold: number;
   /**
-   * How long that must last, in milliseconds. Longer ignores more crashes of many nodes that are
-   * soon repaired. Default 30,000.
+   * How long the cluster must look split before a partition is reported, in milliseconds. A longer
+   * time avoids reports for crashes of many nodes that are soon repaired. Default 30,000.
    */
   readonly graceMs: number;
   /**
-   * How long a failed node is expected, in milliseconds. Never more nodes are expected than were
-   * there at once in this time. During a partition neither runs out. Default 600,000.
+   * How long a failed node is still expected to come back, in milliseconds. The expected number of
+   * nodes is also limited to the cluster's peak size within this time. Neither of the two expires
+   * during a partition. Default 600,000.
    */
   readonly expectForMs: number;
-  /** Many nodes are lost at once if there are at least this many. Default 3. */
+  /**
+   * The minimum number of nodes that must fail at about the same time to suggest a partition.
+   * `burstShare` must be reached too. Default 3.
+   */
   readonly burstNodes: number;
-  /** And at least this share of the expected nodes. Default 0.2. */
+  /**
+   * The minimum fraction of the expected nodes that must fail at about the same time to suggest a
+   * partition. `burstNodes` must be reached too. Default 0.2.
+   */
   readonly burstShare: number;
 }
 
@@ -179,51 +208,53 @@ const DEFAULTS: PartitionSettings = {
 };
 
 /**
- * A change of the verdict. `reachable` and `expected` include this node. `lost` is how many nodes
- * were lost together.
+ * A change in the partition detector's state. The counts `reachable` and `expected` include the
+ * local node. `lost` is the number of nodes that failed at about the same time.
  */
 export type PartitionChange =
   | { readonly kind: 'suspected'; readonly lost: number; readonly reachable: number; readonly expected: number }
   | { readonly kind: 'detected'; readonly reachable: number; readonly expected: number; readonly isMinority: boolean }
   | { readonly kind: 'healed'; readonly reachable: number; readonly expected: number };
 
-/** When a node failed. */
+/** The times that describe the failure of a node. */
 interface LossTimes {
   readonly nowMs: number;
-  /** When its silence was first noticed. */
+  /** When the node's silence was first noticed, which is when it became suspect. */
   readonly silentSinceMs: number;
-  /** Nodes that fell silent within this time of each other were lost together. */
+  /** Nodes that fell silent within this many milliseconds of each other count as lost together. */
   readonly windowMs: number;
 }
 
 /**
- * The nodes that should be there: this one, those that are, and lost ones that are missed. Not
- * every lost node is missed. Otherwise nodes that crash and come back under new names would add up
- * to a cluster that never existed.
+ * Tracks the nodes that the cluster is expected to have: the local node, the reachable nodes, and
+ * the *missed* nodes, which have failed but are expected to come back. Not every failed node is
+ * missed. Otherwise nodes that crash and restart under new ids would add up to a cluster size that
+ * never existed.
  *
- * - A node is missed if it had been there for two grace times. Two nodes are missed if they were
- *   there side by side and were lost within one grace time.
- * - It is no longer missed if another name turns up at its address, or a new name on its host about
- *   when it fell silent or later. Each new name replaces one lost node.
- * - Never more nodes are expected than were there at once in the last `expectForMs`.
+ * - A failed node is missed if it had been a member for at least twice the grace time. Two nodes
+ *   are also both missed if they were members at the same time and failed within one grace time.
+ * - A node is no longer missed if another node id appears at its address. The same holds if a new
+ *   id appears on its host at about the time when it fell silent, or later. Each new id replaces
+ *   one failed node.
+ * - The expected number of nodes never exceeds the cluster's peak size in the last `expectForMs`.
  */
 class ExpectedNodes {
   readonly #settings: PartitionSettings;
-  readonly #present = new Map<string, Present>();
-  /** In the order of losing. */
-  readonly #lost = new Map<string, Lost>();
+  readonly #present = new Map<string, ReachableNode>();
+  /** The failed nodes by id, in the order in which they failed. */
+  readonly #lost = new Map<string, LostNode>();
   readonly #peak = new PeakSize();
 
   constructor(settings: PartitionSettings) {
     this.#settings = settings;
   }
 
-  /** Nodes within reach, this one included. */
+  /** The number of reachable nodes, including the local node. */
   get reachable(): number {
     return this.#present.size + 1;
   }
 
-  /** Nodes that should be there, this one included. */
+  /** The number of nodes that the cluster is expected to have, including the local node. */
   get expected(): number {
     let missed = 0;
     for (const lost of this.#lost.values()) if (lost.isMissed) missed += 1;
@@ -231,15 +262,15 @@ class ExpectedNodes {
   }
 
   /**
-   * How many nodes were lost in a burst and are still missed. 0 if so many were replaced or came
-   * back that it no longer is a burst.
+   * The number of missed nodes that failed in a burst, that is, together with many others. It is 0
+   * if so many of them have come back or were replaced that the rest is too small for a burst.
    */
   get lostTogether(): number {
     const { reachable, expected } = this;
     let count = 0;
     for (const lost of this.#lost.values()) if (lost.isMissed && lost.isInBurst) count += 1;
-    const standing = Math.min(count, expected - reachable);
-    return standing >= this.#burstSize(expected) ? standing : 0;
+    const stillMissing = Math.min(count, expected - reachable);
+    return stillMissing >= this.#burstSize(expected) ? stillMissing : 0;
   }
 
   presentIds(): IterableIterator<string> {
@@ -261,7 +292,7 @@ class ExpectedNodes {
       present.address = address;
       return;
     }
-    this.#peak.note(this.reachable, nowMs);
+    this.#peak.record(this.reachable, nowMs);
     const lost = this.#lost.get(nodeId);
     this.#lost.delete(nodeId);
     const arrival = {
@@ -277,25 +308,25 @@ class ExpectedNodes {
   lose(nodeId: string, { nowMs, silentSinceMs, windowMs }: LossTimes): void {
     const present = this.#present.get(nodeId);
     if (present === undefined) return;
-    this.#peak.note(this.reachable, nowMs);
+    this.#peak.record(this.reachable, nowMs);
     this.#present.delete(nodeId);
     const { address, host, sinceMs } = present;
     const isMissed = silentSinceMs - sinceMs >= 2 * this.#settings.graceMs;
     const lost = { address, host, sinceMs, silentSinceMs, lostMs: nowMs, isMissed, isInBurst: false };
     if (this.#isReplaced(lost)) return;
-    this.#missTogether(lost);
+    this.#markMissedTogether(lost);
     this.#lost.set(nodeId, lost);
-    this.#bound(nowMs);
+    this.#pruneLost(nowMs);
     this.#markBurst(silentSinceMs, windowMs);
   }
 
   remove(nodeId: string, nowMs: number): void {
-    this.#peak.note(this.reachable, nowMs);
+    this.#peak.record(this.reachable, nowMs);
     this.#present.delete(nodeId);
     this.#lost.delete(nodeId);
   }
 
-  /** Forgets what happened more than `expectForMs` ago. */
+  /** Forgets the failures and cluster sizes that are older than `expectForMs`. */
   expire(nowMs: number): void {
     const { expectForMs } = this.#settings;
     this.#peak.expire(nowMs - expectForMs);
@@ -305,20 +336,24 @@ class ExpectedNodes {
     }
   }
 
-  /** Two nodes that were there side by side and are lost within one grace time are both missed. */
-  #missTogether(lost: Lost): void {
+  /**
+   * Marks the newly lost node and an earlier lost node both as missed, if they were members at the
+   * same time and failed within one grace time of each other.
+   */
+  #markMissedTogether(lost: LostNode): void {
     for (const other of this.#lost.values()) {
-      const togetherMs = Math.min(lost.silentSinceMs, other.silentSinceMs) - Math.max(lost.sinceMs, other.sinceMs);
-      if (lost.lostMs - other.lostMs > this.#settings.graceMs || togetherMs < this.#noticeMs) continue;
+      const overlapMs = Math.min(lost.silentSinceMs, other.silentSinceMs) - Math.max(lost.sinceMs, other.sinceMs);
+      if (lost.lostMs - other.lostMs > this.#settings.graceMs || overlapMs < this.#detectionDelayMs) continue;
       lost.isMissed = true;
       other.isMissed = true;
     }
   }
 
   /**
-   * A newcomer replaces a node that was lost at its address, or else one that was lost on its host.
+   * Removes the lost node that a newly joined node replaces. That is a node that was lost at the
+   * same address or, failing that, one that was lost on the same host.
    */
-  #replaceOne(arrival: Present): void {
+  #replaceOne(arrival: ReachableNode): void {
     let replaced: string | undefined;
     for (const [nodeId, lost] of this.#lost) {
       if (lost.address === arrival.address) {
@@ -332,8 +367,8 @@ class ExpectedNodes {
     this.#lost.delete(replaced);
   }
 
-  /** True if the node had started again under another name before its failure was known. */
-  #isReplaced(lost: Lost): boolean {
+  /** Whether a node that has just been declared failed has already restarted under another id. */
+  #isReplaced(lost: LostNode): boolean {
     for (const present of this.#present.values()) {
       if (present.address === lost.address) return true;
       if (!this.#canReplace(present, lost)) continue;
@@ -343,34 +378,36 @@ class ExpectedNodes {
     return false;
   }
 
-  #canReplace(present: Present, lost: Lost): boolean {
+  #canReplace(present: ReachableNode, lost: LostNode): boolean {
     if (present.isReplacement || present.host === undefined || present.host !== lost.host) return false;
-    return present.sinceMs > lost.sinceMs && present.sinceMs >= lost.silentSinceMs - this.#noticeMs;
+    return present.sinceMs > lost.sinceMs && present.sinceMs >= lost.silentSinceMs - this.#detectionDelayMs;
   }
 
-  /** How long it may take until silence is noticed. */
-  get #noticeMs(): number {
+  /**
+   * An allowance for the delay between a node's crash and the moment when its silence is noticed.
+   */
+  get #detectionDelayMs(): number {
     return this.#settings.graceMs / 10;
   }
 
-  /** How many nodes lost together are a burst. */
+  /** Returns the minimum number of nodes that must fail together to count as a burst. */
   #burstSize(expected: number): number {
     return Math.max(this.#settings.burstNodes, this.#settings.burstShare * expected);
   }
 
   /**
-   * Marks the nodes that were lost together with the one that fell silent at `silentSinceMs`, if
-   * they are enough for a burst.
+   * Marks the missed nodes that fell silent within `windowMs` before `silentSinceMs` as a burst, if
+   * there are enough of them. The same is done for the window after that time.
    */
   #markBurst(silentSinceMs: number, windowMs: number): void {
-    const before: Lost[] = [];
-    const after: Lost[] = [];
+    const before: LostNode[] = [];
+    const after: LostNode[] = [];
     for (const loss of this.#lost.values()) {
       const distanceMs = loss.silentSinceMs - silentSinceMs;
       if (!loss.isMissed || Math.abs(distanceMs) > windowMs) continue;
       if (distanceMs <= 0) before.push(loss);
-      // Suspicions last longer the fewer nodes share them, so nodes need not fail in the order in
-      // which they fell silent.
+      // Nodes that fell silent later can have failed earlier, because a suspicion that fewer nodes
+      // confirm lasts longer. So the window after `silentSinceMs` is checked too.
       if (distanceMs >= 0) after.push(loss);
     }
     const atLeast = this.#burstSize(this.expected);
@@ -378,10 +415,11 @@ class ExpectedNodes {
   }
 
   /**
-   * Forgets losses that will never be missed, then the oldest, so that no more are remembered than
-   * could be missed.
+   * Limits the number of lost nodes that are remembered. It first removes those that are not missed
+   * and are too old to become missed. It then removes the oldest, until no more remain than the
+   * cluster's peak size.
    */
-  #bound(nowMs: number): void {
+  #pruneLost(nowMs: number): void {
     for (const [nodeId, lost] of this.#lost) {
       if (nowMs - lost.lostMs <= this.#settings.graceMs) break;
       if (!lost.isMissed) this.#lost.delete(nodeId);
@@ -398,41 +436,50 @@ function hostOf(address: string): string | undefined {
   return parseAddress(address)?.host;
 }
 
-interface Present {
+interface ReachableNode {
   address: string;
   readonly host: string | undefined;
   readonly sinceMs: number;
-  /** It has replaced a lost node, or came back itself, so it cannot replace another one. */
+  /**
+   * Whether this node has already replaced a lost node, or is itself a lost node that came back.
+   * Such a node cannot replace another lost node.
+   */
   isReplacement: boolean;
 }
 
-interface Lost {
+interface LostNode {
   readonly address: string;
   readonly host: string | undefined;
   readonly sinceMs: number;
   readonly silentSinceMs: number;
   readonly lostMs: number;
   isMissed: boolean;
-  /** It was lost together with many others. */
+  /** Whether the node failed at about the same time as many other nodes. */
   isInBurst: boolean;
 }
 
 /**
- * The largest size that the cluster had within a window of time. Uses memory only while the cluster
- * shrinks.
+ * Tracks the cluster's largest size within a sliding time window. It uses a monotonic queue, which
+ * grows only while the cluster shrinks.
  */
 class PeakSize {
-  /** Sizes, and until when the cluster had them. The oldest and largest first. */
+  /**
+   * Earlier sizes of the cluster, with the time at which each ended. The oldest and largest is
+   * first.
+   */
   readonly #past: { readonly size: number; readonly untilMs: number }[] = [];
 
-  /** The cluster had `size` until now, and is about to change. */
-  note(size: number, nowMs: number): void {
+  /**
+   * Records that the cluster had `size` nodes until now. Call this method just before the size
+   * changes.
+   */
+  record(size: number, nowMs: number): void {
     for (let last = this.#past.at(-1); last !== undefined && last.size <= size; last = this.#past.at(-1))
       this.#past.pop();
     this.#past.push({ size, untilMs: nowMs });
   }
 
-  /** The peak, given the present size. */
+  /** Returns the largest size in the window, including the cluster's current `size`. */
   of(size: number): number {
     return Math.max(size, this.#past[0]?.size ?? 0);
   }

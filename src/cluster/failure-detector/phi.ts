@@ -2,11 +2,12 @@ import { expectInteger, expectNames, expectNumber, invalidArgument } from '../..
 import { hashText } from '../../base/util/hash-text.ts';
 
 /**
- * Watches the heartbeats of a few peers, and measures how suspicious their silence is. It watches
- * the peers of its {@link WatchSet} and those with an open connection. It never decides that a node
- * has failed. Times are monotonic milliseconds.
+ * A phi accrual failure detector (Hayashibara et al., 2004). It tracks the heartbeats of a few
+ * peers, and computes a suspicion level, phi, from the length of each peer's silence. It watches
+ * the peers of its {@link WatchSet}, and the peers to which a connection is open. It never declares
+ * a node failed by itself. Times are monotonic milliseconds.
  *
- * This folder holds the detectors, which know nothing of the membership engine that feeds them.
+ * The detectors in this folder do not depend on the membership engine that feeds them.
  */
 export class PhiDetector {
   readonly #settings: PhiSettings;
@@ -16,35 +17,38 @@ export class PhiDetector {
   #watched: readonly string[] | undefined;
 
   /**
-   * `nodeId`: the watching node. @throws RpcError `INVALID_ARGUMENT` for settings that make no
-   * sense.
+   * @param nodeId the id of the local node
+   * @throws RpcError `INVALID_ARGUMENT` if a setting is invalid.
    */
   constructor(nodeId: string, options: PhiOptions = {}, heartbeatIntervalMs = 1000) {
     this.#settings = resolvePhiSettings(options, heartbeatIntervalMs);
     this.#watchSet = new WatchSet(nodeId, this.#settings.watchCount);
   }
 
-  /** A node takes part, so it may be watched. */
+  /** Adds a member that has become active to the candidates for watching. */
   add(nodeId: string): void {
     this.#watchSet.add(nodeId);
     this.#watched = undefined;
   }
 
-  /** A node no longer takes part. Its history is dropped. */
+  /** Removes a member that is no longer active, and discards its heartbeat history. */
   remove(nodeId: string): void {
     this.#watchSet.remove(nodeId);
     this.#accruals.delete(nodeId);
     this.#watched = undefined;
   }
 
-  /** A node with an open connection is watched, as soon as it takes part. */
+  /**
+   * Records whether a connection to a node is open. A connected node is watched while it is an
+   * active member, up to the limit `maxConnectedWatched`.
+   */
   setConnected(nodeId: string, isConnected: boolean): void {
     if (isConnected) this.#connected.add(nodeId);
     else this.#connected.delete(nodeId);
     this.#watched = undefined;
   }
 
-  /** The peers to send heartbeats to. */
+  /** Returns the ids of the peers to which the local node should send heartbeats. */
   watched(): readonly string[] {
     this.#watched ??= this.#choose();
     return this.#watched;
@@ -54,37 +58,48 @@ export class PhiDetector {
     return this.watched().includes(nodeId);
   }
 
-  /** A heartbeat is about to be sent. From the first one on, silence counts. */
+  /**
+   * Starts measuring a peer's silence, unless it is already being measured. Call this method before
+   * sending each heartbeat.
+   */
   begin(nodeId: string, nowMs: number): void {
     if (!this.#accruals.has(nodeId)) this.#accruals.set(nodeId, new PhiAccrual(this.#settings, nowMs));
   }
 
-  /** A heartbeat was answered. */
+  /** Records that a peer has acknowledged a heartbeat. */
   heartbeat(nodeId: string, nowMs: number): void {
     this.#accruals.get(nodeId)?.heartbeat(nowMs);
   }
 
-  /** Something other than a heartbeat proved that the node is there. */
+  /**
+   * Records a message other than a heartbeat's ack from a peer, which also ends the peer's silence.
+   */
   contact(nodeId: string, nowMs: number): void {
     this.#accruals.get(nodeId)?.contact(nowMs);
   }
 
-  /** This process was blocked, so silence until now is not the peers' fault. */
+  /**
+   * Resets the silence of all peers after the event loop was blocked, because the local node could
+   * not receive their messages during that time.
+   */
   restart(nowMs: number): void {
     for (const accrual of this.#accruals.values()) accrual.restart(nowMs);
   }
 
-  /** The suspicion level. Undefined if the node is not watched. */
+  /** Returns a peer's current suspicion level, or undefined if the peer is not watched. */
   phi(nodeId: string, nowMs: number): number | undefined {
     return this.#accruals.get(nodeId)?.phi(nowMs);
   }
 
-  /** When phi reaches the threshold if nothing is heard. Undefined if the node is not watched. */
+  /**
+   * Returns the time at which a peer's phi will reach the threshold if the peer stays silent, or
+   * undefined if the peer is not watched.
+   */
   crossingMs(nodeId: string): number | undefined {
     return this.#accruals.get(nodeId)?.crossingMs;
   }
 
-  /** The measured intervals in milliseconds, oldest first. */
+  /** Returns the measured intervals between a peer's heartbeats in milliseconds, oldest first. */
   history(nodeId: string): readonly number[] {
     return this.#accruals.get(nodeId)?.history() ?? [];
   }
@@ -98,54 +113,62 @@ export class PhiDetector {
   }
 }
 
-/** How the phi detector judges silence, and how many peers it watches. */
+/**
+ * The settings of the phi accrual failure detector: how much silence it tolerates, and how many
+ * peers it watches.
+ */
 export interface PhiSettings {
   /**
-   * Phi at which a full probe starts at once. At 8 the model gives a chance of one in 10^8 that the
-   * peer is still there. Lower is faster and costs needless probes, but never a false failure. From
-   * 0.1 to 100. Default 8.
+   * The suspicion level (phi) at which a silent peer is immediately probed, both directly and
+   * indirectly. At 8, the model gives a chance of one in 10^8 that a healthy peer is silent for so
+   * long. A lower value detects failures sooner and causes unnecessary probes, but a peer that
+   * responds to the probe is never declared failed. From 0.1 to 100. Default 8.
    */
   readonly threshold: number;
   /**
-   * Intervals remembered for each watched peer, 8 bytes each. More intervals give a steadier
-   * deviation (known to about `70 / sqrt(windowSize)` percent) and follow changes of the network
-   * more slowly. From 2 to 10,000. Default 100.
+   * How many heartbeat intervals are remembered for each watched peer, at 8 bytes each. A larger
+   * window gives a steadier standard deviation (accurate to about `70 / sqrt(windowSize)` percent),
+   * but follows changes of the network more slowly. From 2 to 10,000. Default 100.
    */
   readonly windowSize: number;
   /**
-   * Lower limit for the measured deviation, in milliseconds. Without it, a very steady network
-   * would cause needless probes. Each millisecond more delays the threshold by 5.6. At least 1.
-   * Default `heartbeatIntervalMs / 10`, at least 100.
+   * The lower limit for the measured standard deviation of heartbeat intervals, in milliseconds.
+   * Without it, a small delay on a very steady network would cause an unnecessary probe. Each
+   * additional millisecond makes phi reach the default threshold 5.6 ms later. At least 1. Default
+   * `heartbeatIntervalMs / 10`, at least 100.
    */
   readonly minDeviationMs: number;
   /**
-   * Extra silence to accept, for pauses of the peer and one lost heartbeat, in milliseconds.
-   * Default `heartbeatIntervalMs`, at least 1000.
+   * The extra silence that is tolerated in addition to the mean heartbeat interval, in
+   * milliseconds. It allows for pauses of the peer and for one lost heartbeat. Default
+   * `heartbeatIntervalMs`, at least 1000.
    */
   readonly acceptablePauseMs: number;
   /**
-   * The expected interval between heartbeats in milliseconds, until it is measured. Default and
-   * minimum `heartbeatIntervalMs`.
+   * The interval between heartbeats that is assumed until real intervals have been measured, in
+   * milliseconds. Default and minimum `heartbeatIntervalMs`.
    */
   readonly firstEstimateMs: number;
   /**
-   * Peers that each node watches. Each costs two small datagrams every `heartbeatIntervalMs`. At
-   * most 1000. Default 4.
+   * How many peers each node watches. Each watched peer costs two small datagrams every
+   * `heartbeatIntervalMs`. At most 1000. Default 4.
    */
   readonly watchCount: number;
   /**
-   * The most peers to watch in addition because there is an open connection to them, at the same
-   * cost. At most 1000. Default 16.
+   * The maximum number of peers that are watched in addition to `watchCount` because a connection
+   * to them is open. Each one costs two small datagrams every `heartbeatIntervalMs`. At most 1000.
+   * Default 16.
    */
   readonly maxConnectedWatched: number;
 }
 
-/** The settings that differ from the defaults. */
+/** The settings of the phi detector that override the defaults. */
 export type PhiOptions = Partial<PhiSettings>;
 
 /**
- * Fills in the defaults. @throws RpcError `INVALID_ARGUMENT` naming the first value that makes no
- * sense, alone or with the others.
+ * Returns the complete settings, with defaults for the missing values.
+ * @throws RpcError `INVALID_ARGUMENT` naming the first value that is out of range or conflicts with
+ * another setting.
  */
 export function resolvePhiSettings(options: PhiOptions = {}, heartbeatIntervalMs = 1000): PhiSettings {
   const defaults = defaultsFor(heartbeatIntervalMs);
@@ -208,24 +231,28 @@ function checkTogether(settings: PhiSettings, heartbeatIntervalMs: number): void
   }
 }
 
-/** The default threshold is reached after 5.6 deviations. */
+/**
+ * The number of standard deviations of extra silence that the settings check assumes to be
+ * tolerated. The default threshold is reached after 5.6 standard deviations.
+ */
 const DEVIATIONS_TOLERATED = 5;
 
 /**
- * Phi accrual for one peer (Hayashibara et al., 2004): how surprising its silence is.
- * `phi = -log10(P)`, where P is the probability that a heartbeat still comes after this silence, if
- * intervals follow a normal distribution. So at phi 1, one suspicion in ten is wrong, and at phi 8
- * one in a hundred million.
+ * Computes the suspicion level of one peer (Hayashibara et al., 2004). The level is
+ * `phi = -log10(P)`, where P is the probability that a heartbeat still arrives after the current
+ * silence, assuming that the intervals are normally distributed. Suspecting the peer at phi 1 is
+ * therefore wrong one time in ten, and at phi 8 one time in a hundred million.
  */
 export class PhiAccrual {
   readonly #settings: PhiSettings;
   readonly #window: HeartbeatWindow;
   readonly #deviationsAtThreshold: number;
-  /** Start of the present silence. */
-  #heardMs: number;
+  /** When the peer last sent any message, which is the start of the current silence. */
+  #lastContactMs: number;
   /**
-   * Start of the present interval. Undefined after this process was blocked, because the interval
-   * would measure that and not the peer.
+   * When the latest heartbeat was acknowledged, which is the start of the current interval. It is
+   * reset to undefined after the event loop was blocked, because the interval would then measure
+   * the local stall instead of the peer.
    */
   #lastHeartbeatMs: number | undefined;
 
@@ -233,39 +260,50 @@ export class PhiAccrual {
     this.#settings = settings;
     this.#deviationsAtThreshold = deviationsAt(settings.threshold);
     this.#window = new HeartbeatWindow(settings.windowSize, settings.firstEstimateMs);
-    this.#heardMs = nowMs;
+    this.#lastContactMs = nowMs;
   }
 
   /**
-   * A heartbeat was answered. An interval that reached the threshold is not normal, so it is no
-   * sample.
+   * Records an acknowledged heartbeat, and adds the interval since the previous one to the
+   * statistics. An interval that was long enough to reach the threshold is an outlier, and is left
+   * out.
    */
   heartbeat(nowMs: number): void {
-    const last = this.#lastHeartbeatMs;
-    if (last !== undefined && nowMs > last && this.#phiAfter(nowMs - last) < this.#settings.threshold)
-      this.#window.add(nowMs - last);
+    const previousHeartbeatMs = this.#lastHeartbeatMs;
+    if (
+      previousHeartbeatMs !== undefined &&
+      nowMs > previousHeartbeatMs &&
+      this.#phiAfter(nowMs - previousHeartbeatMs) < this.#settings.threshold
+    )
+      this.#window.add(nowMs - previousHeartbeatMs);
     this.#lastHeartbeatMs = nowMs;
     this.contact(nowMs);
   }
 
-  /** The peer was heard by other means. That ends the silence, but is no sample. */
+  /**
+   * Records any message from the peer. This ends the silence, but adds no interval to the
+   * statistics.
+   */
   contact(nowMs: number): void {
-    this.#heardMs = Math.max(this.#heardMs, nowMs);
+    this.#lastContactMs = Math.max(this.#lastContactMs, nowMs);
   }
 
-  /** This process was blocked: the silence starts anew, and the present interval is no sample. */
+  /**
+   * Restarts the silence after the event loop was blocked, and excludes the current interval from
+   * the statistics.
+   */
   restart(nowMs: number): void {
     this.contact(nowMs);
     this.#lastHeartbeatMs = undefined;
   }
 
   phi(nowMs: number): number {
-    return this.#phiAfter(nowMs - this.#heardMs);
+    return this.#phiAfter(nowMs - this.#lastContactMs);
   }
 
-  /** When phi reaches the threshold if nothing is heard. */
+  /** The time at which phi will reach the threshold if the peer stays silent. */
   get crossingMs(): number {
-    return this.#heardMs + this.#expectedMs() + this.#deviationsAtThreshold * this.#deviationMs();
+    return this.#lastContactMs + this.#expectedMs() + this.#deviationsAtThreshold * this.#deviationMs();
   }
 
   history(): readonly number[] {
@@ -286,9 +324,9 @@ export class PhiAccrual {
 }
 
 /**
- * Phi for a silence of this many standard deviations above the mean. A logistic function
- * approximates the tail of the normal distribution, as in Akka. Where a double cannot tell it from
- * 0, the exponent is used, so that phi keeps growing.
+ * Returns phi for a silence that is this many standard deviations above the mean. A logistic
+ * function approximates the tail of the normal distribution, as in Akka. If the probability would
+ * underflow a double, phi is computed directly from the exponent, so that it keeps growing.
  */
 export function phiOf(deviations: number): number {
   const exponent = deviations * (1.5976 + 0.070566 * deviations * deviations);
@@ -297,7 +335,10 @@ export function phiOf(deviations: number): number {
   return deviations > 0 ? -Math.log10(odds / (1 + odds)) : -Math.log10(1 - 1 / (1 + odds)) + 0;
 }
 
-/** The inverse of {@link phiOf}, by bisection. */
+/**
+ * Returns the number of standard deviations at which {@link phiOf} reaches `phi`, found by
+ * bisection.
+ */
 export function deviationsAt(phi: number): number {
   let low = -10;
   let high = 10;
@@ -311,9 +352,9 @@ export function deviationsAt(phi: number): number {
 }
 
 /**
- * The last intervals between the heartbeats of one peer, with their mean and deviation. It starts
- * with two estimated samples around the expected interval, so that the first real ones do not count
- * too much.
+ * A sliding window of the intervals between one peer's heartbeats, with their mean and standard
+ * deviation. The window starts with two synthetic samples around the expected interval, so that the
+ * first real samples do not have too much weight.
  */
 class HeartbeatWindow {
   readonly #samples: Float64Array;
@@ -323,7 +364,10 @@ class HeartbeatWindow {
   #sum = 0;
   #sumOfSquares = 0;
 
-  /** `size`: samples to keep, at least 2. `estimateMs`: the expected interval. */
+  /**
+   * @param size the number of samples to keep, at least 2
+   * @param estimateMs the expected interval between heartbeats
+   */
   constructor(size: number, estimateMs: number) {
     this.#samples = new Float64Array(size);
     this.add(estimateMs * (1 - ESTIMATE_SPREAD));
@@ -340,7 +384,7 @@ class HeartbeatWindow {
     }
     this.#samples[(this.#first + this.#count) % size] = intervalMs;
     this.#count += 1;
-    this.#sumUp();
+    this.#recomputeSums();
   }
 
   get meanMs(): number {
@@ -352,7 +396,7 @@ class HeartbeatWindow {
     return Math.sqrt(Math.max(0, this.#sumOfSquares / this.#count - mean * mean));
   }
 
-  /** The measured intervals, oldest first, without the estimates. */
+  /** Returns the measured intervals, oldest first, without the two synthetic initial samples. */
   history(): readonly number[] {
     const intervals: number[] = [];
     for (let i = this.#estimates; i < this.#count; i++) intervals.push(this.#at(i));
@@ -364,10 +408,10 @@ class HeartbeatWindow {
   }
 
   /**
-   * Adds from scratch each time, so that rounding errors do not accumulate. That is at most a few
-   * hundred additions a second for each peer.
+   * Recomputes the sums from all samples instead of updating them, so that rounding errors do not
+   * accumulate. With the default settings, that is a few hundred additions a second for each peer.
    */
-  #sumUp(): void {
+  #recomputeSums(): void {
     this.#sum = 0;
     this.#sumOfSquares = 0;
     for (let i = 0; i < this.#count; i++) {
@@ -381,17 +425,18 @@ class HeartbeatWindow {
 const ESTIMATE_SPREAD = 0.25;
 
 /**
- * Chooses the peers that a node watches: the `count` peers with the highest hash of watcher and
- * peer (rendezvous hashing). No node has to ask for that, a change of the membership moves few
- * choices, and in a large cluster about `count` nodes watch each one.
+ * Chooses the peers that a node watches, by rendezvous hashing: it takes the `count` peers with the
+ * highest hash of the watcher's id and the peer's id. This needs no coordination between nodes, and
+ * a membership change alters few choices. In a large cluster, each node is watched by about `count`
+ * others.
  */
 export class WatchSet {
   readonly #watcher: string;
   readonly #count: number;
   readonly #weights = new Map<string, number>();
-  /** The chosen peers, heaviest first. */
+  /** The chosen peers, in descending order of their hash (weight). */
   #best: WeightedPeer[] = [];
-  /** A chosen peer has gone, and its successor must be found. */
+  /** Set when a chosen peer was removed, so that the choice must be recomputed from all peers. */
   #isStale = false;
 
   constructor(watcher: string, count: number) {
@@ -415,8 +460,8 @@ export class WatchSet {
   }
 
   /**
-   * The chosen peers, heaviest first. Takes time in proportion to the number of peers only after a
-   * chosen one has gone.
+   * Returns the chosen peers, in descending order of their hash. All peers are scanned only if a
+   * chosen one has been removed since the last call.
    */
   chosen(): readonly string[] {
     if (this.#isStale) this.#choose();
@@ -431,9 +476,9 @@ export class WatchSet {
 
   #consider(candidate: WeightedPeer): void {
     const best = this.#best;
-    const place = best.findIndex((other) => isHeavier(candidate, other));
-    if (place === -1) best.push(candidate);
-    else best.splice(place, 0, candidate);
+    const position = best.findIndex((other) => isHeavier(candidate, other));
+    if (position === -1) best.push(candidate);
+    else best.splice(position, 0, candidate);
     if (best.length > this.#count) best.pop();
   }
 }

@@ -1,58 +1,65 @@
 import { partitionPoint } from '../../base/util/lists.ts';
 
 /**
- * News to pass on. Each item is sent a limited number of times. Those sent least go first, and of
- * those the newest.
+ * The queue of encoded membership updates that are waiting to be gossiped. Each update is sent a
+ * limited number of times. The updates that have been sent least often go first, and among those
+ * the newest.
  */
 export class BroadcastQueue {
-  /** Indexed by times sent. The newest is last in each list. */
+  /**
+   * The queued items, grouped by how often they have been sent. Each list ends with its newest
+   * item.
+   */
   readonly #byTransmits: Item[][] = [];
   readonly #bySubject = new Map<string, Item[]>();
   #order = 0;
   #size = 0;
 
-  /** Items waiting. */
+  /** The number of queued updates. */
   get size(): number {
     return this.#size;
   }
 
-  /** True if news about this node is waiting. */
+  /** Whether an update about the node with the id `subject` is queued. */
   has(subject: string): boolean {
     return this.#bySubject.has(subject);
   }
 
-  /** Queues news about `subject` that makes older news about it pointless. */
+  /** Queues an update about the node `subject`, and removes the older updates about that node. */
   replace(subject: string, bytes: Uint8Array): void {
     this.forget(subject);
     this.add(subject, bytes);
   }
 
-  /** Queues news about `subject` in addition to older news: another accuser of the same suspect. */
+  /**
+   * Queues an update about the node `subject`, and keeps the older updates about that node. This is
+   * used when a further node confirms a suspicion.
+   */
   add(subject: string, bytes: Uint8Array): void {
     this.#order += 1;
     const item: Item = { subject, bytes, order: this.#order, transmits: 0 };
-    this.#place(item);
+    this.#insert(item);
     const items = this.#bySubject.get(subject);
     if (items === undefined) this.#bySubject.set(subject, [item]);
     else items.push(item);
     this.#size += 1;
   }
 
-  /** Drops all news about `subject`. */
+  /** Removes all queued updates about the node `subject`. */
   forget(subject: string): void {
     const items = this.#bySubject.get(subject);
     if (items === undefined) return;
     this.#bySubject.delete(subject);
     for (const item of items) {
       const list = this.#listFor(item.transmits);
-      list.splice(placeOf(list, item.order), 1);
+      list.splice(positionOf(list, item.order), 1);
       this.#size -= 1;
     }
   }
 
   /**
-   * Passes what fits the budget to `write`, in order of urgency. Items that were sent
-   * `transmitLimit` times are done.
+   * Calls `write` for each update that fits into the budget, starting with the least often sent. An
+   * update leaves the queue once it has been sent `transmitLimit` times.
    */
   take(
     budget: { readonly bytes: number; readonly parts: number },
@@ -62,7 +69,7 @@ export class BroadcastQueue {
     const taken: Item[] = [];
     let bytesLeft = budget.bytes;
     for (const list of this.#byTransmits) {
-      for (let i = list.length - 1; i >= 0 && taken.length < budget.parts && bytesLeft >= SMALLEST_ITEM; i--) {
+      for (let i = list.length - 1; i >= 0 && taken.length < budget.parts && bytesLeft >= MIN_ITEM_BYTES; i--) {
         const item = list[i] as Item;
         if (item.bytes.length > bytesLeft) continue;
         bytesLeft -= item.bytes.length;
@@ -77,7 +84,7 @@ export class BroadcastQueue {
   #countSent(item: Item, transmitLimit: number): void {
     item.transmits += 1;
     if (item.transmits < transmitLimit) {
-      this.#place(item);
+      this.#insert(item);
       return;
     }
     this.#size -= 1;
@@ -86,9 +93,9 @@ export class BroadcastQueue {
     else items.splice(items.indexOf(item), 1);
   }
 
-  #place(item: Item): void {
+  #insert(item: Item): void {
     const list = this.#listFor(item.transmits);
-    list.splice(placeOf(list, item.order), 0, item);
+    list.splice(positionOf(list, item.order), 0, item);
   }
 
   #listFor(transmits: number): Item[] {
@@ -98,8 +105,8 @@ export class BroadcastQueue {
 }
 
 /**
- * How often to send each item: `mult * ceil(log10(n + 1))`, which reaches all `n` nodes with high
- * probability (SWIM, section 5).
+ * Returns how often to send each update: `mult * ceil(log10(n + 1))`. That many copies reach all
+ * `n` nodes with high probability (SWIM, section 5).
  */
 export function transmitLimit(mult: number, clusterSize: number): number {
   return mult * Math.ceil(Math.log10(clusterSize + 1));
@@ -112,10 +119,13 @@ interface Item {
   transmits: number;
 }
 
-/** The index of the item with this order, or where to insert it. */
-function placeOf(list: readonly Item[], order: number): number {
+/**
+ * Returns the index of the item with this `order` in a sorted list, or the index at which to insert
+ * it.
+ */
+function positionOf(list: readonly Item[], order: number): number {
   return partitionPoint(list, (item) => item.order < order);
 }
 
-/** No part is smaller, so there is no need to look further. */
-const SMALLEST_ITEM = 8;
+/** No encoded update is smaller than this many bytes, so `take` stops when less space remains. */
+const MIN_ITEM_BYTES = 8;

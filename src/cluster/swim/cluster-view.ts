@@ -12,20 +12,29 @@ import type { TagExchange } from './tag-exchange.ts';
 import { hasCurrentTags, hasSameTags, isSameReference, NO_TAGS, tagMemory } from './tags.ts';
 
 /**
- * How this node sees the others, and the rules by which news changes that.
+ * Applies membership updates to the member table. This is SWIM's state machine for each member,
+ * including the suspicion mechanism (SWIM, section 4.2).
  *
  * ```
- * alive   -> suspect  a probe failed here, its announcements contradict each other, or another node calls it suspect or failed
- * suspect -> alive    it announced a higher incarnation
- * suspect -> failed   it did not refute the suspicion in time, or a newcomer to a full cluster took its slot
- * failed  -> alive    it announced a higher incarnation;    failed -> suspect  another node suspects a higher one
- * any     -> left     it said goodbye;                      left   -> alive    it announced a higher incarnation
- * any     -> alive    it began a new life (higher epoch);   left   -> failed   another node calls a new life failed
+ * alive   -> suspect  a local probe failed, the member's announcements contradict each other,
+ *                     or another node reports the member as suspect or failed
+ * suspect -> alive    the member announced a higher incarnation
+ * suspect -> failed   the member did not refute the suspicion in time,
+ *                     or a node that joins a full cluster took its slot
+ * failed  -> alive    the member announced a higher incarnation
+ * failed  -> suspect  another node suspects a higher incarnation of the member
+ * any     -> left     the member sent a leave message
+ * left    -> alive    the member announced a higher incarnation
+ * left    -> failed   another node reports that a newer instance of the member failed
+ * any     -> alive    the member restarted, with a higher epoch
  * ```
- * A node never takes over the verdict "failed" from another. It counts it as a suspicion with all
- * confirmations, so the accused has at least the shortest suspicion time to refute it to every
- * observer. News that leaves the state unchanged still raises the version on record, so that older
- * news cannot bring a node back.
+ *
+ * The local node never marks an active member as failed just because another node reports the
+ * failure. It treats the report as a fully confirmed suspicion, so the member has at least the
+ * minimum suspicion timeout to refute it at every node.
+ *
+ * An update that leaves the state unchanged still raises the stored version, so that an older
+ * update cannot bring the member back.
  */
 export class ClusterView {
   readonly #context: SwimContext;
@@ -40,15 +49,18 @@ export class ClusterView {
     this.#tags = parts.tags;
   }
 
-  /** Takes in one piece of gossip that `sender` passed on. */
-  hearNews(part: NewsPart, sender: string, now: number): void {
+  /** Applies one membership update that arrived in a datagram from the node `sender`. */
+  applyUpdate(part: NewsPart, sender: string, now: number): void {
     if (part.kind === 'alive') return this.hearRecord({ ...part, state: part.kind }, sender, now);
     const { kind: state, nodeId, epoch, incarnation } = part;
     const from = part.kind === 'left' ? nodeId : part.from;
     this.hearRecord({ nodeId, epoch, incarnation, state, address: '', gossipAddress: '', tags: NO_TAGS }, from, now);
   }
 
-  /** Takes in what `from` says of a node. The address is empty when `from` tells only the state. */
+  /**
+   * Applies a record that the node `from` has reported about a member. The record's addresses are
+   * empty if the report contains only a state.
+   */
   hearRecord(record: MemberRecord, from: string, now: number): void {
     const { self, table, expelled, epochs } = this.#context;
     if (record.nodeId === self.nodeId)
@@ -56,23 +68,30 @@ export class ClusterView {
     if (expelled.has(record.nodeId)) return;
     if (!epochs.isPossible(record.epoch, table.get(record.nodeId)?.epoch))
       return this.#context.drop('futureLife', record.gossipAddress);
-    if (isActive(record.state) && record.address !== '') this.#hearAlive(record, from, now);
+    if (isActive(record.state) && record.address !== '') this.#applyAlive(record, from, now);
     const member = table.get(record.nodeId);
     if (member === undefined) {
-      // Remembered without telling anyone, so that older news of this node is recognized as old.
+      // Store an unknown node that has failed or left, without emitting an event, so that an older
+      // announcement of that node is later recognized as outdated.
       if (!isActive(record.state)) this.#add(createMember(record, { nowMs: now, isLocal: false }));
-    } else if (record.state === 'suspect') this.#hearSuspect(member, { ...record, from }, now);
-    else if (record.state === 'failed') this.#hearFailed(member, { ...record, from }, now);
-    else if (record.state === 'left') this.#hearLeft(member, record, now);
+    } else if (record.state === 'suspect') this.#applySuspect(member, { ...record, from }, now);
+    else if (record.state === 'failed') this.#applyFailed(member, { ...record, from }, now);
+    else if (record.state === 'left') this.#applyLeft(member, record, now);
   }
 
-  /** This node's own probe of a member failed, or it heard contradicting announcements. */
+  /**
+   * Raises a suspicion in the local node's name, because its probe of the member failed or because
+   * it received contradictory announcements of the member.
+   */
   suspect(member: Member, now: number): void {
     const { epoch, incarnation } = member;
-    this.#hearSuspect(member, { epoch, incarnation, from: this.#context.self.nodeId }, now);
+    this.#applySuspect(member, { epoch, incarnation, from: this.#context.self.nodeId }, now);
   }
 
-  /** A suspicion's timer is due. */
+  /**
+   * Handles a suspicion's timer: declares the member failed, or sets the timer again if the
+   * deadline has not been reached.
+   */
   endSuspicion(nodeId: string, now: number): void {
     const member = this.#context.table.get(nodeId);
     if (member?.suspicion === undefined || member.state !== 'suspect') return;
@@ -81,10 +100,11 @@ export class ClusterView {
   }
 
   /**
-   * Frees a slot for a node that has shown its certificate: a suspect that was not heard for long,
-   * or never, fails at once. False if there is none.
+   * Frees a slot in a full cluster for a joining node that has shown its certificate. A suspect
+   * that has been silent for a minute, or has never contacted the local node, is declared failed
+   * immediately. Returns false if there is no such suspect.
    */
-  makeRoom(now: number): boolean {
+  evictSilentSuspect(now: number): boolean {
     const silent = this.#context.table.active.find(({ state, lastContactMs }) => {
       return state === 'suspect' && (lastContactMs === undefined || now - lastContactMs >= LONG_SILENCE_MS);
     });
@@ -99,8 +119,8 @@ export class ClusterView {
   }
 
   /**
-   * This process was blocked for `byMs` and could hear no one refute: all suspicions last that much
-   * longer.
+   * Extends all suspicions by `byMs`, because the event loop was blocked for that long and could
+   * not receive refutations.
    */
   shiftSuspicions(byMs: number, now: number): void {
     for (const member of this.#context.table.active) {
@@ -109,34 +129,35 @@ export class ClusterView {
     }
   }
 
-  /** The tags that a member announced by reference were fetched. */
+  /** Stores the large tags that were fetched for a member, and notifies the subscribers. */
   takeTags(member: Member, tags: Tags, now: number): void {
     const previousTags = member.tags;
     member.tags = tags;
     member.tagsHash = member.tagsReference?.hash;
     member.fetchedBytes = tagMemory(tags);
-    this.#context.noteChange(member);
-    this.#tellDetails(member, previousTags, now);
+    this.#context.recordChange(member);
+    this.#emitDetails(member, previousTags, now);
   }
 
   /**
-   * The operator says that a failed member is gone for good. That is as good as its goodbye, until
-   * it objects.
+   * Marks a failed member as having left, because an operator has declared it permanently gone. If
+   * the member is still running, it can refute this and come back.
    */
   giveUp(member: Member, now: number): void {
-    if (member.state === 'failed') this.#hearLeft(member, member, now);
+    if (member.state === 'failed') this.#applyLeft(member, member, now);
   }
 
   /**
-   * Excludes an expelled node regardless of gossip about it, or readmits it. Expulsions are not
-   * gossiped: each node learns of expulsions over the reliable transport.
+   * Marks an expelled node as having left and ignores further gossip about it, or readmits the
+   * node. The expulsion is not gossiped, because each node learns of expulsions over the reliable
+   * transport.
    */
   setExpelled(nodeId: string, isExpelled: boolean, now: number): void {
     const { expelled, table, queue } = this.#context;
     if (!isExpelled) return void expelled.delete(nodeId);
     expelled.add(nodeId);
     const member = table.get(nodeId);
-    // A failed node may still be expected after it was forgotten.
+    // The partition detector may still expect a failed node that the table has already forgotten.
     if (member === undefined) return this.#stopExpecting(nodeId, now);
     if (member.state === 'left') return;
     const wasActive = isActive(member.state);
@@ -146,37 +167,39 @@ export class ClusterView {
   }
 
   /**
-   * Forgets members that have been gone for long, and the oldest when there are too many. Those
-   * that a partition cut off are kept longest.
+   * Removes the failed and left members whose retention time is over. If there are more of them
+   * than the limit allows, the oldest are removed early. Members that the partition detector still
+   * expects are removed only to meet the limit, and after all others.
    */
   forgetOld(now: number): void {
     const { table, settings, partition } = this.#context;
     const missed = new Set(table.down.filter((member) => partition.isMissed(member.nodeId, now)));
-    const leastFirst = [...table.down].sort(
+    const evictionOrder = [...table.down].sort(
       (a, b) => Number(missed.has(a)) - Number(missed.has(b)) || a.stateSinceMs - b.stateSinceMs,
     );
-    const surplus = leastFirst.length - this.#maxDown;
-    leastFirst.forEach((member, index) => {
+    const surplus = evictionOrder.length - this.#maxTombstones;
+    evictionOrder.forEach((member, index) => {
       const retentionMs = member.state === 'left' ? settings.leftRetentionMs : settings.failedRetentionMs;
-      const isOver = now - member.stateSinceMs >= retentionMs && !missed.has(member);
-      if (index < surplus || isOver) this.#forget(member);
+      const isExpired = now - member.stateSinceMs >= retentionMs && !missed.has(member);
+      if (index < surplus || isExpired) this.#forget(member);
     });
   }
 
   /**
-   * Keeps made-up nodes from filling the memory between two rounds of {@link forgetOld}. Cheap
-   * while there are few.
+   * Calls {@link forgetOld} early if the number of failed and left members is far above the limit,
+   * so that gossip about forged nodes cannot fill the memory between two periodic cleanups.
+   * Otherwise this method only compares two numbers.
    */
   bound(now: number): void {
-    if (this.#context.table.down.length > this.#maxDown * SURPLUS_SHARE + SURPLUS_ITEMS) this.forgetOld(now);
+    if (this.#context.table.down.length > this.#maxTombstones * SURPLUS_FACTOR + SURPLUS_ITEMS) this.forgetOld(now);
   }
 
-  /** The most failed and left members to remember. */
-  get #maxDown(): number {
+  /** The maximum number of failed and left members (tombstones) to keep. */
+  get #maxTombstones(): number {
     return Math.max(this.#context.settings.maxTombstones, 2 * this.#context.clusterSize);
   }
 
-  #hearAlive(record: MemberRecord, from: string, now: number): void {
+  #applyAlive(record: MemberRecord, from: string, now: number): void {
     const { table } = this.#context;
     const member = table.get(record.nodeId);
     const order = member === undefined ? 1 : compareVersions(record, member);
@@ -184,14 +207,17 @@ export class ClusterView {
     if (isJoining && !this.#admit(record)) return;
     if (member === undefined) this.#addAlive(record, now);
     else if (order > 0 && record.epoch > member.epoch) this.#restart(member, record, now);
-    else if (order > 0) this.#revive(member, record, now);
-    else if (order === 0 && compareVersions(record, member.details) > 0) this.#takeDetails(member, record, now);
+    else if (order > 0) this.#applyHigherIncarnation(member, record, now);
+    else if (order === 0 && compareVersions(record, member.details) > 0) this.#applyLateDetails(member, record, now);
     else if (contradicts(record, member)) this.suspect(member, now);
     const known = table.get(record.nodeId);
     if (known !== undefined && record.tagsReference !== undefined) this.#tags.want(known, from, now);
   }
 
-  /** Whether a node that is not active here may become so. */
+  /**
+   * Whether the cluster has capacity for one more active member. If it does not, the update is
+   * counted as dropped.
+   */
   #admit({ gossipAddress }: Pick<Member, 'gossipAddress'>): boolean {
     if (!this.#context.isFull) return true;
     this.#context.drop('membersFull', gossipAddress);
@@ -205,14 +231,16 @@ export class ClusterView {
   }
 
   /**
-   * A higher epoch: the name has a new life, and nothing on record about the old one applies to it.
+   * Handles an announcement with a higher epoch, which means that the member has restarted. The
+   * load and contact times of the previous instance are discarded.
    */
   #restart(member: Member, record: MemberRecord, now: number): void {
     const { phi } = this.#context;
     const previous = toNodeInfo(member);
-    const isContinued = member.isAnnounced && member.state !== 'left';
+    const isKnownToSubscribers = member.isAnnounced && member.state !== 'left';
     if (isActive(member.state)) phi.remove(member.nodeId);
-    // If the old process still runs, it hears at once that someone else claims its name.
+    // The address has changed, so the previous process may still be running. Tell that process
+    // immediately that another process claims its node id.
     if (isActive(member.state) && record.gossipAddress !== member.gossipAddress)
       this.#gossip.send(member.gossipAddress, { ...record, kind: 'youAre', state: 'alive' });
     setVersion(member, record);
@@ -224,15 +252,18 @@ export class ClusterView {
     this.#copyDetails(member, record, now);
     this.#setState(member, 'alive', now);
     phi.add(member.nodeId);
-    if (!isContinued) return this.#announceJoin(member, previous);
-    // Told at once, because nothing may go to the old process. Tags that are still to be fetched
-    // are reported later.
+    if (!isKnownToSubscribers) return this.#announceJoin(member, previous);
+    // Emit the event immediately, so that no more calls go to the previous process. If the new tags
+    // still have to be fetched, a later event reports them.
     this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous });
     this.#spread(member);
   }
 
-  /** A higher incarnation of the same life: the member refuted a suspicion, or has new tags. */
-  #revive(member: Member, record: MemberRecord, now: number): void {
+  /**
+   * Handles an announcement with a higher incarnation in the same epoch, which means that the
+   * member has refuted a suspicion or has changed its tags.
+   */
+  #applyHigherIncarnation(member: Member, record: MemberRecord, now: number): void {
     const before = member.state;
     const previousTags = member.tags;
     const previous = toNodeInfo(member);
@@ -243,8 +274,9 @@ export class ClusterView {
       return this.#announceJoin(member, before === 'left' ? previous : undefined);
     if (before !== 'alive')
       this.#context.emit({ kind: 'nodeRecovered', node: toNodeInfo(member), previousState: before });
-    // A process never moves, so one of the addresses is forged. Subscribers must not be left with
-    // that one.
+    // A process never changes its address, so one of the two addresses was forged. Report a
+    // restart, so that subscribers do not keep using the previous address, which may be the forged
+    // one.
     if (member.address !== previous.address)
       this.#context.emit({
         kind: 'nodeRestarted',
@@ -256,47 +288,49 @@ export class ClusterView {
   }
 
   /**
-   * The version is on record from a suspicion. Only now do the address and the tags that belong to
-   * it arrive.
+   * Stores the addresses and tags from an announcement whose version is already known. This happens
+   * when an update without addresses and tags, such as a suspicion, has overtaken the announcement.
    */
-  #takeDetails(member: Member, record: MemberRecord, now: number): void {
+  #applyLateDetails(member: Member, record: MemberRecord, now: number): void {
     const previousTags = member.tags;
     this.#copyDetails(member, record, now);
-    this.#context.noteChange(member);
-    if (isActive(member.state)) this.#tellDetails(member, previousTags, now);
+    this.#context.recordChange(member);
+    if (isActive(member.state)) this.#emitDetails(member, previousTags, now);
   }
 
-  #tellDetails(member: Member, previousTags: Tags, now: number): void {
+  #emitDetails(member: Member, previousTags: Tags, now: number): void {
     if (member.isAnnounced) return this.#emitTags(member, previousTags);
     this.#emitJoin(member);
     if (member.isAnnounced && member.state === 'suspect') this.#emitSuspect(member, now);
   }
 
-  #hearSuspect(member: Member, claim: Accusation, now: number): void {
+  #applySuspect(member: Member, claim: Accusation, now: number): void {
     const order = compareVersions(claim, member);
     if (order < 0 || (order === 0 && !isActive(member.state))) return;
     if (order === 0 && member.state === 'suspect') return this.#confirm(member, claim.from, now);
     if (!isActive(member.state) && !this.#admit(member)) return;
     const previous = toNodeInfo(member);
     setVersion(member, claim);
-    this.#comeBack(member, previous, now);
+    this.#applyImpliedRecovery(member, previous, now);
     this.#beginSuspicion(member, claim.from, now);
   }
 
   /**
-   * The suspicion has a newer version than was on record, so the node must have been alive in
-   * between.
+   * Records the recovery or restart that a suspicion implies, and emits its event. If a suspicion
+   * has a newer version than the stored one, the member must have announced that version in an
+   * update that the local node has missed.
    */
-  #comeBack(member: Member, previous: NodeInfo, now: number): void {
+  #applyImpliedRecovery(member: Member, previous: NodeInfo, now: number): void {
     const { phi } = this.#context;
-    const isNewLife = member.epoch > previous.epoch;
-    if (isNewLife && isActive(previous.state)) phi.remove(member.nodeId);
-    if (isActive(previous.state) && !isNewLife) return;
-    // Alive first, so that a new life of a suspect is reported as suspect again.
+    const isNewInstance = member.epoch > previous.epoch;
+    if (isNewInstance && isActive(previous.state)) phi.remove(member.nodeId);
+    if (isActive(previous.state) && !isNewInstance) return;
+    // Set the state to alive first, so that `nodeSuspect` is emitted for the new instance even if
+    // the previous instance was already suspect.
     this.#setState(member, 'alive', now);
-    if (isNewLife) phi.add(member.nodeId);
+    if (isNewInstance) phi.add(member.nodeId);
     if (!member.isAnnounced || previous.state === 'left') this.#emitJoin(member, previous);
-    else if (isNewLife) this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous });
+    else if (isNewInstance) this.#context.emit({ kind: 'nodeRestarted', node: toNodeInfo(member), previous });
     else this.#context.emit({ kind: 'nodeRecovered', node: toNodeInfo(member), previousState: 'failed' });
   }
 
@@ -315,7 +349,9 @@ export class ClusterView {
     this.#armSuspicion(member, now);
   }
 
-  /** One more node accuses a suspect. */
+  /**
+   * Records that the node `from` also suspects the member, which can shorten the suspicion timeout.
+   */
   #confirm(member: Member, from: string, now: number): void {
     if (!member.suspicion?.confirm(from)) return;
     const { nodeId, epoch, incarnation } = member;
@@ -328,27 +364,28 @@ export class ClusterView {
       this.#context.timers.set('suspicion', member.nodeId, member.suspicion.deadlineMs - now);
   }
 
-  #hearFailed(member: Member, claim: Accusation, now: number): void {
+  #applyFailed(member: Member, claim: Accusation, now: number): void {
     const order = compareVersions(claim, member);
     if (order < 0 || (order === 0 && !isActive(member.state))) return;
     if (isActive(member.state)) {
-      if (order > 0 || member.state === 'alive') this.#hearSuspect(member, claim, now);
+      if (order > 0 || member.state === 'alive') this.#applySuspect(member, claim, now);
       member.suspicion?.settle();
       return this.#armSuspicion(member, now);
     }
     const previous = toNodeInfo(member);
     setVersion(member, claim);
     if (member.state === 'left' && claim.epoch > previous.epoch) {
-      // It had left, and its next life was over before this node heard of it. That life said no
-      // goodbye, and calling it left would end it wherever it is still alive. Subscribers never
-      // heard of it.
+      // The member had left, then restarted and failed before the local node heard of the restart.
+      // The new instance sent no leave message, and gossiping it as `left` would remove it on nodes
+      // that still see it alive. So mark it as failed, and hide it from the subscribers, who never
+      // heard of that instance.
       this.#setState(member, 'failed', now);
       this.#hide(member, previous);
-    } else this.#context.noteChange(member);
+    } else this.#context.recordChange(member);
     this.#spread(member, claim.from);
   }
 
-  #hearLeft(member: Member, version: Version, now: number): void {
+  #applyLeft(member: Member, version: Version, now: number): void {
     const order = compareVersions(version, member);
     if (order < 0 || (order === 0 && member.state === 'left')) return;
     const wasActive = isActive(member.state);
@@ -360,12 +397,15 @@ export class ClusterView {
 
   #add(member: Member): void {
     this.#context.table.add(member);
-    this.#context.noteChange(member);
-    if (isActive(member.state)) this.#welcome(member, member.stateSinceMs);
+    this.#context.recordChange(member);
+    if (isActive(member.state)) this.#activate(member, member.stateSinceMs);
     else if (member.state === 'left') this.#stopExpecting(member.nodeId, member.stateSinceMs);
   }
 
-  /** The partition detector still expects a failed node that is forgotten. */
+  /**
+   * Removes a member from the table. The partition detector is not told, so it continues to expect
+   * a failed member.
+   */
   #forget(member: Member): void {
     const { nodeId } = member;
     this.#context.table.remove(member);
@@ -375,8 +415,8 @@ export class ClusterView {
   }
 
   /**
-   * Moves a member to a state and ends what belonged to the old one. Reports a change even if the
-   * state is the same.
+   * Sets a member's state, cancels its suspicion, and updates the failure detectors if the member
+   * has become active or inactive. A `memberChanged` effect is added even if the state is the same.
    */
   #setState(member: Member, state: NodeState, now: number): void {
     const { table, timers } = this.#context;
@@ -385,66 +425,76 @@ export class ClusterView {
     if (member.suspicion !== undefined) timers.cancel('suspicion', member.nodeId);
     member.suspicion = undefined;
     table.setState(member, state, now);
-    this.#context.noteChange(member);
+    this.#context.recordChange(member);
     if (state === 'left' && !wasActive) this.#stopExpecting(member.nodeId, now);
     if (wasActive === isActive(state)) return;
-    if (isActive(state)) this.#welcome(member, now);
-    else this.#dismiss(member, { nowMs: now, silentSinceMs });
+    if (isActive(state)) this.#activate(member, now);
+    else this.#deactivate(member, { nowMs: now, silentSinceMs });
   }
 
-  /** A member takes part from now on. */
-  #welcome(member: Member, now: number): void {
+  /**
+   * Registers a member that has become active with the failure detectors, the probe list and
+   * gossip.
+   */
+  #activate(member: Member, now: number): void {
     const { phi, partition, probeList } = this.#context;
     this.#context.hasSizeChanged = true;
     phi.add(member.nodeId);
-    partition.noteReachable(member.nodeId, member.address, now);
+    partition.recordReachable(member.nodeId, member.address, now);
     probeList.add(member.nodeId);
     this.#context.toGreet?.push(member.nodeId);
     this.#gossip.wake();
   }
 
-  /** A member no longer takes part. */
-  #dismiss(member: Member, times: { readonly nowMs: number; readonly silentSinceMs: number }): void {
+  /** Stops watching a member that has failed or left, and informs the partition detector. */
+  #deactivate(member: Member, times: { readonly nowMs: number; readonly silentSinceMs: number }): void {
     const { phi, partition, timers, settings, clusterSize } = this.#context;
     this.#context.hasSizeChanged = true;
     if (member.state === 'failed') this.#context.failures += 1;
     phi.remove(member.nodeId);
     timers.cancel('phiCheck', member.nodeId);
-    if (member.state === 'left') partition.noteGone(member.nodeId, times.nowMs);
-    else partition.noteLost(member.nodeId, { ...times, windowMs: lossWindowMs(settings, clusterSize) });
-  }
-
-  /** A node that had failed, and may be forgotten, will not come back. */
-  #stopExpecting(nodeId: string, now: number): void {
-    this.#context.hasSizeChanged = true;
-    this.#context.partition.noteGone(nodeId, now);
+    if (member.state === 'left') partition.recordGone(member.nodeId, times.nowMs);
+    else partition.recordLost(member.nodeId, { ...times, windowMs: lossWindowMs(settings, clusterSize) });
   }
 
   /**
-   * Takes over address and tags. Until announced tags are fetched, a member keeps those of the same
-   * life.
+   * Tells the partition detector that a node will not come back. The node need not be in the member
+   * table any more.
+   */
+  #stopExpecting(nodeId: string, now: number): void {
+    this.#context.hasSizeChanged = true;
+    this.#context.partition.recordGone(nodeId, now);
+  }
+
+  /**
+   * Copies the addresses and tags from a record to the member. If the new tags have to be fetched,
+   * the member keeps its previous tags until they arrive, unless it has restarted.
    */
   #copyDetails(member: Member, record: MemberRecord, now: number): void {
     member.address = record.address;
     member.gossipAddress = record.gossipAddress;
     member.tagsReference = record.tagsReference;
-    const isSameLife = record.epoch === member.details.epoch;
-    if (record.tagsReference === undefined || !(isSameLife || hasCurrentTags(member))) resetTags(member, record.tags);
+    const isSameInstance = record.epoch === member.details.epoch;
+    if (record.tagsReference === undefined || !(isSameInstance || hasCurrentTags(member)))
+      resetTags(member, record.tags);
     member.details = { epoch: record.epoch, incarnation: record.incarnation };
-    if (isActive(member.state)) this.#context.partition.noteReachable(member.nodeId, member.address, now);
+    if (isActive(member.state)) this.#context.partition.recordReachable(member.nodeId, member.address, now);
   }
 
   /**
-   * Tells the subscribers and the cluster that a node is there. `previous`: how subscribers knew it
-   * before it left.
+   * Reports a member that has joined to the subscribers, and gossips its announcement. If the
+   * member had left before, `previous` is the snapshot that the subscribers last saw.
    */
   #announceJoin(member: Member, previous?: NodeInfo): void {
-    this.#context.noteChange(member);
+    this.#context.recordChange(member);
     this.#emitJoin(member, previous);
     this.#spread(member);
   }
 
-  /** Tells the subscribers that a node is there, once its addresses and tags are known. */
+  /**
+   * Emits `nodeJoined` if the member's addresses and tags are known. Otherwise the member stays
+   * hidden from the subscribers until they are.
+   */
   #emitJoin(member: Member, previous?: NodeInfo): void {
     if (!hasAddress(member) || !hasCurrentTags(member)) return this.#hide(member, previous);
     member.isAnnounced = true;
@@ -452,8 +502,8 @@ export class ClusterView {
   }
 
   /**
-   * Stops showing a node. Subscribers who knew it as `previous`, which had left, are told that it
-   * is forgotten, or they would keep it forever.
+   * Removes a member from `nodes()`. If the subscribers still know it as the departed node
+   * `previous`, they receive `nodeReaped`, because they would otherwise keep that entry forever.
    */
   #hide(member: Member, previous: NodeInfo | undefined): void {
     const wasAnnounced = member.isAnnounced;
@@ -478,7 +528,10 @@ export class ClusterView {
     });
   }
 
-  /** Gossips what is on record of a member. `from`: which node calls it suspect or failed. */
+  /**
+   * Queues the member's current state for gossip. If the member is suspect or failed, `from` is the
+   * node that made the accusation.
+   */
   #spread(member: Member, from = ''): void {
     this.#gossip.spread({ kind: member.state, ...toRecord(member), from });
   }
@@ -490,14 +543,15 @@ interface ViewParts {
   readonly tags: TagExchange;
 }
 
-/** Another node's word that a member is suspect or failed. */
+/** A report by the node `from` that a version of a member is suspect or has failed. */
 interface Accusation extends Version {
   readonly from: string;
 }
 
 /**
- * One version with two contents: one is forged. The lie stays until its node announces a higher
- * one.
+ * Whether an announcement has the same version as the stored member, but other addresses or tags.
+ * One of the two must then be forged. The forged data would persist until the real node announces a
+ * higher version, so callers treat a contradiction as a suspicion that the node must refute.
  */
 function contradicts(record: MemberRecord, member: Member): boolean {
   if (record.state !== 'alive' || member.state !== 'alive' || compareVersions(record, member) !== 0) return false;
@@ -514,6 +568,9 @@ function setVersion(member: Member, version: Version): void {
 
 const LONG_SILENCE_MS = 60_000;
 
-/** From this many down members above the limit on, sorting them is worth its time. */
-const SURPLUS_SHARE = 1.25;
+/**
+ * `bound` cleans up only when the number of down members exceeds the limit times this factor, plus
+ * `SURPLUS_ITEMS`. The margin avoids sorting the members after every update.
+ */
+const SURPLUS_FACTOR = 1.25;
 const SURPLUS_ITEMS = 64;

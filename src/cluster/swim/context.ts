@@ -11,8 +11,8 @@ import type { SwimSettings } from './settings.ts';
 import type { TagHash } from './tags.ts';
 
 /**
- * The state that the parts of one engine share, and the effects they collect. The rules are in the
- * parts, not here.
+ * Holds the state that the components of one membership engine share, and collects the effects that
+ * they produce. The protocol's rules are in the components.
  */
 export class SwimContext {
   readonly clusterName: string;
@@ -22,7 +22,7 @@ export class SwimContext {
   readonly phi: PhiDetector;
   readonly partition: PartitionDetector;
   readonly hashTags: TagHash;
-  /** Parts of Lifeguard that are turned off. */
+  /** The features of Lifeguard that a test has turned off. */
   readonly without: ReadonlySet<LifeguardPart>;
   readonly table: MemberTable = new MemberTable();
   readonly queue: BroadcastQueue = new BroadcastQueue();
@@ -33,26 +33,31 @@ export class SwimContext {
   readonly epochs: EpochClock;
   readonly counters: SwimCounters = createCounters();
   /**
-   * `running` until `leave` or `stop`. While `leaving`, this node stops probing but still passes
-   * news on. After that it may be `watching`: see `Swim.watch`.
+   * The lifecycle phase of the engine. It is `running` from `start` until `leave` or `stop`. While
+   * it is `leaving`, the local node no longer probes but still gossips. After leaving, the engine
+   * may be `watching`, in which it only keeps its view up to date (see `Swim.watch`).
    */
   phase: 'idle' | 'running' | 'leaving' | 'watching' | 'stopped' = 'idle';
   /**
-   * Set when the number of active members may have changed, so that what depends on it is checked
-   * again.
+   * Set when the number of active members may have changed. The engine then re-evaluates the
+   * partition detector and the rejoin timers after the current input, and clears the flag.
    */
   hasSizeChanged = false;
-  /**
-   * Names of expelled nodes. Nothing from them is used, and nothing about them except their end.
-   */
+  /** The ids of expelled (banned) nodes. Their datagrams, and gossip about them, are ignored. */
   readonly expelled: Set<string> = new Set();
-  /** While this node is new: the members it has yet to greet. */
+  /**
+   * The ids of the members to which the local node has yet to announce itself directly. Defined
+   * only during the short period after the local node has joined (see `Greeter`).
+   */
   toGreet: string[] | undefined;
-  /** When any member was last heard, which proves that this node's own network works. */
+  /**
+   * When a datagram last arrived from any member. Recent traffic shows that the local node's own
+   * network works.
+   */
   lastHeardMs: number = Number.NEGATIVE_INFINITY;
-  /** Number of events so far: the version of the view that subscribers have. */
+  /** The number of events emitted so far, which serves as the version of the subscribers' view. */
   version = 0;
-  /** Number of members that have failed so far. */
+  /** How many times a member has been declared failed since the start. */
   failures = 0;
   readonly #effects: SwimEffect[] = [];
   #sequence: number;
@@ -73,22 +78,22 @@ export class SwimContext {
     this.#sequence = Math.floor(options.random.next() * 0x1_0000_0000);
   }
 
-  /** Whether this node still fetches membership updates from other nodes. */
+  /** Whether the local node still fetches membership updates from other nodes. */
   get isLearning(): boolean {
     return this.phase === 'running' || this.phase === 'watching';
   }
 
-  /** The number of nodes that are alive or suspect, this one included. */
+  /** The number of nodes that are alive or suspect, including the local node. */
   get clusterSize(): number {
     return this.table.active.length + 1;
   }
 
-  /** True when the cluster has `maxMembers` nodes, so that new ones are turned away. */
+  /** Whether the cluster has reached `maxMembers` nodes, so that new nodes are refused. */
   get isFull(): boolean {
     return this.clusterSize >= this.settings.maxMembers;
   }
 
-  /** A number that identifies one ping or request. */
+  /** Returns the next 32-bit sequence number, which matches a ping or request to its response. */
   nextSequence(): number {
     this.#sequence = (this.#sequence + 1) >>> 0;
     return this.#sequence;
@@ -98,19 +103,22 @@ export class SwimContext {
     this.#effects.push(effect);
   }
 
-  /** Tells the subscribers. */
+  /** Emits a membership event to the subscribers, and increments the version of the view. */
   emit(event: MembershipEvent): void {
     this.version += 1;
     this.#effects.push({ kind: 'emit', event, version: this.version });
   }
 
-  /** Tells the subscribers about a member as it is now. */
+  /** Emits an event that carries a snapshot of the member's current state. */
   emitAbout(kind: 'nodeJoined' | 'nodeLeft' | 'nodeFailed' | 'nodeReaped', member: Member): void {
     this.emit({ kind, node: toNodeInfo(member) });
   }
 
-  /** Reports what this node now holds of a member, or of itself. */
-  noteChange({ nodeId, epoch, incarnation, state }: Member): void {
+  /**
+   * Adds a `memberChanged` effect with the current version and state of a member, which may be the
+   * local node.
+   */
+  recordChange({ nodeId, epoch, incarnation, state }: Member): void {
     this.#effects.push({ kind: 'memberChanged', nodeId, epoch, incarnation, state });
   }
 
@@ -125,7 +133,8 @@ export class SwimContext {
   }
 
   /**
-   * Ends this engine: no timer runs any more, and input is ignored. A goodbye under way ends too.
+   * Stops the engine: all timers are cancelled, and further input is ignored. If a graceful leave
+   * is in progress, it is reported as finished.
    */
   stop(): void {
     if (this.phase === 'leaving') this.push({ kind: 'leaveFinished' });
@@ -133,7 +142,7 @@ export class SwimContext {
     this.timers.cancelAll();
   }
 
-  /** Everything collected since the last call. */
+  /** Returns the effects that were collected since the previous call, and clears the list. */
   takeEffects(): readonly SwimEffect[] {
     return this.#effects.splice(0);
   }
@@ -147,13 +156,16 @@ type ContextOptions = Pick<
   readonly wallNow?: () => number;
 };
 
-/** Totals since the start, for metrics. */
+/** Counters of the membership engine since its start, which are exported as metrics. */
 export interface SwimCounters {
   probesSent: number;
   probesFailed: number;
-  /** Probes that only a relay or the reliable transport answered. */
+  /** The probes that succeeded only through a relay or over the reliable transport. */
   probesSavedIndirectly: number;
-  /** Failed probes that were ignored, because the node had just answered a call. */
+  /**
+   * The failed probes that raised no suspicion, because a call or a response had recently arrived
+   * from the probed node.
+   */
   probesVetoed: number;
   heartbeatsSent: number;
   refutations: number;
@@ -162,9 +174,12 @@ export interface SwimCounters {
   bytesSent: number;
   datagramsReceived: number;
   syncs: number;
-  /** Pings that ask followed nodes for their load. */
+  /** The pings that were sent only to refresh another node's load for load balancing. */
   loadPingsSent: number;
-  /** Requests for tags too large for an announcement. One request may cover several nodes. */
+  /**
+   * The requests for tags that were too large for an announcement. One request may cover several
+   * nodes.
+   */
   tagFetches: number;
   readonly dropped: Partial<Record<DropReason, number>>;
 }
@@ -189,11 +204,12 @@ function createCounters(): SwimCounters {
 }
 
 /**
- * The timers that the engine has asked for, at most one for each kind and key. Setting one again
- * replaces it.
+ * Tracks the timers that the engine has requested. There is at most one timer for each kind and
+ * key, so setting a timer again replaces the previous one.
  *
- * A timer is a value. The shell hands it back when it is due, and {@link claim} tells whether it
- * still counts, so a late or cancelled one is harmless.
+ * A timer is a plain value, which the engine's caller passes back when it is due. {@link claim}
+ * then checks that the timer is still current, so that a cancelled or replaced timer has no effect
+ * even if it fires.
  */
 class TimerBook {
   readonly #effects: SwimEffect[];
@@ -208,24 +224,27 @@ class TimerBook {
     this.cancel(kind, key);
     this.#generation += 1;
     const timer: SwimTimer = { kind, key, generation: this.#generation };
-    this.#current.set(slot(kind, key), timer);
+    this.#current.set(timerId(kind, key), timer);
     this.#effects.push({ kind: 'scheduleTimer', timer, afterMs: Math.max(0, afterMs) });
   }
 
   cancel(kind: TimerKind, key: string | number): void {
-    const timer = this.#current.get(slot(kind, key));
+    const timer = this.#current.get(timerId(kind, key));
     if (timer === undefined) return;
-    this.#current.delete(slot(kind, key));
+    this.#current.delete(timerId(kind, key));
     this.#effects.push({ kind: 'cancelTimer', timer });
   }
 
   isSet(kind: TimerKind, key: string | number): boolean {
-    return this.#current.has(slot(kind, key));
+    return this.#current.has(timerId(kind, key));
   }
 
-  /** True if the timer is current. That uses it up. */
+  /**
+   * Removes a timer that has fired. Returns false if the timer was cancelled, replaced or already
+   * claimed.
+   */
   claim(timer: SwimTimer): boolean {
-    const name = slot(timer.kind, timer.key);
+    const name = timerId(timer.kind, timer.key);
     if (this.#current.get(name)?.generation !== timer.generation) return false;
     this.#current.delete(name);
     return true;
@@ -237,6 +256,6 @@ class TimerBook {
   }
 }
 
-function slot(kind: TimerKind, key: string | number): string {
+function timerId(kind: TimerKind, key: string | number): string {
   return `${kind}/${key}`;
 }

@@ -1,59 +1,67 @@
 /**
- * Which epochs to believe. Epochs are times, so no node can have one that is far ahead of the
- * clock. Without this limit, one false claim could take a name to the end of the range, and the
- * node could never go above it.
+ * Decides which epochs are plausible. An epoch is the start time of a node instance, so a real
+ * epoch cannot be far ahead of the current time. Without this check, one forged update could give a
+ * node id the maximum epoch, which the real node could never exceed in order to refute it.
  */
 export class EpochClock {
   readonly #wallNow: () => number;
-  readonly #epoch: number;
-  /** How far the first seed was ahead of this machine. */
+  readonly #initialEpoch: number;
+  /**
+   * How far the local clock was behind the clock of the first seed that accepted the local node.
+   */
   #behindMs = 0;
-  #atMs = 0;
+  #startedAtMs = 0;
   #now = 0;
 
   /**
-   * `epoch`: the present time in milliseconds since 1970. `wallNow` reads it again, because the
-   * monotonic clock stops while a machine sleeps.
+   * @param epoch the current time in milliseconds since 1970
+   * @param wallNow reads the wall clock again later, which is needed because the monotonic clock
+   * stops while the machine sleeps
    */
   constructor(epoch: number, wallNow: () => number = () => epoch) {
     this.#wallNow = wallNow;
-    this.#epoch = epoch;
-  }
-
-  /** The epoch of a life that begins now. */
-  get present(): number {
-    return Math.max(this.#counted + this.#behindMs, this.own);
+    this.#initialEpoch = epoch;
   }
 
   /**
-   * The present by the clock of this machine alone. Newcomers are told this, so that a false time
-   * does not outlive the node that was given it.
+   * The current time as an epoch, corrected if the first seed has shown the local clock to be
+   * behind.
+   */
+  get present(): number {
+    return Math.max(this.#monotonicEpoch + this.#behindMs, this.own);
+  }
+
+  /**
+   * The current time according to the local machine alone. Joining nodes are sent this uncorrected
+   * time, so that a wrong time received from a seed does not spread from node to node.
    */
   get own(): number {
-    return Math.max(this.#counted, Math.floor(this.#wallNow()));
+    return Math.max(this.#monotonicEpoch, Math.floor(this.#wallNow()));
   }
 
-  get #counted(): number {
-    return Math.floor(this.#epoch + this.#now - this.#atMs);
+  get #monotonicEpoch(): number {
+    return Math.floor(this.#initialEpoch + this.#now - this.#startedAtMs);
   }
 
-  /** The engine starts at this monotonic time. */
+  /**
+   * Records the monotonic time at which the engine starts, which corresponds to the initial epoch.
+   */
   start(now: number): void {
-    this.#atMs = now;
+    this.#startedAtMs = now;
     this.#now = now;
   }
 
-  /** It is `now` on the monotonic clock. */
+  /** Advances this clock to the monotonic time `now`. */
   tick(now: number): void {
     this.#now = now;
   }
 
   /**
-   * This is the present for the first seed that accepted this node. If it is later than here, the
-   * clock of this machine is behind.
+   * Takes the current time of the first seed that accepted the local node. If that time is later
+   * than the local one, the difference is added to {@link present} from now on.
    */
   heed(epoch: number): void {
-    if (epoch > this.present) this.#behindMs = epoch - this.#counted;
+    if (epoch > this.present) this.#behindMs = epoch - this.#monotonicEpoch;
   }
 
   /** The highest new epoch that {@link isPossible} currently accepts. */
@@ -62,18 +70,22 @@ export class EpochClock {
   }
 
   /**
-   * Whether a node may have this epoch. `known` is what is on record: a node goes a little above an
-   * epoch that someone claims falsely. Such steps do not add up, or many small lies would do what a
-   * large one cannot.
+   * Whether `epoch` is plausible for a node whose stored epoch is `known`. An epoch may be up to a
+   * day ahead of the clock. It may also slightly exceed a stored epoch near that limit, so that a
+   * node can refute a false claim at the limit. These extra steps do not accumulate, because many
+   * small forged steps could otherwise reach any epoch.
    */
   isPossible(epoch: number, known = 0): boolean {
-    // Nearly every datagram, so the clock is not read for it.
+    // This case covers nearly every datagram, so it is handled without reading the clock.
     if (epoch <= known) return true;
     const limit = this.present + MAX_AHEAD_MS;
     return epoch <= Math.max(limit, Math.min(known, limit) + MAX_STEP_MS);
   }
 }
 
-/** As much as clocks may differ, time zones included. */
+/**
+ * The largest tolerated difference between two nodes' clocks: one day, which covers a wrong time
+ * zone.
+ */
 const MAX_AHEAD_MS = 86_400_000;
 const MAX_STEP_MS = 60_000;

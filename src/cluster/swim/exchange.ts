@@ -20,14 +20,15 @@ import {
 } from './wire-fields.ts';
 
 /**
- * The messages that nodes exchange over the reliable transport, as internal calls: joins, exchanges
- * of views, and large tags. Datagrams are in `messages.ts`.
+ * This file defines the membership messages that nodes exchange as internal calls over the reliable
+ * transport: joins, syncs of membership views, and fetches of large tags. The datagrams are defined
+ * in `messages.ts`.
  *
  * Records and digest entries start with their length, and newer versions may append fields to any
- * message. Readers skip what they do not know.
+ * message. Readers skip the fields that they do not know.
  */
 
-/** What one node has on record of one member. */
+/** The version and state that a node has stored for one member. */
 export interface MemberVersion {
   readonly nodeId: string;
   readonly epoch: number;
@@ -35,25 +36,25 @@ export interface MemberVersion {
   readonly state: NodeState;
 }
 
-/** One line of a digest. */
+/** One member's entry in a digest, which is the summary of a view that a sync request carries. */
 export interface DigestEntry extends MemberVersion {
-  /** Of its addresses and tags. Older nodes send none. */
+  /** A checksum of the member's addresses and tags. Nodes of older releases do not send it. */
   readonly checksum?: number;
 }
 
 /**
- * Everything that one node tells another about a third, or about itself. Addresses are empty if
- * only the end of the node was heard.
+ * The full record of a member, as one node sends it to another. The addresses are empty if the
+ * sender has only heard that the member failed or left.
  */
 export interface MemberRecord extends MemberVersion, AnnouncedTags {
   readonly address: string;
   readonly gossipAddress: string;
 }
 
-/** What a newcomer sends to a seed. */
+/** The request that a joining node sends to a seed. */
 export interface JoinRequest {
   readonly clusterName: string;
-  /** The protocol versions that the newcomer speaks, both included. */
+  /** The inclusive range of protocol versions that the joining node supports. */
   readonly minVersion: number;
   readonly maxVersion: number;
   readonly self: MemberRecord;
@@ -76,36 +77,47 @@ export const joinRequestCodec: Codec<JoinRequest> = {
   },
 };
 
-/** The seed's answer. */
+/** A seed's reply to a join request. */
 export type JoinReply =
   | {
       readonly kind: 'accepted';
       readonly version: number;
-      /** The seed itself. */
+      /** The seed's own record. */
       readonly sender: MemberRecord;
       /**
-       * Given if the cluster has seen this epoch under the newcomer's name. The newcomer must go
-       * above it, unless that life is its own.
+       * Defined if the seed cannot accept the joining node's version as it is. Usually this is an
+       * epoch that the cluster has already seen for the node id, and the joining node must exceed
+       * it unless the epoch is its own. If the joining node's epoch was too far in the future, this
+       * is a lower epoch to restart from.
        */
       readonly epochFloor: number | undefined;
-      /** Members that the seed knows. */
+      /** The members that the seed knows, or a sample of them in a large cluster. */
       readonly members: readonly MemberRecord[];
-      /** True if there are more members. The newcomer asks for them with a sync. */
+      /** True if `members` is incomplete. The joining node then fetches the rest with a sync. */
       readonly hasMore: boolean;
-      /** The epoch of a life that begins now, by the seed's clock. */
+      /**
+       * The seed's current time in milliseconds since 1970, from which the joining node can tell
+       * that its own clock is behind.
+       */
       readonly presentEpoch: number;
     }
   | {
       readonly kind: 'refused';
       readonly reason: JoinRefusal;
       readonly message: string;
-      /** For `nameConflict`: the address of the node that has the name. */
+      /** If the reason is `nameConflict`, the address of the node that already uses the node id. */
       readonly ownerAddress?: string;
     };
 
 /**
- * Why a seed refuses: another cluster name, no common protocol version, a live node has the name,
- * the seed is leaving, the newcomer asked itself, or the cluster has `maxMembers` members.
+ * The reason why a seed refuses a join.
+ *
+ * - `clusterName`: the joining node has a different cluster name.
+ * - `protocolVersion`: the two nodes have no protocol version in common.
+ * - `nameConflict`: another live node has the same node id.
+ * - `leaving`: the seed is leaving the cluster.
+ * - `self`: the joining node has sent the request to itself.
+ * - `full`: the cluster already has `maxMembers` members.
  */
 export type JoinRefusal = 'clusterName' | 'protocolVersion' | 'nameConflict' | 'leaving' | 'self' | 'full';
 
@@ -144,7 +156,7 @@ function readAccepted(reader: ByteReader): JoinReply {
   const floor = reader.readVarint();
   const members = readRecords(reader);
   const hasMore = reader.readUint8() === 1;
-  // Older seeds do not tell their time. It is no earlier than their start.
+  // Seeds of older releases do not send their current time. Use their start time as a lower bound.
   const presentEpoch = reader.remaining === 0 ? sender.epoch : readEpoch(reader);
   return {
     kind: 'accepted',
@@ -158,19 +170,21 @@ function readAccepted(reader: ByteReader): JoinReply {
 }
 
 /**
- * The first message of an exchange of views (with a digest), or the last (with the records that the
- * other side wanted).
+ * A request in a sync, which is an exchange of membership views. The first request carries a digest
+ * of the sender's view. An optional second request carries the records that the peer asked for.
  */
 export interface SyncRequest {
   readonly clusterName: string;
   readonly sender: MemberRecord;
   /**
-   * The exchange covers the members whose hash falls on `page` of `pages`. Up to 4096 members there
-   * is one page.
+   * The members are divided into `pages` groups by the hash of their id, and this sync covers the
+   * group with the index `page`. A view of up to 4096 members has a single page.
    */
   readonly page: number;
   readonly pages: number;
-  /** Undefined in the last message. */
+  /**
+   * The version and state of each member on the page. Undefined in the second request of a sync.
+   */
   readonly digest: readonly DigestEntry[] | undefined;
   readonly records: readonly MemberRecord[];
 }
@@ -196,12 +210,15 @@ export const syncRequestCodec: Codec<SyncRequest> = {
   },
 };
 
-/** The other side's answer: the records it has newer, and the ids it wants. */
+/**
+ * The reply to a sync request. It contains the records that the requester lacks or has in an older
+ * version, and the ids of the members whose records the responder wants in return.
+ */
 export interface SyncReply {
   readonly sender: MemberRecord;
   readonly records: readonly MemberRecord[];
   readonly wanted: readonly string[];
-  /** True if not all records fit: ask again. */
+  /** True if some records did not fit into the reply, so that the requester should sync again. */
   readonly hasMore: boolean;
 }
 
@@ -222,7 +239,9 @@ export const syncReplyCodec: Codec<SyncReply> = {
   },
 };
 
-/** Asks for tags that are too large for announcements. */
+/**
+ * A request for the tags of some nodes, which were too large to be included in their announcements.
+ */
 export interface TagsRequest {
   readonly clusterName: string;
   readonly wanted: readonly { readonly nodeId: string; readonly hash: string }[];
@@ -245,7 +264,7 @@ export const tagsRequestCodec: Codec<TagsRequest> = {
   },
 };
 
-/** Those of them that the other side has, as `encodeTags` writes them. */
+/** The requested tags that the responder has, in the encoding of `encodeTags`. */
 export interface TagsReply {
   readonly found: readonly { readonly nodeId: string; readonly encoded: Uint8Array }[];
 }
@@ -264,14 +283,14 @@ export const tagsReplyCodec: Codec<TagsReply> = {
   },
 };
 
-/** Copies the bytes, so that they do not keep the whole input in memory. */
+/** Reads encoded tags into a copy, because a view would keep the whole message in memory. */
 function readEncodedTags(reader: ByteReader): Uint8Array {
   const view = reader.readBytesView();
   if (view.length > MAX_ENCODED_TAG_BYTES) throw new MalformedBytesError(`tags take ${view.length} bytes`);
   return Uint8Array.from(view);
 }
 
-/** The largest size that a record can have on the wire. */
+/** Returns an upper bound for the encoded size of a record, in bytes. */
 export function recordBytes(record: MemberRecord): number {
   let bytes = RECORD_FIXED_BYTES + 3 * (record.nodeId.length + record.address.length + record.gossipAddress.length);
   for (const [key, value] of Object.entries(record.tags)) bytes += 4 + 3 * (key.length + value.length);
@@ -287,13 +306,17 @@ function writeRecord(writer: ByteWriter, record: MemberRecord): void {
   });
 }
 
-/** Each record may change the view, and all are taken in without a pause. */
+/**
+ * Reads a list of member records, and limits their total size. The engine applies all records of a
+ * message synchronously, so an unlimited list could block the event loop.
+ */
 function readRecords(reader: ByteReader): MemberRecord[] {
   let bytes = 0;
   return readList(reader, MAX_RECORDS_BYTES / RECORD_FIXED_BYTES, () => {
     const start = reader.position;
     const record = readRecord(reader);
-    // Repeated tags and unknown extensions take time to read, and are not in the record.
+    // Count the bytes actually read if they exceed the record's size. Duplicate tags and unknown
+    // extensions take time to parse, but do not appear in the decoded record.
     bytes += Math.max(recordBytes(record), reader.position - start);
     if (bytes > MAX_RECORDS_BYTES) throw new MalformedBytesError(`records take more than ${MAX_RECORDS_BYTES} bytes`);
     return record;
@@ -308,7 +331,7 @@ function readRecord(reader: ByteReader): MemberRecord {
   });
 }
 
-/** The sender's record of itself. */
+/** Reads the sender's own record, which must include its addresses. */
 function readSelf(reader: ByteReader): MemberRecord {
   const record = readRecord(reader);
   if (record.address === '' || record.gossipAddress === '')
@@ -378,17 +401,17 @@ function readList<T>(reader: ByteReader, maxItems: number, read: (reader: ByteRe
   return Array.from({ length: count }, () => read(reader));
 }
 
-/** Of all records in one message, as {@link recordBytes} counts them. */
+/** The maximum total size of the records in one message, as {@link recordBytes} counts it. */
 export const MAX_RECORDS_BYTES: number = 256 * 1024;
 
 /**
- * In one digest, and so the most ids that its answer wants. Above the size of a page, because
- * hashes fill pages unevenly.
+ * The maximum number of entries in a digest, and therefore of the ids that a sync reply can ask
+ * for. It is larger than the average page, because hashing fills the pages unevenly.
  */
 export const MAX_DIGEST_ENTRIES = 5_000;
 
-/** Nodes in one request for tags, and in its answer. */
+/** The maximum number of nodes in one request for tags, and in its reply. */
 export const MAX_TAGS_ASKED = 64;
 
-/** What a record takes at most without its texts. */
+/** The maximum encoded size of a record, not counting the contents of its strings. */
 const RECORD_FIXED_BYTES = 24;

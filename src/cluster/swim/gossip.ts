@@ -5,9 +5,11 @@ import { hasAddress, type Member, toRecord } from './member.ts';
 import { type AlivePart, MAX_PARTS, type NewsPart, type Part, writeHeader, writePart } from './messages.ts';
 
 /**
- * Everything that leaves in datagrams: pings and responses, which carry as much news as fits, and
- * rounds of news alone. While there is news, a round goes to `gossipFanout` random nodes every
- * `gossipIntervalMs`, including some that failed a short time ago.
+ * Builds all outgoing datagrams, and disseminates membership updates by gossip (SWIM, section 4.1).
+ *
+ * Pings, acks and other messages piggyback as many queued updates as fit into their datagram. In
+ * addition, while updates are queued, they are sent to `gossipFanout` random nodes every
+ * `gossipIntervalMs`. Recently failed nodes can be among those targets.
  */
 export class Gossip {
   readonly #context: SwimContext;
@@ -18,61 +20,67 @@ export class Gossip {
     this.#context = context;
   }
 
-  /** Sends parts to a gossip address, followed by as much news as fits. */
+  /**
+   * Sends the parts in one datagram to a gossip address, followed by as many queued updates as fit.
+   */
   send(to: string, ...parts: readonly Part[]): void {
     if (to === '') return;
-    this.#begin();
-    // Beside other parts, the loads might not fit.
+    this.#beginDatagram();
+    // Attach the per-service loads only to a single part, because they might not fit beside others.
     const serviceLoads = parts.length === 1 ? this.#context.self.serviceLoads : undefined;
     for (const part of parts)
       writePart(
         this.#writer,
         serviceLoads && (part.kind === 'ping' || part.kind === 'ack') ? { ...part, serviceLoads } : part,
       );
-    this.#addNews(MAX_PARTS - parts.length);
-    this.#finish(to);
+    this.#appendUpdates(MAX_PARTS - parts.length);
+    this.#sendDatagram(to);
   }
 
   /**
-   * Pings a member. One that was never heard may not know this node, and nodes do not respond to
-   * unknown senders, so this node's announcement goes with the ping.
+   * Sends a ping to a member, followed by the extra `parts`. If the member has never contacted the
+   * local node, or is not alive, the local node's announcement is included. Such a member may not
+   * know the local node, and nodes do not respond to unknown senders.
    */
   ping(member: Member, sequence: number, ...parts: readonly Part[]): void {
     const ping: Part = { kind: 'ping', sequence, targetId: member.nodeId, targetEpoch: member.epoch };
-    const isUnheard = member.lastContactMs === undefined || member.state !== 'alive';
-    if (isUnheard) this.send(member.gossipAddress, ping, this.selfPart(), ...parts);
+    const needsAnnouncement = member.lastContactMs === undefined || member.state !== 'alive';
+    if (needsAnnouncement) this.send(member.gossipAddress, ping, this.selfPart(), ...parts);
     else this.send(member.gossipAddress, ping, ...parts);
   }
 
-  /** Queues news about a node, replacing older news about it. */
+  /** Queues a membership update for gossip, replacing any queued updates about the same node. */
   spread(part: NewsPart): void {
     this.#context.queue.replace(part.nodeId, this.#encode(part));
     this.#schedule();
   }
 
-  /** Queues news about a node in addition to what is already queued. */
+  /** Queues a membership update for gossip, and keeps the queued updates about the same node. */
   spreadAlso(part: NewsPart): void {
     this.#context.queue.add(part.nodeId, this.#encode(part));
     this.#schedule();
   }
 
-  /** This node's own announcement. */
+  /** Returns the local node's announcement: an `alive` update with its addresses and tags. */
   selfPart(): AlivePart {
     return { kind: 'alive', ...toRecord(this.#context.self) };
   }
 
-  /** A round is due. */
+  /** Runs one round of gossip, and schedules the next round if updates remain in the queue. */
   tick(now: number): void {
     const { queue, settings, timers } = this.#context;
     const targets = this.#chooseTargets(now);
     for (const target of targets) {
       if (queue.size === 0) break;
-      this.#sendNews(target.gossipAddress);
+      this.#sendUpdates(target.gossipAddress);
     }
     if (queue.size > 0 && targets.length > 0) timers.set('gossip', 0, settings.gossipIntervalMs);
   }
 
-  /** There may be a first member to send waiting news to. */
+  /**
+   * Schedules a round of gossip if updates are queued. This is called when a member becomes active,
+   * because the rounds stop while there is no node to send to.
+   */
   wake(): void {
     if (this.#context.queue.size > 0) this.#schedule();
   }
@@ -89,31 +97,35 @@ export class Gossip {
     const [failed] = table.sampleDown(1, random, (member) => {
       return member.state === 'failed' && member.stateSinceMs >= sinceMs && hasAddress(member);
     });
-    // A failed node gets one of the slots as often as a uniform draw would give it one.
+    // A recently failed node replaces one of the targets about as often as it would if the targets
+    // were drawn uniformly from all members, both active and down.
     const share = table.down.length / (table.down.length + table.active.length);
     if (failed === undefined || random.next() >= share * settings.gossipFanout) return active;
     return [...active.slice(0, settings.gossipFanout - 1), failed];
   }
 
-  /** Sends several datagrams if the queue is long, as after many joins at once. */
-  #sendNews(to: string): void {
-    for (let i = 0; i < MAX_DATAGRAMS_A_TARGET; i++) {
-      const before = this.#context.queue.size;
-      this.#begin();
+  /**
+   * Sends queued updates to one target. If the queue is long, for example after many nodes have
+   * joined at once, several datagrams are sent.
+   */
+  #sendUpdates(to: string): void {
+    for (let i = 0; i < MAX_DATAGRAMS_PER_TARGET; i++) {
+      const queuedBefore = this.#context.queue.size;
+      this.#beginDatagram();
       const headerEnd = this.#writer.position;
-      this.#addNews(MAX_PARTS);
+      this.#appendUpdates(MAX_PARTS);
       if (this.#writer.position === headerEnd) return;
-      this.#finish(to);
-      if (before < LONG_QUEUE) return;
+      this.#sendDatagram(to);
+      if (queuedBefore < LONG_QUEUE) return;
     }
   }
 
-  #begin(): void {
+  #beginDatagram(): void {
     this.#writer.reset();
     writeHeader(this.#writer, this.#context.self);
   }
 
-  #addNews(parts: number): void {
+  #appendUpdates(parts: number): void {
     const { queue, settings, clusterSize, loss } = this.#context;
     if (queue.size === 0) return;
     const limit = Math.ceil(transmitLimit(settings.retransmitMult, clusterSize) * loss.resendFactor);
@@ -121,7 +133,7 @@ export class Gossip {
     queue.take({ bytes, parts }, limit, (item) => this.#writer.writeRaw(item));
   }
 
-  #finish(to: string): void {
+  #sendDatagram(to: string): void {
     const bytes = this.#writer.take();
     const { counters, phase } = this.#context;
     if (phase === 'watching') return;
@@ -137,6 +149,9 @@ export class Gossip {
   }
 }
 
-/** From this many items on, one datagram for each target and round would take too long. */
+/**
+ * With this many queued updates or more, each target gets several datagrams in a round, because a
+ * single datagram would drain the queue too slowly.
+ */
 const LONG_QUEUE = 32;
-const MAX_DATAGRAMS_A_TARGET = 4;
+const MAX_DATAGRAMS_PER_TARGET = 4;

@@ -4,24 +4,25 @@ import type { Gossip } from './gossip.ts';
 import { hasAddress, type Member } from './member.ts';
 
 /**
- * Brings nodes back together after a partition or a crash. Each way works alone, and all are on by
- * default, with jitter.
+ * Reconnects nodes after a network partition or a crash. There are three independent mechanisms,
+ * all enabled by default. The timers have jitter.
  *
- * - Each node contacts a failed member now and then, with probability failed / alive. So the whole
- *   cluster makes about one attempt for each failed node.
- * - It joins the seeds again: often while it is alone, otherwise rarely.
- * - It tells a sender that it believes to be suspect, failed or left, so that the sender can
- *   refute.
+ * - Each node periodically tries to sync with a failed member, with a probability of the number of
+ *   failed members divided by the cluster's size. The whole cluster therefore makes about one
+ *   attempt per failed member in each interval.
+ * - Each node joins through its seeds again: frequently while it is alone, and otherwise rarely.
+ * - When a datagram arrives from a member that is marked as suspect, failed or left, the local node
+ *   tells the member its state, so that the member can refute it.
  */
 export class Heal {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
   readonly #hasSeeds: boolean;
-  #aloneRound = 0;
+  #rejoinAttempts = 0;
   #reconnectRound = 0;
   #failuresSeen = 0;
   #wasAlone = true;
-  #lastAskMs = Number.NEGATIVE_INFINITY;
+  #lastSyncRequestMs = Number.NEGATIVE_INFINITY;
 
   constructor(context: SwimContext, gossip: Gossip, hasSeeds: boolean) {
     this.#context = context;
@@ -33,11 +34,14 @@ export class Heal {
     this.#scheduleReconnect();
     if (!this.#hasSeeds) return;
     this.#context.push({ kind: 'joinSeeds', reason: 'start' });
-    this.#scheduleAlone();
+    this.#scheduleRejoinWhileAlone();
   }
 
-  /** The number of active members has changed. */
-  noteSize(): void {
+  /**
+   * Adjusts the timers after the number of active members has changed. A new failure resets the
+   * reconnect backoff, and the seeds are contacted more often while the local node is alone.
+   */
+  handleSizeChange(): void {
     const { table, failures, random } = this.#context;
     if (failures !== this.#failuresSeen) {
       this.#failuresSeen = failures;
@@ -48,20 +52,22 @@ export class Heal {
     if (isAlone === this.#wasAlone) return;
     this.#wasAlone = isAlone;
     if (!this.#hasSeeds) return;
-    this.#aloneRound = 0;
-    if (isAlone) this.#scheduleAlone();
+    this.#rejoinAttempts = 0;
+    if (isAlone) this.#scheduleRejoinWhileAlone();
     else this.#scheduleRejoin(random.next());
   }
 
-  /** It is time to join the seeds again. */
+  /** Joins through the seeds again, and schedules the next attempt. */
   handleSeedsTimer(): void {
     const isAlone = this.#context.table.active.length === 0;
     this.#context.push({ kind: 'joinSeeds', reason: isAlone ? 'alone' : 'periodic' });
-    if (isAlone) this.#scheduleAlone();
+    if (isAlone) this.#scheduleRejoinWhileAlone();
     else this.#scheduleRejoin(this.#jitter());
   }
 
-  /** It is time to try a failed member again. */
+  /**
+   * Randomly decides whether to try a sync with one failed member, and schedules the next attempt.
+   */
   handleReconnectTimer(): void {
     const { table, random, clusterSize } = this.#context;
     this.#reconnectRound += 1;
@@ -72,23 +78,27 @@ export class Heal {
     if (member !== undefined) this.#context.requestSync(member, 'reconnect');
   }
 
-  /** Tells a member how this node sees it, at most once a second, at the address on record. */
-  tell(member: Member, now: number): void {
-    if (member.toldMs !== undefined && now - member.toldMs < TELL_EVERY_MS) return;
+  /**
+   * Sends a member the state that the local node has stored for it, so that the member can refute
+   * it. The message goes to the stored address, at most once a second.
+   */
+  sendYouAre(member: Member, now: number): void {
+    if (member.toldMs !== undefined && now - member.toldMs < RATE_LIMIT_MS) return;
     member.toldMs = now;
     const { nodeId, state, epoch, incarnation, address, gossipAddress } = member;
     this.#gossip.send(gossipAddress, { kind: 'youAre', nodeId, state, epoch, incarnation, address, gossipAddress });
   }
 
   /**
-   * A datagram came from an unknown node, or from a newer life than `known`. Exchanges views to
-   * find out more, at most once a second.
+   * Requests a sync to learn about the sender of a datagram, at most once a second. If the sender
+   * is a newer instance of the member `known`, the sync is with that member. If the sender is
+   * unknown, the sync is with a random member.
    */
-  askAbout(known: Member | undefined, now: number): void {
+  syncAboutSender(known: Member | undefined, now: number): void {
     const { table, random, isFull } = this.#context;
-    // A full cluster would refuse the unknown sender.
-    if (now - this.#lastAskMs < TELL_EVERY_MS || (known === undefined && isFull)) return;
-    this.#lastAskMs = now;
+    // In a full cluster, an unknown sender could not be added anyway.
+    if (now - this.#lastSyncRequestMs < RATE_LIMIT_MS || (known === undefined && isFull)) return;
+    this.#lastSyncRequestMs = now;
     const member = known ?? table.sampleActive(1, random)[0];
     if (member !== undefined) this.#context.requestSync(member, known === undefined ? 'unknownSender' : 'newLife');
   }
@@ -100,10 +110,10 @@ export class Heal {
     timers.set('reconnect', 0, settings.reconnectIntervalMs * share * this.#jitter());
   }
 
-  #scheduleAlone(): void {
+  #scheduleRejoinWhileAlone(): void {
     const { settings, timers } = this.#context;
-    const delayMs = Math.min(settings.aloneRejoinMs, FIRST_ALONE_MS * 2 ** this.#aloneRound);
-    this.#aloneRound += 1;
+    const delayMs = Math.min(settings.aloneRejoinMs, FIRST_REJOIN_DELAY_MS * 2 ** this.#rejoinAttempts);
+    this.#rejoinAttempts += 1;
     timers.set('seeds', 0, delayMs * this.#jitter());
   }
 
@@ -113,7 +123,7 @@ export class Heal {
     else timers.cancel('seeds', 0);
   }
 
-  /** From 0.75 to 1.25. */
+  /** Returns a random factor between 0.75 and 1.25. */
   #jitter(): number {
     return 0.75 + this.#context.random.next() / 2;
   }
@@ -123,5 +133,5 @@ function isReconnectable(member: Member): boolean {
   return member.state === 'failed' && hasAddress(member);
 }
 
-const FIRST_ALONE_MS = 1000;
-const TELL_EVERY_MS = 1000;
+const FIRST_REJOIN_DELAY_MS = 1000;
+const RATE_LIMIT_MS = 1000;

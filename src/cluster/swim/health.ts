@@ -1,23 +1,24 @@
 import type { SwimContext } from './context.ts';
 
 /**
- * Lifeguard's local health: how far this node may trust its own judgement. 0 is healthy. The higher
- * the score, the more slowly this node probes and the longer it waits for answers, so that a slow
- * node does not accuse healthy ones (Lifeguard, section IV.A).
+ * Lifeguard's local health score, which estimates how likely it is that the local node itself is
+ * the cause of failed probes. 0 is healthy. The higher the score, the more slowly the local node
+ * probes and the longer it waits for indirect acks, so that a slow node does not accuse healthy
+ * ones (Lifeguard, section IV.A).
  *
  * | what happened | change |
  * |---|---|
- * | a probe was answered | -1 |
+ * | a probe was acknowledged | -1 |
  * | a probe failed and no relay was asked | +1 |
- * | a relay that should be reachable sent neither an answer nor a nack | +1 each |
- * | this node had to refute a suspicion | +1 |
- * | its event loop was blocked for more than half a probe timeout | +1 |
+ * | a relay that should be reachable sent neither an ack nor a nack | +1 each |
+ * | the local node had to refute a suspicion | +1 |
+ * | the event loop was blocked for more than half a probe timeout | +1 |
  */
 export class HealthScore {
   readonly #limit: number;
   #score = 0;
 
-  /** `limit`: the score stays below it. */
+  /** @param limit the exclusive upper bound of the score */
   constructor(limit: number) {
     this.#limit = limit;
   }
@@ -35,52 +36,55 @@ export class HealthScore {
     this.#score = Math.min(this.max, Math.max(0, this.#score + change));
   }
 
-  /** Stretches a duration by the score. A healthy node gets it unchanged. */
+  /** Multiplies a duration by the score plus one, so a healthy node's durations are unchanged. */
   scale(durationMs: number): number {
     return durationMs * (this.#score + 1);
   }
 }
 
 /**
- * Tells the subscribers when this node's health score has changed, at most once a second. A change
- * that is undone within the second is not reported.
+ * Emits the `localHealth` event when the local node's health score has changed, at most once a
+ * second. A change that is undone before the next event is allowed is not reported.
  */
 export class HealthReport {
   readonly #context: SwimContext;
-  #toldScore = 0;
-  #toldMs = Number.NEGATIVE_INFINITY;
+  #reportedScore = 0;
+  #reportedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(context: SwimContext) {
     this.#context = context;
   }
 
-  /** Runs after every call of the engine. Costs one comparison if the score is unchanged. */
-  note(now: number): void {
+  /**
+   * Emits or schedules the event if the score has changed. The engine calls this method after every
+   * input, which costs one comparison if the score is unchanged.
+   */
+  reportIfChanged(now: number): void {
     const { health, timers, phase } = this.#context;
-    if (health.score === this.#toldScore || phase !== 'running' || timers.isSet('localHealth', 0)) return;
-    const waitMs = this.#toldMs + TELL_EVERY_MS - now;
+    if (health.score === this.#reportedScore || phase !== 'running' || timers.isSet('localHealth', 0)) return;
+    const waitMs = this.#reportedAtMs + MIN_REPORT_INTERVAL_MS - now;
     if (waitMs > 0) return timers.set('localHealth', 0, waitMs);
-    this.#toldScore = health.score;
-    this.#toldMs = now;
+    this.#reportedScore = health.score;
+    this.#reportedAtMs = now;
     this.#context.emit({ kind: 'localHealth', score: health.score, max: health.max });
   }
 }
 
-const TELL_EVERY_MS = 1000;
+const MIN_REPORT_INTERVAL_MS = 1000;
 
 /**
- * The parts of Lifeguard that tests and measurements can turn off to show what each is good for.
- * Not for production: without any one of them a node accuses healthy nodes.
+ * A feature of Lifeguard that tests and measurements can turn off to show its benefit. Do not turn
+ * any of them off in production, because a node then accuses healthy nodes.
  *
- * | part | without it |
+ * | feature | behaviour without it |
  * |---|---|
- * | `healthScore` | the score stays 0: a node in trouble probes as fast and waits as briefly as a healthy one |
- * | `confirmations` | every suspicion lasts only its shortest time, however few nodes share it |
+ * | `healthScore` | the score stays 0, so an unhealthy node probes as fast as a healthy one |
+ * | `confirmations` | every suspicion has the minimum duration, even if no node confirms it |
  * | `buddy` | a ping to a suspect does not carry the suspicion |
- * | `nack` | relays send no nacks, and a failed probe costs one point, however many relays were silent |
- * | `stallRecognition` | a blocked event loop goes unnoticed: probes and suspicions run out as if this node had been listening |
+ * | `nack` | relays send no nacks, and a failed probe always adds one point to the score |
+ * | `stallRecognition` | probes and suspicions expire even if the event loop was blocked |
  */
 export type LifeguardPart = (typeof LIFEGUARD_PARTS)[number];
 
-/** All of them. */
+/** All features of Lifeguard that can be turned off. */
 export const LIFEGUARD_PARTS = ['healthScore', 'confirmations', 'buddy', 'nack', 'stallRecognition'] as const;

@@ -5,17 +5,23 @@ import { isActive } from './node-info.ts';
 import type { Prober } from './prober.ts';
 
 /**
- * Sends heartbeats: pings to the few watched peers. Each round starts a fixed delay after the last
- * one, so that no burst follows a pause of this process. When a peer's phi crosses the threshold, a
- * full probe starts at once. Phi itself decides nothing.
+ * Sends heartbeats, which are regular pings to the few peers that the phi accrual failure detector
+ * watches. Each round starts a fixed delay after the previous one, so that a pause of the local
+ * process is not followed by a burst of heartbeats.
+ *
+ * When a peer's phi crosses the threshold, the peer is immediately probed, both directly and
+ * indirectly. Only the failure of that probe makes the peer suspect; a high phi alone does not.
  */
 export class Heartbeats {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
   readonly #prober: Prober;
   readonly #inFlight = new Map<string, { readonly sequence: number; readonly sentMs: number }>();
-  /** Peers whose phi stays high, and until when only ordinary probes look after them. */
-  readonly #quietUntilMs = new Map<string, number>();
+  /**
+   * For each peer whose phi has triggered a probe, the time until which its phi may not trigger
+   * another one. The regular probes continue in the meantime.
+   */
+  readonly #cooldownUntilMs = new Map<string, number>();
 
   constructor(context: SwimContext, gossip: Gossip, prober: Prober) {
     this.#context = context;
@@ -23,49 +29,58 @@ export class Heartbeats {
     this.#prober = prober;
   }
 
-  /** A round is due. */
+  /** Sends a heartbeat to each watched peer, and schedules the next round. */
   tick(now: number): void {
     const { timers, settings, phi, table } = this.#context;
     timers.set('heartbeat', 0, settings.heartbeatIntervalMs);
     for (const nodeId of phi.watched()) {
       const member = table.get(nodeId);
       if (member === undefined || !isActive(member.state)) continue;
-      this.#beat(member, now);
-      this.#armCheck(nodeId, now);
+      this.#sendHeartbeat(member, now);
+      this.#schedulePhiCheck(nodeId, now);
     }
     this.#forgetUnwatched();
   }
 
-  /** True if the ack answered a heartbeat. */
+  /**
+   * Passes a heartbeat's ack to the phi detector. Returns false if the ack matches no pending
+   * heartbeat.
+   */
   handleAck(sender: Member, sequence: number, now: number): boolean {
-    const beat = this.#inFlight.get(sender.nodeId);
-    if (beat === undefined || beat.sequence !== sequence) return false;
+    const heartbeat = this.#inFlight.get(sender.nodeId);
+    if (heartbeat === undefined || heartbeat.sequence !== sequence) return false;
     this.#inFlight.delete(sender.nodeId);
-    this.#prober.noteRoundTrip(now - beat.sentMs);
+    this.#prober.recordRoundTrip(now - heartbeat.sentMs);
     this.#context.phi.heartbeat(sender.nodeId, now);
     this.#context.timers.cancel('phiCheck', sender.nodeId);
     return true;
   }
 
-  /** If a peer was silent all the time, its phi crosses the threshold now. */
+  /**
+   * Handles the timer for the moment at which a silent peer's phi crosses the threshold. Starts a
+   * probe of the peer, unless the peer has sent something since the timer was set.
+   */
   handlePhiCheck(nodeId: string, now: number): void {
     const { phi, table, settings } = this.#context;
     const member = table.get(nodeId);
     const crossingMs = phi.crossingMs(nodeId);
     if (member === undefined || crossingMs === undefined || !isActive(member.state)) return;
-    if (now < crossingMs) return this.#armCheck(nodeId, now);
-    if (this.#isQuiet(nodeId, now)) return;
-    this.#quietUntilMs.set(nodeId, now + QUIET_ROUNDS * settings.heartbeatIntervalMs);
+    if (now < crossingMs) return this.#schedulePhiCheck(nodeId, now);
+    if (this.#isCoolingDown(nodeId, now)) return;
+    this.#cooldownUntilMs.set(nodeId, now + COOLDOWN_ROUNDS * settings.heartbeatIntervalMs);
     this.#prober.begin(member, now, true);
   }
 
-  /** This process was blocked, so missing answers prove nothing. */
+  /**
+   * Discards the pending heartbeats and resets the measured silence. This is called after the event
+   * loop was blocked, when a missing ack says nothing about the peer.
+   */
   voidAll(now: number): void {
     this.#inFlight.clear();
     this.#context.phi.restart(now);
   }
 
-  #beat(member: Member, now: number): void {
+  #sendHeartbeat(member: Member, now: number): void {
     const sequence = this.#context.nextSequence();
     this.#context.phi.begin(member.nodeId, now);
     this.#inFlight.set(member.nodeId, { sequence, sentMs: now });
@@ -73,25 +88,31 @@ export class Heartbeats {
     this.#gossip.ping(member, sequence);
   }
 
-  /** Only a late peer needs a timer. Otherwise the next round comes first. */
-  #armCheck(nodeId: string, now: number): void {
+  /**
+   * Sets a timer for the moment at which the peer's phi will cross the threshold. No timer is
+   * needed if the next round of heartbeats comes first, because that round checks again.
+   */
+  #schedulePhiCheck(nodeId: string, now: number): void {
     const { phi, timers, settings } = this.#context;
     const crossingMs = phi.crossingMs(nodeId);
-    if (crossingMs === undefined || crossingMs - now > settings.heartbeatIntervalMs || this.#isQuiet(nodeId, now))
+    if (crossingMs === undefined || crossingMs - now > settings.heartbeatIntervalMs || this.#isCoolingDown(nodeId, now))
       return;
     timers.set('phiCheck', nodeId, crossingMs - now);
   }
 
-  #isQuiet(nodeId: string, now: number): boolean {
-    return now < (this.#quietUntilMs.get(nodeId) ?? 0);
+  #isCoolingDown(nodeId: string, now: number): boolean {
+    return now < (this.#cooldownUntilMs.get(nodeId) ?? 0);
   }
 
   #forgetUnwatched(): void {
     const { phi } = this.#context;
     for (const nodeId of this.#inFlight.keys()) if (!phi.isWatched(nodeId)) this.#inFlight.delete(nodeId);
-    for (const nodeId of this.#quietUntilMs.keys()) if (!phi.isWatched(nodeId)) this.#quietUntilMs.delete(nodeId);
+    for (const nodeId of this.#cooldownUntilMs.keys()) if (!phi.isWatched(nodeId)) this.#cooldownUntilMs.delete(nodeId);
   }
 }
 
-/** Rounds after a full probe during which no other one starts for the same peer. */
-const QUIET_ROUNDS = 5;
+/**
+ * For this many heartbeat intervals after phi has triggered a probe of a peer, it triggers no other
+ * probe of the same peer.
+ */
+const COOLDOWN_ROUNDS = 5;

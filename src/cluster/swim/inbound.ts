@@ -12,19 +12,23 @@ import type { NameGuard } from './name-guard.ts';
 import type { Prober, Relay } from './prober.ts';
 
 /**
- * Received datagrams: checks the sender, then hands each part to the class that handles it.
+ * Handles received datagrams. It checks the sender, and then dispatches each part of the datagram
+ * to the component that handles it. The treatment depends on the sender:
  *
- * | the sender is | what happens |
- * |---|---|
- * | expelled | nothing is used |
- * | unknown | its announcements are heard; if its own is not among them, nothing else is used, and another member is asked who it is |
- * | in an older life than is known | it is told so, if the datagram came from its known address |
- * | in a newer life than is known | its announcements are heard first, then the other parts; it is asked who it is now |
- * | known, but suspect, failed or left | its parts are used; it is told, so that it can refute |
- * | known | its parts are used |
+ * - Expelled: the datagram is dropped.
+ * - Unknown: the announcements in the datagram are applied. If the sender's own announcement is not
+ *   among them, the other parts are dropped, and the local node syncs with another member to learn
+ *   about the sender.
+ * - An older instance than the known one: the datagram is dropped. If it came from the known
+ *   address, the sender is told about the newer instance.
+ * - A newer instance than the known one: the announcements are applied first, and then the other
+ *   parts. If the instance is still unknown, the local node syncs with it.
+ * - Known, but suspect, failed or left: the parts are handled, and the sender is told its state so
+ *   that it can refute it.
+ * - Known and alive: the parts are handled.
  *
- * Responses go only to the address on record for the sender. So replaying a datagram from a forged
- * address makes no node send anything there.
+ * Responses go only to the sender's stored address. An attacker who replays a datagram with a
+ * forged source address therefore cannot make a node send anything to that address.
  */
 export class Inbound {
   readonly #context: SwimContext;
@@ -44,34 +48,38 @@ export class Inbound {
     for (const reason of datagram.dropped) this.#context.drop(reason, from);
     const sender = this.#admit(datagram, from, now);
     if (sender === undefined) return;
-    for (const part of datagram.parts) this.#hear(part, { sender, epoch: datagram.header.epoch, now });
+    for (const part of datagram.parts) this.#handlePart(part, { sender, epoch: datagram.header.epoch, now });
   }
 
-  /** The member whose parts are to be used, if any. */
+  /**
+   * Checks the sender of a datagram and records the contact. Returns the sender's member record, or
+   * undefined if the datagram's parts must not be handled.
+   */
   #admit(datagram: Datagram, from: string, now: number): Member | undefined {
     const { header } = datagram;
     const { self, table, expelled, epochs } = this.#context;
     const { view, heal, loads } = this.#parts;
-    if (header.nodeId === self.nodeId) return this.#hearNamesake(datagram, from, now);
+    if (header.nodeId === self.nodeId) return this.#handleDuplicateNode(datagram, from, now);
     if (expelled.has(header.nodeId)) return this.#refuse('expelled', from);
     const known = table.get(header.nodeId);
     if (!epochs.isPossible(header.epoch, known?.epoch)) return this.#refuse('futureLife', from);
     if (known === undefined || header.epoch > known.epoch) {
-      // Announcements carry their own version, so they can be believed. The sender's own may be
-      // among them, with the address for responses.
-      for (const part of datagram.parts) if (part.kind === 'alive') view.hearNews(part, header.nodeId, now);
+      // Announcements carry their own version, so they are safe to apply even if the sender is
+      // unknown. The sender's own announcement may be among them, and provides the address for
+      // responses.
+      for (const part of datagram.parts) if (part.kind === 'alive') view.applyUpdate(part, header.nodeId, now);
     }
     const member = table.get(header.nodeId);
     if (member === undefined) {
       this.#context.drop('unknownSender', from);
-      return void heal.askAbout(undefined, now);
+      return void heal.syncAboutSender(undefined, now);
     }
     if (header.epoch < member.epoch) {
-      if (from === member.gossipAddress) heal.tell(member, now);
+      if (from === member.gossipAddress) heal.sendYouAre(member, now);
       return this.#refuse('oldLife', from);
     }
     if (header.epoch > member.epoch) {
-      heal.askAbout(member, now);
+      heal.syncAboutSender(member, now);
       return member;
     }
     member.lastContactMs = now;
@@ -80,8 +88,8 @@ export class Inbound {
     const [first] = datagram.parts;
     if (first?.kind === 'ping' || first?.kind === 'ack')
       member.serviceLoads = first.serviceLoads ?? member.serviceLoads;
-    loads.note(member, header.load, now);
-    if (member.state !== 'alive') heal.tell(member, now);
+    loads.recordLoad(member, header.load, now);
+    if (member.state !== 'alive') heal.sendYouAre(member, now);
     return member;
   }
 
@@ -90,31 +98,34 @@ export class Inbound {
   }
 
   /**
-   * A sender with this node's own name can only ask whether this node is alive. Whether that sender
-   * is alive, it must show over the reliable transport, with a certificate: anyone with the gossip
-   * key could send an ack and so stop this node.
+   * Handles a datagram whose sender uses the local node's id. The datagram is dropped, but it may
+   * cause a name conflict to be reported. It never proves that the duplicate node is alive, because
+   * any holder of the gossip key could then stop the local node with a forged ack. That proof
+   * requires a certificate and the reliable transport.
    */
-  #hearNamesake({ parts }: Datagram, from: string, now: number): undefined {
+  #handleDuplicateNode({ parts }: Datagram, from: string, now: number): undefined {
     const { self } = this.#context;
     const { nameGuard } = this.#parts;
-    const own = parts.find((part) => part.kind === 'alive' && part.nodeId === self.nodeId);
-    // An older life that asks about this one has met it, so it is no late datagram but a process of
-    // its own. That process gives the name up now.
-    const isAsking = parts.some(
+    const announcement = parts.find((part) => part.kind === 'alive' && part.nodeId === self.nodeId);
+    // If an older instance pings the current epoch, it must have learned of the current instance.
+    // So the datagram is not a delayed one from before a restart, but comes from a second running
+    // process. That process is about to give up the node id.
+    const isPingForLocalNode = parts.some(
       (part) => part.kind === 'ping' && part.targetId === self.nodeId && part.targetEpoch === self.epoch,
     );
-    if (isAsking && own?.kind === 'alive' && own.epoch < self.epoch) nameGuard.noteRival(own.address, now);
+    if (isPingForLocalNode && announcement?.kind === 'alive' && announcement.epoch < self.epoch)
+      nameGuard.reportDuplicate(announcement.address, now);
     this.#refuse('ownId', from);
   }
 
-  #hear(part: Part, source: Source): void {
+  #handlePart(part: Part, source: Source): void {
     const { sender, now } = source;
     const { view, prober, relay, nameGuard } = this.#parts;
     switch (part.kind) {
       case 'ping':
-        return this.#answerPing(part, sender.gossipAddress);
+        return this.#handlePing(part, sender.gossipAddress);
       case 'ack':
-        return this.#hearAck(part.sequence, source);
+        return this.#handleAck(part.sequence, source);
       case 'nack':
         if (!prober.handleNack(sender, part.sequence)) this.#context.drop('unmatched', sender.gossipAddress);
         return;
@@ -124,30 +135,30 @@ export class Inbound {
       case 'suspect':
       case 'failed':
       case 'left':
-        return view.hearNews(part, sender.nodeId, now);
+        return view.applyUpdate(part, sender.nodeId, now);
       case 'youAre':
       case 'rival':
         if (part.nodeId !== this.#context.self.nodeId) return this.#context.drop('wrongTarget', sender.gossipAddress);
         return part.kind === 'rival'
-          ? nameGuard.noteRival(part.address, now)
-          : this.#hearYouAre(part, sender.gossipAddress);
+          ? nameGuard.reportDuplicate(part.address, now)
+          : this.#handleYouAre(part, sender.gossipAddress);
       default:
         assertNever(part, 'part');
     }
   }
 
-  #answerPing(part: PingPart, to: string): void {
+  #handlePing(part: PingPart, to: string): void {
     const { self } = this.#context;
     const { gossip } = this.#parts;
     if (part.targetId === self.nodeId && part.targetEpoch === self.epoch) {
       return gossip.send(to, { kind: 'ack', sequence: part.sequence });
     }
     this.#context.drop('wrongTarget', to);
-    // It was meant for an earlier life of this node: the sender learns of this one.
+    // The ping was meant for an earlier instance of the local node, so announce the current one.
     if (part.targetId === self.nodeId && part.targetEpoch < self.epoch) gossip.send(to, gossip.selfPart());
   }
 
-  #hearAck(sequence: number, { sender, epoch, now }: Source): void {
+  #handleAck(sequence: number, { sender, epoch, now }: Source): void {
     const { prober, relay, heartbeats, nameGuard, loads } = this.#parts;
     if (epoch !== sender.epoch) return;
     const isMatched =
@@ -159,8 +170,11 @@ export class Inbound {
     if (!isMatched) this.#context.drop('unmatched', sender.gossipAddress);
   }
 
-  /** Refutes the claim if it is about this life, and tells the sender how things are. */
-  #hearYouAre(part: YouArePart, to: string): void {
+  /**
+   * Handles the sender's claim about the local node's state, refuting it if necessary. Replies with
+   * the local node's real state, unless the claim is about a newer instance.
+   */
+  #handleYouAre(part: YouArePart, to: string): void {
     const { self } = this.#context;
     const { gossip, localNode } = this.#parts;
     localNode.hear(part);
@@ -170,7 +184,7 @@ export class Inbound {
   }
 }
 
-/** The classes that handle the parts of datagrams. */
+/** The components of the engine to which `Inbound` dispatches the contents of a datagram. */
 interface InboundParts {
   readonly gossip: Gossip;
   readonly localNode: LocalNode;
@@ -185,7 +199,9 @@ interface InboundParts {
 
 interface Source {
   readonly sender: Member;
-  /** From the header of the datagram. */
+  /**
+   * The sender's epoch according to the datagram's header, which can be newer than `sender.epoch`.
+   */
   readonly epoch: number;
   readonly now: number;
 }

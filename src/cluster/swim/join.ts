@@ -7,12 +7,15 @@ import { type Member, toRecord } from './member.ts';
 import { GOSSIP_VERSION } from './messages.ts';
 import type { NameGuard } from './name-guard.ts';
 import { compareVersions, isActive } from './node-info.ts';
-import { fit, isWorthTelling } from './sync.ts';
+import { fitRecords, isWorthSending } from './sync.ts';
 
 /**
- * Both sides of a join. The seed adds the newcomer to its view and tells the others. If the
- * newcomer's name belongs to a live node at another address, the join is refused. The seed asks
- * that node first, so its answer may take as long as a probe.
+ * Implements both sides of the join handshake. The seed adds the joining node to its view, and
+ * gossips the node's announcement to the other members.
+ *
+ * If the node id belongs to a live node at another address, the seed refuses the join. To find out
+ * whether that node is still alive, the seed pings it first, so the reply can take as long as a
+ * probe.
  */
 export class Join {
   readonly #context: SwimContext;
@@ -29,69 +32,78 @@ export class Join {
     return { clusterName, minVersion: GOSSIP_VERSION, maxVersion: GOSSIP_VERSION, self: toRecord(self) };
   }
 
-  /** Answers with a `replyJoin` effect, at once or after asking the owner of the name. */
+  /**
+   * Handles a join request on the seed. The `replyJoin` effect is added immediately, or, if the
+   * node id is in use at another address, after the node at that address has been pinged.
+   */
   handleRequest(request: JoinRequest, token: number, now: number): void {
     const { self, table } = this.#context;
     const { nameGuard, view } = this.#parts;
-    const held = table.get(request.self.nodeId);
-    const reason = this.#refusal(request, held);
+    const stored = table.get(request.self.nodeId);
+    const reason = this.#refusal(request, stored);
     if (reason === 'nameConflict') {
-      nameGuard.noteRival(request.self.address, now);
+      nameGuard.reportDuplicate(request.self.address, now);
       return this.#refuseName(token, request, self);
     }
-    if (reason === 'full' && view.makeRoom(now)) return this.#accept(request, token, now);
+    if (reason === 'full' && view.evictSilentSuspect(now)) return this.#accept(request, token, now);
     if (reason !== undefined)
-      return this.#reply(token, { kind: 'refused', reason, message: this.#explain(reason, request) });
-    if (held === undefined || !isActive(held.state) || held.address === request.self.address)
+      return this.#reply(token, { kind: 'refused', reason, message: this.#refusalMessage(reason, request) });
+    if (stored === undefined || !isActive(stored.state) || stored.address === request.self.address)
       return this.#accept(request, token, now);
-    // The same epoch is the same life. A bad member may have put it on record with another spelling
-    // of its address, where the newcomer itself would answer.
-    if (held.epoch === request.self.epoch) return this.#accept(request, token, now);
-    const owner = { ...held };
-    nameGuard.ask(held, (isAnswered) => {
-      if (!isAnswered) return this.#accept(request, token, now);
-      nameGuard.noteRefused(owner, request.self.address);
+    // An equal epoch means that the stored member is the joining node itself. A malicious member
+    // may have announced it with another spelling of its address. Pinging that address would reach
+    // the joining node, and report a false conflict.
+    if (stored.epoch === request.self.epoch) return this.#accept(request, token, now);
+    const owner = { ...stored };
+    nameGuard.ask(stored, (hasResponded) => {
+      if (!hasResponded) return this.#accept(request, token, now);
+      nameGuard.reportRefusedJoin(owner, request.self.address);
       this.#refuseName(token, request, owner);
     });
   }
 
   /**
-   * Takes a seed's answer. A refusal changes nothing here, except that subscribers hear of a name
-   * that is taken.
+   * Handles a seed's reply on the joining node. A refusal changes no state, but emits
+   * `nameConflict` if another node has the local node's id.
    */
   handleReply(reply: JoinReply, request: JoinRequest, now: number): void {
     const { phase, table, queue, self, epochs } = this.#context;
     const { view, nameGuard, greeter } = this.#parts;
     if (phase !== 'running') return;
     if (reply.kind === 'refused') {
-      if (reply.reason === 'nameConflict' && reply.ownerAddress !== undefined) nameGuard.noteOwner(reply.ownerAddress);
+      if (reply.reason === 'nameConflict' && reply.ownerAddress !== undefined)
+        nameGuard.reportNameTaken(reply.ownerAddress);
       return;
     }
     const isFirst = !this.#hasJoined;
     this.#hasJoined = true;
     if (isFirst) epochs.heed(reply.presentEpoch);
     if (reply.epochFloor !== undefined && epochs.isPossible(reply.epochFloor, self.epoch))
-      this.#heed(reply.epochFloor, request);
+      this.#applyEpochFloor(reply.epochFloor, request);
     for (const record of [reply.sender, ...reply.members]) {
       view.hearRecord(record, reply.sender.nodeId, now);
-      // The cluster knows its members, so this is no news to pass on.
+      // The other nodes already know these members, so do not gossip what the first join returns.
       if (isFirst && record.nodeId !== self.nodeId) queue.forget(record.nodeId);
     }
     const seed = table.get(reply.sender.nodeId);
     if (isFirst) greeter.begin(now, reply.hasMore);
-    const isUnsettled = reply.epochFloor !== undefined || (seed !== undefined && !isActive(seed.state));
-    if (seed !== undefined && isUnsettled) this.#context.requestSync(seed, 'joined');
-    else if (seed !== undefined && reply.hasMore) this.#askForRest(seed, isFirst);
+    const needsSync = reply.epochFloor !== undefined || (seed !== undefined && !isActive(seed.state));
+    if (seed !== undefined && needsSync) this.#context.requestSync(seed, 'joined');
+    else if (seed !== undefined && reply.hasMore) this.#fetchRemainingMembers(seed, isFirst);
     if (seed !== undefined && seed.epoch === reply.sender.epoch) seed.lastContactMs = now;
   }
 
   /**
-   * Goes above the epoch of another life. But a newer announcement may have overtaken this request.
-   * Then the epoch that the seed knows is that of this very life, which goes on and announces
-   * itself once more, in case it was another one after all. A floor below the epoch says that the
-   * cluster does not believe it.
+   * Adjusts the local epoch to the `epochFloor` in a seed's reply. There are three cases:
+   *
+   * - The floor is below the requested epoch. The cluster rejects that epoch as too far in the
+   *   future, so the local node lowers its epoch.
+   * - The floor belongs to another instance of the local node, so the local node exceeds it.
+   * - The floor is the local epoch, and the local node has announced a newer version since it sent
+   *   the request. That announcement may have reached the seed first, so the node keeps its epoch.
+   *   It announces itself once more, in case the floor belonged to another instance after all.
    */
-  #heed(epochFloor: number, request: JoinRequest): void {
+  #applyEpochFloor(epochFloor: number, request: JoinRequest): void {
     const { self } = this.#context;
     const { localNode } = this.#parts;
     if (epochFloor < request.self.epoch) {
@@ -101,23 +113,24 @@ export class Join {
   }
 
   /**
-   * At first any member can tell the rest, which spares the busy seeds. Later the seed may belong
-   * to another part of a split cluster.
+   * Requests a sync to fetch the members that did not fit into the seed's reply. After the first
+   * join, a random member is asked, which takes load off the busy seeds. After a later join the
+   * seed itself is asked, because it may belong to the other side of a partition.
    */
-  #askForRest(seed: Member, isFirst: boolean): void {
+  #fetchRemainingMembers(seed: Member, isFirst: boolean): void {
     const { table, random, toGreet } = this.#context;
     if (isFirst)
       this.#context.requestSync(table.sampleActive(1, random, (member) => member !== seed)[0] ?? seed, 'joined');
     else if (toGreet === undefined) this.#context.requestSync(seed, 'joined');
   }
 
-  #refusal(request: JoinRequest, held: Member | undefined): JoinRefusal | undefined {
+  #refusal(request: JoinRequest, stored: Member | undefined): JoinRefusal | undefined {
     const { clusterName, self, phase, isFull } = this.#context;
     if (phase !== 'running') return 'leaving';
     if (request.clusterName !== clusterName) return 'clusterName';
     if (request.minVersion > GOSSIP_VERSION || request.maxVersion < GOSSIP_VERSION) return 'protocolVersion';
     if (request.self.nodeId !== self.nodeId)
-      return isFull && !(held !== undefined && isActive(held.state)) ? 'full' : undefined;
+      return isFull && !(stored !== undefined && isActive(stored.state)) ? 'full' : undefined;
     return request.self.epoch === self.epoch && request.self.address === self.address ? 'self' : 'nameConflict';
   }
 
@@ -125,15 +138,15 @@ export class Join {
     const { self, table, epochs } = this.#context;
     const { nodeId } = request.self;
     const epochFloor = this.#epochFloor(request.self, table.get(nodeId));
-    // Below the floor the newcomer still has to choose its epoch, and announces that when it has
-    // this answer.
+    // If there is an epoch floor, the joining node may still have to change its epoch. Do not store
+    // its record yet: the node will announce itself when it has received this reply.
     if (epochFloor === undefined) this.#parts.view.hearRecord(request.self, nodeId, now);
-    // The newcomer's own entry is sent only if it has to refute it.
-    const told = [...table.all()].filter((member) =>
-      member.nodeId === nodeId ? member.state !== 'alive' : isWorthTelling(member, now),
+    // Include the joining node's own entry only if it is not alive, so that the node can refute it.
+    const candidates = [...table.all()].filter((member) =>
+      member.nodeId === nodeId ? member.state !== 'alive' : isWorthSending(member, now),
     );
-    const { records, hasMore } = fit(this.#some(told, nodeId));
-    const members = { members: records, hasMore: hasMore || told.length > MAX_TOLD };
+    const { records, hasMore } = fitRecords(this.#selectMembers(candidates, nodeId));
+    const members = { members: records, hasMore: hasMore || candidates.length > MAX_REPLY_MEMBERS };
     this.#reply(token, {
       kind: 'accepted',
       version: GOSSIP_VERSION,
@@ -144,26 +157,32 @@ export class Join {
     });
   }
 
-  #epochFloor(newcomer: MemberRecord, held: Member | undefined): number | undefined {
+  #epochFloor(joining: MemberRecord, stored: Member | undefined): number | undefined {
     const { epochs } = this.#context;
-    if (!epochs.isPossible(newcomer.epoch, held?.epoch)) return Math.max(held?.epoch ?? 0, epochs.present);
-    // Only a new life replaces the address. And should two processes have started in the same
-    // millisecond, the other one then gives way.
-    if (held?.epoch === newcomer.epoch && held.address !== newcomer.address && isActive(held.state)) return held.epoch;
-    // An equal epoch with a lower incarnation may be another life, or a request that was overtaken.
-    // Only the newcomer can tell.
-    return held !== undefined && compareVersions(newcomer, held) < 0 ? held.epoch : undefined;
+    if (!epochs.isPossible(joining.epoch, stored?.epoch)) return Math.max(stored?.epoch ?? 0, epochs.present);
+    // The same epoch is stored with another address, and a higher epoch is needed to replace the
+    // address. If two processes really did start in the same millisecond, the higher epoch also
+    // makes the other process give up the node id.
+    if (stored?.epoch === joining.epoch && stored.address !== joining.address && isActive(stored.state))
+      return stored.epoch;
+    // A request with the stored epoch but a lower incarnation may come from another instance, or
+    // may have been overtaken by a newer announcement. Only the joining node can tell which.
+    return stored !== undefined && compareVersions(joining, stored) < 0 ? stored.epoch : undefined;
   }
 
   /**
-   * All members of a small cluster, random ones of a large cluster: a busy seed cannot list
-   * thousands of members to each newcomer.
+   * Selects the members to list in a join reply: all of them in a small cluster, and a random
+   * sample in a large one. A busy seed cannot afford to send thousands of records to each joining
+   * node.
    */
-  #some(told: readonly Member[], newcomerId: string): readonly Member[] {
-    if (told.length <= MAX_TOLD) return told;
+  #selectMembers(candidates: readonly Member[], joiningId: string): readonly Member[] {
+    if (candidates.length <= MAX_REPLY_MEMBERS) return candidates;
     const { table, random } = this.#context;
-    const own = told.filter((member) => member.nodeId === newcomerId);
-    return [...own, ...table.sampleActive(MAX_TOLD - own.length, random, (member) => member.nodeId !== newcomerId)];
+    const ownEntry = candidates.filter((member) => member.nodeId === joiningId);
+    return [
+      ...ownEntry,
+      ...table.sampleActive(MAX_REPLY_MEMBERS - ownEntry.length, random, (member) => member.nodeId !== joiningId),
+    ];
   }
 
   #refuseName(token: number, request: JoinRequest, owner: Member): void {
@@ -176,11 +195,11 @@ export class Join {
     this.#context.push({ kind: 'replyJoin', token, reply });
   }
 
-  #explain(reason: Exclude<JoinRefusal, 'nameConflict'>, request: JoinRequest): string {
+  #refusalMessage(reason: Exclude<JoinRefusal, 'nameConflict'>, request: JoinRequest): string {
     const { clusterName, self, settings } = this.#context;
     switch (reason) {
       case 'clusterName':
-        return `This is cluster ${JSON.stringify(clusterName)}, not ${JSON.stringify(request.clusterName.slice(0, MAX_QUOTED))}: set the same clusterName on all nodes`;
+        return `This is cluster ${JSON.stringify(clusterName)}, not ${JSON.stringify(request.clusterName.slice(0, MAX_QUOTED_LENGTH))}: set the same clusterName on all nodes`;
       case 'protocolVersion':
         return `Expected membership protocol version ${GOSSIP_VERSION}, got ${request.minVersion} to ${request.maxVersion}: update the older side`;
       case 'full':
@@ -201,27 +220,31 @@ interface JoinParts {
 }
 
 /**
- * Members that one answer to a join lists. The newcomer learns of the others by an exchange of
- * views.
+ * The maximum number of members in a join reply. The joining node learns of the others by a sync.
  */
-const MAX_TOLD = 64;
-/** A refusal is logged, and the name in it comes from the peer. */
-const MAX_QUOTED = 256;
+const MAX_REPLY_MEMBERS = 64;
+/**
+ * The maximum length of a peer's cluster name in a refusal message. The message is logged, and the
+ * name is untrusted input.
+ */
+const MAX_QUOTED_LENGTH = 256;
 
 /**
- * Introduces a newcomer: it announces itself directly to some members, and gossip reaches the rest.
- * Gossip misses a pair of nodes now and then, above all when a whole cluster starts at once. So a
- * newcomer also exchanges views with a random member after 1, 2, 4 seconds and so on, until it
- * learns of no one new.
+ * Speeds up the introduction of the local node after it has joined. The node sends its announcement
+ * directly to some members ("greets" them), and gossip reaches the rest.
+ *
+ * Gossip occasionally fails to introduce two nodes, especially when a whole cluster starts at once.
+ * So the node also syncs with a random member after 1 s, 2 s, 4 s and so on, until its view has
+ * stopped growing.
  */
 export class Greeter {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
-  #greeted = 0;
-  /** Members known at the last exchange. */
-  #known = 0;
-  #settleMs = 0;
-  #settleAfterMs = FIRST_SETTLE_MS;
+  #greetedCount = 0;
+  /** The number of active members when the growth of the view was last checked. */
+  #knownCount = 0;
+  #growthCheckAtMs = 0;
+  #growthCheckDelayMs = FIRST_GROWTH_CHECK_MS;
 
   constructor(context: SwimContext, gossip: Gossip) {
     this.#context = context;
@@ -229,25 +252,28 @@ export class Greeter {
   }
 
   /**
-   * This node has joined. `hasMore`: the seed did not list all members, so at least one exchange of
-   * views is needed.
+   * Starts greeting members after the local node has joined. `hasMore` is true if the seed did not
+   * list all members, in which case at least one more sync is made.
    */
   begin(now: number, hasMore: boolean): void {
     const { table } = this.#context;
-    this.#greeted = 0;
-    this.#known = hasMore ? 0 : table.active.length;
-    this.#settleAfterMs = FIRST_SETTLE_MS;
-    this.#settleMs = now + this.#settleAfterMs;
+    this.#greetedCount = 0;
+    this.#knownCount = hasMore ? 0 : table.active.length;
+    this.#growthCheckDelayMs = FIRST_GROWTH_CHECK_MS;
+    this.#growthCheckAtMs = now + this.#growthCheckDelayMs;
     this.#context.toGreet = table.active.map((member) => member.nodeId);
     this.tick(now);
   }
 
-  /** Greets the next few members, or finds that there is nothing left to do. */
+  /**
+   * Greets the members that have appeared since the last tick. Schedules the next tick, unless the
+   * view has stopped growing.
+   */
   tick(now: number): void {
     const { toGreet, timers, settings } = this.#context;
     if (toGreet === undefined) return;
     this.#greet(toGreet);
-    if (now >= this.#settleMs && !this.#settle(now)) this.#context.toGreet = undefined;
+    if (now >= this.#growthCheckAtMs && !this.#syncIfGrown(now)) this.#context.toGreet = undefined;
     else timers.set('greeting', 0, settings.gossipIntervalMs);
   }
 
@@ -255,33 +281,34 @@ export class Greeter {
     const { table } = this.#context;
     for (const nodeId of toGreet.splice(0)) {
       const member = table.get(nodeId);
-      if (member === undefined || !isActive(member.state) || this.#greeted >= DIRECT_GREETINGS) continue;
-      this.#greeted += 1;
+      if (member === undefined || !isActive(member.state) || this.#greetedCount >= DIRECT_GREETINGS) continue;
+      this.#greetedCount += 1;
       this.#gossip.send(member.gossipAddress, this.#gossip.selfPart());
     }
   }
 
   /**
-   * True if the cluster has grown since the last exchange, so there may be more nodes to learn of.
+   * Requests a sync with a random member if the view has grown since the last check, because there
+   * may be more nodes to discover. Returns whether the view has grown.
    */
-  #settle(now: number): boolean {
+  #syncIfGrown(now: number): boolean {
     const { table, random } = this.#context;
-    const hasGrown = table.active.length > this.#known;
-    this.#known = table.active.length;
-    this.#settleAfterMs = Math.min(2 * this.#settleAfterMs, LAST_SETTLE_MS);
-    this.#settleMs = now + this.#settleAfterMs * (0.75 + random.next() / 2);
+    const hasGrown = table.active.length > this.#knownCount;
+    this.#knownCount = table.active.length;
+    this.#growthCheckDelayMs = Math.min(2 * this.#growthCheckDelayMs, MAX_GROWTH_CHECK_MS);
+    this.#growthCheckAtMs = now + this.#growthCheckDelayMs * (0.75 + random.next() / 2);
     const [partner] = hasGrown ? table.sampleActive(1, random) : [];
     if (partner !== undefined) this.#context.requestSync(partner, 'joined');
     return hasGrown;
   }
 }
 
-/** How many members a newcomer greets directly: all of a small cluster. */
+/** The maximum number of members to which a node announces itself directly after joining. */
 export const DIRECT_GREETINGS = 64;
 
 /**
- * When a newcomer exchanges views for the first time. The delay doubles each time, up to the last
- * one.
+ * The delay between joining and the first check whether the view has grown. The delay doubles after
+ * each check, up to `MAX_GROWTH_CHECK_MS`.
  */
-const FIRST_SETTLE_MS = 1000;
-const LAST_SETTLE_MS = 8000;
+const FIRST_GROWTH_CHECK_MS = 1000;
+const MAX_GROWTH_CHECK_MS = 8000;

@@ -1,7 +1,10 @@
 import type { SwimContext } from './context.ts';
 import type { Gossip } from './gossip.ts';
 
-/** Says goodbye, and stays until gossip has passed that on or the linger time is over. */
+/**
+ * Implements the graceful leave. The local node sends its leave message, and keeps gossiping until
+ * the message has been spread or `leaveLingerMs` is over.
+ */
 export class Leave {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
@@ -11,27 +14,31 @@ export class Leave {
     this.#gossip = gossip;
   }
 
-  /** Tells many members directly. Gossip reaches the rest, and those whose datagram is lost. */
+  /**
+   * Sends the leave message directly to up to 128 members, and queues it for gossip. Gossip reaches
+   * the remaining members, and those whose datagram was lost.
+   */
   begin(): void {
     const { self, timers, settings, table } = this.#context;
     const { nodeId, epoch, incarnation } = self;
     this.#context.phase = 'leaving';
     self.state = 'left';
     timers.cancelAll();
-    this.#context.noteChange(self);
+    this.#context.recordChange(self);
     if (table.active.length === 0) return this.finish();
     timers.set('leave', 0, settings.leaveLingerMs);
     timers.set('gossip', 0, settings.gossipIntervalMs);
-    const goodbye = { kind: 'left', nodeId, epoch, incarnation } as const;
-    this.#gossip.spread(goodbye);
-    for (const member of table.active.slice(0, DIRECT_GOODBYES)) this.#gossip.send(member.gossipAddress, goodbye);
+    const leaveMessage = { kind: 'left', nodeId, epoch, incarnation } as const;
+    this.#gossip.spread(leaveMessage);
+    for (const member of table.active.slice(0, MAX_DIRECT_LEAVE_MESSAGES))
+      this.#gossip.send(member.gossipAddress, leaveMessage);
   }
 
   /**
-   * A round of gossip is over, and the goodbye may have been sent often enough, or all other nodes
-   * may have left too.
+   * Finishes the leave after a round of gossip if the leave message has been sent often enough, or
+   * if no other active member remains.
    */
-  noteRound(): void {
+  finishIfSpread(): void {
     const { queue, self, table } = this.#context;
     if (!queue.has(self.nodeId) || table.active.length === 0) this.finish();
   }
@@ -41,5 +48,5 @@ export class Leave {
   }
 }
 
-/** How many members a leaving node tells directly. */
-const DIRECT_GOODBYES = 128;
+/** The maximum number of members to which a leaving node sends its leave message directly. */
+const MAX_DIRECT_LEAVE_MESSAGES = 128;

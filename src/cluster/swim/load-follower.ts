@@ -4,34 +4,38 @@ import type { Member } from './member.ts';
 import { isActive } from './node-info.ts';
 
 /**
- * Keeps the loads of some members fresh for load balancing. Every datagram carries its sender's
- * load, but in a large cluster two given nodes rarely exchange one. So followed members that were
- * not heard for `loadIntervalMs` are pinged, a few at a time.
+ * Keeps the loads of selected ("followed") members up to date for load balancing. Every datagram
+ * carries its sender's load, but in a large cluster two given nodes rarely exchange a datagram. So
+ * the local node pings the followed members whose load is older than `loadIntervalMs`, a few at a
+ * time.
  */
 export class LoadFollower {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
   #followed = new Set<string>();
-  /** Those still to be looked at in this round. */
-  #turn: string[] = [];
-  /** Pings without an answer so far. */
-  readonly #asked = new Map<string, number>();
+  /** The ids of the followed members that have yet to be checked in the current round. */
+  #remainingInRound: string[] = [];
+  /** The sequence number of the unacknowledged load ping to each member, by node id. */
+  readonly #pendingPings = new Map<string, number>();
 
   constructor(context: SwimContext, gossip: Gossip) {
     this.#context = context;
     this.#gossip = gossip;
   }
 
-  /** Follows these nodes from now on, and no others. Only the first {@link MAX_FOLLOWED} count. */
+  /** Replaces the set of followed nodes. Only the first {@link MAX_FOLLOWED} ids are used. */
   follow(nodeIds: readonly string[]): void {
     this.#followed = new Set(nodeIds.slice(0, MAX_FOLLOWED));
-    for (const nodeId of this.#asked.keys()) if (!this.#followed.has(nodeId)) this.#asked.delete(nodeId);
+    for (const nodeId of this.#pendingPings.keys()) if (!this.#followed.has(nodeId)) this.#pendingPings.delete(nodeId);
     const { timers, phase } = this.#context;
     if (phase === 'running' && this.#followed.size > 0 && !timers.isSet('loads', 0)) timers.set('loads', 0, TICK_MS);
   }
 
-  /** A member reported its load. */
-  note(member: Member, load: number, now: number): void {
+  /**
+   * Stores the load that a member has reported. Adds a `loadChanged` effect if the load has changed
+   * or the member is followed.
+   */
+  recordLoad(member: Member, load: number, now: number): void {
     const hasChanged = load !== member.load;
     member.load = load;
     member.loadAtMs = now;
@@ -40,45 +44,47 @@ export class LoadFollower {
     this.#context.push({ kind: 'loadChanged', nodeId, load, atMs: now, ...(serviceLoads && { serviceLoads }) });
   }
 
-  /** Pings the next few. */
+  /** Pings the next few followed members whose load is out of date, and schedules the next tick. */
   tick(now: number): void {
     if (this.#followed.size === 0) return;
     this.#context.timers.set('loads', 0, TICK_MS);
     let pings = Math.min(
-      MAX_PINGS_A_TICK,
+      MAX_PINGS_PER_TICK,
       Math.ceil((this.#followed.size * TICK_MS) / this.#context.settings.loadIntervalMs),
     );
-    // Looks at each node at most once a tick, however few they are.
-    for (let looks = this.#followed.size; looks > 0 && pings > 0; looks--) if (this.#ask(this.#next(), now)) pings -= 1;
+    // Check at most as many nodes as are followed, so that the loop ends even if none needs a ping.
+    for (let checksLeft = this.#followed.size; checksLeft > 0 && pings > 0; checksLeft--)
+      if (this.#pingIfStale(this.#next(), now)) pings -= 1;
   }
 
-  /** True if the ack answered a ping for a load. */
+  /** Completes a load ping. Returns false if the ack matches no pending load ping. */
   handleAck(sender: Member, sequence: number): boolean {
-    if (this.#asked.get(sender.nodeId) !== sequence) return false;
-    this.#asked.delete(sender.nodeId);
+    if (this.#pendingPings.get(sender.nodeId) !== sequence) return false;
+    this.#pendingPings.delete(sender.nodeId);
     return true;
   }
 
-  #ask(nodeId: string | undefined, now: number): boolean {
-    // The round may have begun before the latest call to `follow`.
+  #pingIfStale(nodeId: string | undefined, now: number): boolean {
+    // Check that the node is still followed, because `follow` may have been called during the
+    // round.
     const member = nodeId !== undefined && this.#followed.has(nodeId) ? this.#context.table.get(nodeId) : undefined;
     if (member === undefined || !isActive(member.state)) return false;
     if (member.loadAtMs !== undefined && now - member.loadAtMs < this.#context.settings.loadIntervalMs) return false;
     const sequence = this.#context.nextSequence();
-    this.#asked.set(member.nodeId, sequence);
+    this.#pendingPings.set(member.nodeId, sequence);
     this.#context.counters.loadPingsSent += 1;
     this.#gossip.ping(member, sequence);
     return true;
   }
 
   #next(): string | undefined {
-    if (this.#turn.length === 0) this.#turn = [...this.#followed];
-    return this.#turn.pop();
+    if (this.#remainingInRound.length === 0) this.#remainingInRound = [...this.#followed];
+    return this.#remainingInRound.pop();
   }
 }
 
-/** The most nodes that are followed. */
+/** The maximum number of nodes whose load is kept up to date. */
 export const MAX_FOLLOWED = 256;
-/** 50 pings a second. */
-const MAX_PINGS_A_TICK = 5;
+/** With a tick every 100 ms, this limits load pings to 50 a second. */
+const MAX_PINGS_PER_TICK = 5;
 const TICK_MS = 100;

@@ -8,9 +8,12 @@ import { ownTags } from './tags.ts';
 import { MAX_EPOCH, MAX_INCARNATION } from './wire-fields.ts';
 
 /**
- * This node's own entry. Only this node may raise its incarnation, and it does so to refute a
- * suspicion and to publish new tags. It goes above the epoch of an earlier life, but not above that
- * of another live process with the same name.
+ * Manages the local node's own membership record, and refutes false claims about it.
+ *
+ * Only a node itself may raise its incarnation. It does so to refute a suspicion and to publish new
+ * tags. If the cluster remembers an earlier instance of the node with a higher epoch, the node
+ * raises its own epoch above that one. It does not do so if that epoch belongs to another running
+ * process with the same node id.
  */
 export class LocalNode {
   readonly #context: SwimContext;
@@ -24,16 +27,16 @@ export class LocalNode {
   }
 
   /**
-   * Hears what another node says of this one, and refutes it if it is wrong. The address is empty
-   * if the claim has none.
+   * Handles another node's claim about the local node, and refutes the claim if it is wrong. The
+   * claim's addresses are empty if the message did not include them.
    */
   hear(claim: Omit<YouArePart, 'kind'>): void {
     const { self, phase, health, counters, epochs } = this.#context;
     if (phase !== 'running' || claim.epoch < self.epoch || !epochs.isPossible(claim.epoch, self.epoch)) return;
-    if (claim.epoch > self.epoch) return this.#hearNewerLife(claim);
+    if (claim.epoch > self.epoch) return this.#handleNewerInstance(claim);
     if (claim.state === 'alive') {
-      // The cluster knows a later announcement of this very life than this process remembers
-      // making.
+      // The cluster holds a higher incarnation for this instance than the instance has announced.
+      // Announce an even higher one, so that the real addresses and tags take precedence.
       if (claim.incarnation > self.incarnation) this.#raiseIncarnation(claim.incarnation);
     } else if (claim.incarnation >= self.incarnation) {
       health.add(1);
@@ -43,35 +46,43 @@ export class LocalNode {
   }
 
   /**
-   * Starts a new life above `epoch`. The step is random, because an earlier life of a machine with
-   * a wrong clock may have gone above the same epoch, and the two must not be taken for one.
+   * Announces the local node as a new instance, with an epoch above `epoch`. The increment is
+   * random, because an earlier instance on a machine with a wrong clock may have had to exceed the
+   * same epoch, and the two instances must not end up with equal epochs.
    */
   goAbove(epoch: number): void {
     const { self, random, epochs } = this.#context;
-    // Cap the epoch, or repeated false claims could push it hours past what peers accept. They are
-    // refuted once the clock catches up.
+    // Ignore an epoch that is too far ahead of the clock. Otherwise repeated false claims could
+    // push the local epoch hours past what peers accept. Such a claim is refuted once the clock has
+    // caught up.
     if (epoch < self.epoch || epoch > epochs.highest) return;
-    self.epoch = Math.min(epoch + 1 + randomInteger(random, MAX_STEP_MS), MAX_EPOCH);
+    self.epoch = Math.min(epoch + 1 + randomInteger(random, MAX_EPOCH_STEP_MS), MAX_EPOCH);
     self.incarnation = 0;
     this.announce();
   }
 
   /**
-   * The clock of this machine is ahead of the cluster's, which would not believe this epoch: starts
-   * a new life right above `epoch`.
+   * Lowers the local epoch to just above `epoch`, and announces the node as a new instance. This is
+   * needed when the local clock is so far ahead that the cluster would reject the current epoch.
    */
   goBackTo(epoch: number): void {
-    this.#nameGuard.dropRivals();
+    this.#nameGuard.cancelDuplicateChecks();
     this.#context.self.epoch = epoch;
     this.goAbove(epoch);
   }
 
-  /** Announces this life once more, above all its earlier announcements. */
+  /**
+   * Announces the local node again with a higher incarnation, which overrides all earlier updates
+   * about this instance.
+   */
   insist(): void {
     this.#raiseIncarnation(this.#context.self.incarnation);
   }
 
-  /** Publishes new tags. Before the start, the first announcement carries them. */
+  /**
+   * Sets the local node's tags and announces them. If the engine has not started yet, its first
+   * announcement will carry them.
+   */
   setTags(tags: Tags): void {
     const { self, phase, hashTags } = this.#context;
     Object.assign(self, ownTags(tags, hashTags));
@@ -82,12 +93,13 @@ export class LocalNode {
     const { self } = this.#context;
     self.details = { epoch: self.epoch, incarnation: self.incarnation };
     this.#gossip.spread(this.#gossip.selfPart());
-    this.#context.noteChange(self);
+    this.#context.recordChange(self);
   }
 
-  #hearNewerLife(claim: Omit<YouArePart, 'kind'>): void {
-    const isElsewhere = claim.address !== '' && claim.address !== this.#context.self.address;
-    if (isElsewhere && isActive(claim.state)) this.#nameGuard.checkRival(claim, () => this.goAbove(claim.epoch));
+  #handleNewerInstance(claim: Omit<YouArePart, 'kind'>): void {
+    const isAtOtherAddress = claim.address !== '' && claim.address !== this.#context.self.address;
+    if (isAtOtherAddress && isActive(claim.state))
+      this.#nameGuard.checkDuplicate(claim, () => this.goAbove(claim.epoch));
     else this.goAbove(claim.epoch);
   }
 
@@ -99,4 +111,4 @@ export class LocalNode {
   }
 }
 
-const MAX_STEP_MS = 1000;
+const MAX_EPOCH_STEP_MS = 1000;

@@ -7,8 +7,8 @@ import type { Suspicion } from './suspicion.ts';
 import { announcedTags, type HeldTags, hasCurrentTags } from './tags.ts';
 
 /**
- * What the engine keeps of one node. Private to the engine; {@link toNodeInfo} makes the snapshot
- * that leaves it.
+ * The engine's mutable record of one node. The record never leaves the engine: {@link toNodeInfo}
+ * creates a snapshot for other code.
  */
 export interface Member extends Mutable<HeldTags> {
   readonly nodeId: string;
@@ -18,31 +18,33 @@ export interface Member extends Mutable<HeldTags> {
   address: string;
   gossipAddress: string;
   /**
-   * The version that address and tags are from. Older than epoch and incarnation if those came from
-   * a suspicion.
+   * The version of the announcement from which the addresses and tags were taken. It can be older
+   * than `epoch` and `incarnation`, because a suspicion raises those without carrying addresses or
+   * tags.
    */
   details: Version;
-  /** The memory that its tags take, if they were fetched. Otherwise 0. */
+  /** The estimated memory of the member's tags if they were fetched separately, and otherwise 0. */
   fetchedBytes: number;
   load: number;
-  /** From its last ping or ack that had them. */
+  /** The load of each service, from the member's latest ping or ack that included these loads. */
   serviceLoads: ServiceLoads | undefined;
-  /** When the load was heard. */
+  /** When the member last reported its load. */
   loadAtMs: number | undefined;
   lastContactMs: number | undefined;
-  /** Last traffic on the reliable transport. */
+  /** When a call or a response last arrived from the member over the reliable transport. */
   lastCallMs: number | undefined;
   stateSinceMs: number;
   /**
-   * Whether subscribers know that it joined. A failed or left node known only from others is kept,
-   * but not shown.
+   * Whether subscribers have received `nodeJoined` for this member, so that `nodes()` lists it. For
+   * example, a node that had already failed when the local node first heard of it is stored but not
+   * listed.
    */
   isAnnounced: boolean;
   readonly isLocal: boolean;
   suspicion: Suspicion | undefined;
-  /** When this node last told it how it sees it. */
+  /** When the local node last sent this member a `youAre` message. Used to rate-limit those. */
   toldMs: number | undefined;
-  /** Index in the table's list of active or of down members. */
+  /** The member's index in the `active` or `down` list of the member table. */
   position: number;
 }
 
@@ -78,7 +80,7 @@ export function createMember(
   };
 }
 
-/** The public snapshot. */
+/** Returns the snapshot of a member that is passed to the application. */
 export function toNodeInfo(member: Member): NodeInfo {
   const { nodeId, epoch, incarnation, state, address, gossipAddress, tags, load, loadAtMs, lastContactMs, isLocal } =
     member;
@@ -92,28 +94,31 @@ export function toNodeInfo(member: Member): NodeInfo {
   };
 }
 
-/** What to tell another node. */
+/** Returns the record of a member in the form in which it is sent to other nodes. */
 export function toRecord(member: Member): MemberRecord {
   const { nodeId, epoch, incarnation, state, address, gossipAddress } = member;
   return { nodeId, epoch, incarnation, state, address, gossipAddress, ...announcedTags(member) };
 }
 
-/** Replaces the tags with some that were not fetched. */
+/** Replaces a member's tags with inline tags, and clears the hash and size of any fetched tags. */
 export function resetTags(member: Member, tags: Tags): void {
   member.tags = tags;
   member.tagsHash = undefined;
   member.fetchedBytes = 0;
 }
 
-/** False for a node of which only its end was heard. */
+/**
+ * Whether a member's addresses are known. They are unknown if the local node has only heard that
+ * the member failed or left, because those updates carry no addresses.
+ */
 export function hasAddress(member: Member): boolean {
   return member.address !== '' && member.gossipAddress !== '';
 }
 
 /**
- * All other nodes that are known. Looking one up, counting and picking at random take the same time
- * at any size, because active members (alive, suspect) and down members (failed, left) are in two
- * unordered lists.
+ * Stores all known nodes except the local one. Active members (alive, suspect) and down members
+ * (failed, left) are also kept in two unordered lists, so that counting and random sampling take
+ * constant time, as a lookup does.
  */
 export class MemberTable {
   readonly #members = new Map<string, Member>();
@@ -132,52 +137,55 @@ export class MemberTable {
     return this.#members.size;
   }
 
-  /** Alive and suspect members. Changes in place. */
+  /** The members that are alive or suspect. The array is not a copy, and changes with the table. */
   get active(): readonly Member[] {
     return this.#active;
   }
 
-  /** Failed and left members. Changes in place. */
+  /** The members that have failed or left. The array is not a copy, and changes with the table. */
   get down(): readonly Member[] {
     return this.#down;
   }
 
   add(member: Member): void {
     this.#members.set(member.nodeId, member);
-    this.#insert(member);
+    this.#addToList(member);
   }
 
   setState(member: Member, state: NodeState, nowMs: number): void {
     if (member.state !== state) member.stateSinceMs = nowMs;
     const isMoving = isActive(member.state) !== isActive(state);
-    if (isMoving) this.#take(member);
+    if (isMoving) this.#removeFromList(member);
     member.state = state;
-    if (isMoving) this.#insert(member);
+    if (isMoving) this.#addToList(member);
   }
 
   remove(member: Member): void {
     this.#members.delete(member.nodeId);
-    this.#take(member);
+    this.#removeFromList(member);
   }
 
-  /** Up to `count` different active members that `isWanted` accepts, at random. */
+  /** Returns up to `count` distinct active members that `isWanted` accepts, chosen at random. */
   sampleActive(count: number, random: Random, isWanted: (member: Member) => boolean = () => true): Member[] {
     return sample(this.#active, { count, random, isWanted });
   }
 
-  /** Up to `count` different down members that `isWanted` accepts, at random. */
+  /** Returns up to `count` distinct down members that `isWanted` accepts, chosen at random. */
   sampleDown(count: number, random: Random, isWanted: (member: Member) => boolean): Member[] {
     return sample(this.#down, { count, random, isWanted });
   }
 
-  #insert(member: Member): void {
+  #addToList(member: Member): void {
     const list = isActive(member.state) ? this.#active : this.#down;
     member.position = list.length;
     list.push(member);
   }
 
-  /** The last member of the list fills the gap. */
-  #take(member: Member): void {
+  /**
+   * Removes a member from its list in constant time, by moving the list's last member into its
+   * position.
+   */
+  #removeFromList(member: Member): void {
     const list = isActive(member.state) ? this.#active : this.#down;
     const last = list.pop() as Member;
     if (last === member) return;
@@ -193,23 +201,23 @@ interface SampleOptions {
 }
 
 /**
- * Shuffles small lists. Draws positions from large ones, so that the cost does not grow with the
- * list.
+ * Picks random members from a list. A small list is filtered and shuffled. For a large list, a
+ * limited number of random positions is tried, so that the cost does not grow with the list.
  */
 function sample(list: readonly Member[], { count, random, isWanted }: SampleOptions): Member[] {
-  if (list.length <= SMALL_LIST) return shuffled(list.filter(isWanted), random).slice(0, count);
+  if (list.length <= SMALL_LIST_LENGTH) return shuffled(list.filter(isWanted), random).slice(0, count);
   const picked: Member[] = [];
-  for (let tries = 0; tries < count * TRIES_EACH && picked.length < count; tries++) {
+  for (let tries = 0; tries < count * TRIES_PER_PICK && picked.length < count; tries++) {
     const member = list[randomInteger(random, list.length)] as Member;
     if (isWanted(member) && !picked.includes(member)) picked.push(member);
   }
   return picked;
 }
 
-const SMALL_LIST = 16;
-const TRIES_EACH = 8;
+const SMALL_LIST_LENGTH = 16;
+const TRIES_PER_PICK = 8;
 
-/** A shuffled copy (Fisher-Yates). */
+/** Returns a shuffled copy of the list (Fisher-Yates shuffle). */
 export function shuffled<T>(list: readonly T[], random: Random): T[] {
   const copy = [...list];
   for (let i = copy.length - 1; i > 0; i--) {

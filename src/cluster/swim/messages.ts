@@ -16,39 +16,41 @@ import {
 } from './wire-fields.ts';
 
 /**
- * A gossip datagram: a header and up to {@link MAX_PARTS} parts.
+ * A decoded gossip datagram, which consists of a header and up to {@link MAX_PARTS} parts.
  * ```
  * version 1 byte | node id (length, UTF-8) | epoch varint | load varint | parts until the end
  * part: type 1 byte | length 2 bytes | body
  * ```
- * At most one part asks for an answer (`ping` or `pingRequest`), so a datagram never causes more
- * than one reply. Parts of unknown types are skipped.
+ * At most one part of a datagram may be a `ping` or a `pingRequest`, so that one datagram cannot
+ * trigger many acks. Parts of unknown types are skipped.
  */
 export interface Datagram {
   readonly header: DatagramHeader;
   readonly parts: readonly Part[];
-  /** Why input was not used, in order. */
+  /** The reason for each part that was skipped while decoding, in order. */
   readonly dropped: readonly DropReason[];
 }
 
-/** The sender. The shell has authenticated it. */
+/**
+ * Identifies the sender of a datagram. The datagram was authenticated before it reached the engine.
+ */
 export interface DatagramHeader {
   readonly nodeId: string;
   readonly epoch: number;
-  /** Calls in flight on the sender's server. */
+  /** The number of calls in flight on the sender's server. */
   readonly load: number;
 }
 
 export type Part =
   | PingPart
-  | AnswerPart<'ack'>
-  | AnswerPart<'nack'>
+  | ResponsePart<'ack'>
+  | ResponsePart<'nack'>
   | PingRequestPart
   | NewsPart
   | YouArePart
-  | RivalPart;
+  | DuplicateNodePart;
 
-/** The parts that are passed on from node to node. */
+/** A membership update: a part of a datagram that nodes pass on to each other by gossip. */
 export type NewsPart = AlivePart | AccusingPart<'suspect'> | AccusingPart<'failed'> | LeftPart;
 
 interface Target {
@@ -57,31 +59,41 @@ interface Target {
   readonly targetEpoch: number;
 }
 
-/** Are you there? A node answers with an ack if id and epoch are its own. */
+/**
+ * Checks whether a node is alive. The receiver responds with an ack if the target's id and epoch
+ * are its own.
+ */
 export interface PingPart extends Target {
   readonly kind: 'ping';
   readonly serviceLoads?: ServiceLoads;
 }
 
 /**
- * `ack`: yes, from the target or passed on by a relay. `nack`: the relay asked and got no answer
- * yet, so the asker's own network works.
+ * The response to a ping or a ping request. An `ack` confirms that the target is alive, and comes
+ * from the target or is forwarded by a relay. A `nack` means that the relay has pinged the target
+ * without a response so far, which shows the requester that its own network works.
  */
-interface AnswerPart<Kind extends 'ack' | 'nack'> {
+interface ResponsePart<Kind extends 'ack' | 'nack'> {
   readonly kind: Kind;
   readonly sequence: number;
-  /** Those of the datagram's sender, also if that is a relay. */
+  /** The per-service loads of the datagram's sender, which for a forwarded ack is the relay. */
   readonly serviceLoads?: ServiceLoads;
 }
 
-/** Please ping that node for me. The relay looks up its address. */
+/**
+ * Asks the receiver to act as a relay, and to ping the target on the sender's behalf. The relay
+ * looks up the target's address in its own member table.
+ */
 export interface PingRequestPart extends Target {
   readonly kind: 'pingRequest';
-  /** How long the sender waits. The relay sends a nack after 80 % of it. */
+  /** How long the sender waits for an ack. The relay sends a nack after 80 % of this time. */
   readonly timeoutMs: number;
 }
 
-/** A node is there, with this address and these tags. Only the node itself makes a new one. */
+/**
+ * An announcement, which says that a node is alive with these addresses and tags. Only the node
+ * itself creates a new version; other nodes pass it on.
+ */
 export interface AlivePart extends Version, AnnouncedTags {
   readonly kind: 'alive';
   readonly nodeId: string;
@@ -89,25 +101,30 @@ export interface AlivePart extends Version, AnnouncedTags {
   readonly gossipAddress: string;
 }
 
-/** `suspect`: `from` could not reach the node. `failed`: the suspicion of `from` ran out. */
+/**
+ * An accusation by the node `from`. `suspect` means that `from` could not reach the accused node,
+ * and `failed` means that its suspicion expired without a refutation.
+ */
 interface AccusingPart<Kind extends 'suspect' | 'failed'> extends Version {
   readonly kind: Kind;
   readonly nodeId: string;
   readonly from: string;
 }
 
-/** The node said goodbye. */
+/** The leave message, which says that a node has left the cluster gracefully. */
 interface LeftPart extends Version {
   readonly kind: 'left';
   readonly nodeId: string;
 }
 
-/** How the sender sees the receiver, so that the receiver can refute it. */
+/**
+ * Tells the receiver which state the sender has stored for it, so that the receiver can refute it.
+ */
 export interface YouArePart extends Version {
   readonly kind: 'youAre';
   /**
-   * The receiver. All members can decrypt a datagram, so an outsider could replay it to another
-   * one.
+   * The id of the intended receiver. All members share the gossip key, so without this field an
+   * attacker could replay the datagram to another member, which would apply the claim to itself.
    */
   readonly nodeId: string;
   readonly state: NodeState;
@@ -115,14 +132,17 @@ export interface YouArePart extends Version {
   readonly gossipAddress: string;
 }
 
-/** A process at this address wanted the receiver's name and was refused. */
-interface RivalPart {
+/**
+ * Tells the receiver that a process at `address` tried to join with the receiver's node id, and was
+ * refused.
+ */
+interface DuplicateNodePart {
   readonly kind: 'rival';
   readonly nodeId: string;
   readonly address: string;
 }
 
-/** Appends version and header. */
+/** Writes the protocol version and the header of a datagram. */
 export function writeHeader(writer: ByteWriter, header: DatagramHeader): void {
   writer.writeUint8(GOSSIP_VERSION);
   writer.writeString(header.nodeId);
@@ -130,7 +150,7 @@ export function writeHeader(writer: ByteWriter, header: DatagramHeader): void {
   writer.writeVarint(header.load);
 }
 
-/** Appends one part. */
+/** Writes one part of a datagram: its type, its length and its body. */
 export function writePart(writer: ByteWriter, part: Part): void {
   writer.writeUint8(PART_KINDS.indexOf(part.kind));
   const lengthAt = writer.position;
@@ -140,8 +160,8 @@ export function writePart(writer: ByteWriter, part: Part): void {
 }
 
 /**
- * Reads a datagram, or returns the reason if not even its header makes sense. Never throws,
- * whatever the bytes.
+ * Decodes a datagram. If the header is invalid, returns the reason for dropping the datagram
+ * instead. Malformed bytes never cause an exception.
  */
 export function readDatagram(bytes: Uint8Array): Datagram | DropReason {
   const reader = new ByteReader(bytes);
@@ -293,7 +313,7 @@ function readVersion(reader: ByteReader): Version & { readonly nodeId: string } 
   return { nodeId: readNodeId(reader), epoch: readEpoch(reader), incarnation: reader.readUint32() };
 }
 
-/** The index of each kind is its type on the wire. */
+/** The kinds of parts. The index of a kind is its type number on the wire. */
 const PART_KINDS: readonly (Part['kind'] | undefined)[] = [
   undefined,
   'ping',
@@ -308,8 +328,8 @@ const PART_KINDS: readonly (Part['kind'] | undefined)[] = [
   'rival',
 ];
 
-/** The first byte of every datagram. */
+/** The version of the gossip protocol, which is the first byte of every datagram. */
 export const GOSSIP_VERSION = 1;
 
-/** The most parts that are read of one datagram. */
+/** The maximum number of parts that are read from one datagram. */
 export const MAX_PARTS = 64;

@@ -4,17 +4,20 @@ import type { Member } from './member.ts';
 import type { ReliablePingResult } from './prober.ts';
 
 /**
- * Settles who owns a name that turns up at two addresses. It asks the known owner at once, by
- * datagram and over the reliable transport. If the owner answers there, with its certificate, two
- * live processes share the name. If it does not within the probe timeout, it was an earlier life.
- * Any member can forge an ack, so that only gives the owner more time for its handshake.
+ * Resolves name conflicts, in which one node id appears at two addresses. The local node pings the
+ * presumed owner of the id, both by datagram and over the reliable transport.
+ *
+ * If the owner responds over the reliable transport, where it shows its certificate, two running
+ * processes share the id. If the owner does not respond within the probe timeout, it was an earlier
+ * instance that has ended. Any member could forge an ack to the datagram, so an ack only gives the
+ * owner more time to complete the handshake.
  */
 export class NameGuard {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
-  readonly #questions = new Map<number, Question>();
-  #rivalToldMs = Number.NEGATIVE_INFINITY;
-  #toldOwner: string | undefined;
+  readonly #pendingChecks = new Map<number, Question>();
+  #duplicateReportedAtMs = Number.NEGATIVE_INFINITY;
+  #reportedOwnerAddress: string | undefined;
 
   constructor(context: SwimContext, gossip: Gossip) {
     this.#context = context;
@@ -22,101 +25,122 @@ export class NameGuard {
   }
 
   /**
-   * Asks whether `owner` still answers, and calls `decide` once, later. Several callers share one
-   * question to the same owner.
+   * Pings `owner` to check whether it is still running, and later calls `decide` once with the
+   * result. Concurrent checks of the same owner share one ping.
    */
-  ask(owner: Member, decide: (isAnswered: boolean) => void): void {
+  ask(owner: Member, decide: (hasResponded: boolean) => void): void {
     const { nodeId, epoch, address, gossipAddress } = owner;
-    for (const question of this.#questions.values())
-      if (question.nodeId === nodeId && question.epoch === epoch && question.gossipAddress === gossipAddress)
-        return void question.decide.push(decide);
-    this.#ask({ nodeId, epoch, address, gossipAddress, decide: [decide] });
+    for (const pendingCheck of this.#pendingChecks.values())
+      if (
+        pendingCheck.nodeId === nodeId &&
+        pendingCheck.epoch === epoch &&
+        pendingCheck.gossipAddress === gossipAddress
+      )
+        return void pendingCheck.decide.push(decide);
+    this.#startCheck({ nodeId, epoch, address, gossipAddress, decide: [decide] });
   }
 
   /**
-   * A newer life elsewhere has this node's own name. If it answers, this node stops; if not,
-   * `outlive` is called. Only a few are asked at a time, because claims can be made up and each
-   * question costs the accused a datagram and a connection. A true claim that is dropped will be
-   * heard again.
+   * Checks a claim that a newer instance with the local node's id runs at another address. If that
+   * instance responds, the local node stops. Otherwise `onDuplicateGone` is called.
+   *
+   * Only a few claims are checked at a time, because claims can be forged and each check costs the
+   * local node a datagram and a connection. If a true claim is dropped, it will arrive again.
    */
-  checkRival(claim: Pick<Question, 'epoch' | 'address' | 'gossipAddress'>, outlive: () => void): void {
+  checkDuplicate(claim: Pick<Question, 'epoch' | 'address' | 'gossipAddress'>, onDuplicateGone: () => void): void {
     const { self } = this.#context;
     const { epoch, address, gossipAddress } = claim;
-    const rivals = [...this.#questions.values()].filter(({ nodeId }) => nodeId === self.nodeId);
-    if (rivals.some((rival) => rival.epoch === epoch)) return;
-    if (rivals.length >= MAX_RIVALS_ASKED) return this.#context.drop('overloaded', gossipAddress);
-    const decide = (isAnswered: boolean): void => {
-      // The address may lead to this very node, and other false claims may have taken it to that
-      // epoch in the meantime.
-      if (!isAnswered || self.epoch >= epoch) return outlive();
+    const duplicateChecks = [...this.#pendingChecks.values()].filter(({ nodeId }) => nodeId === self.nodeId);
+    if (duplicateChecks.some((check) => check.epoch === epoch)) return;
+    if (duplicateChecks.length >= MAX_DUPLICATE_CHECKS) return this.#context.drop('overloaded', gossipAddress);
+    const decide = (hasResponded: boolean): void => {
+      // Keep running if the local epoch has reached the claimed one, which other false claims can
+      // cause during the check. The response may then have come from the local node itself, if the
+      // claimed address leads to it.
+      if (!hasResponded || self.epoch >= epoch) return onDuplicateGone();
       this.#report({ ownerAddress: address, rivalAddress: self.address, hasStopped: true });
       this.#context.stop();
     };
-    this.#ask({ nodeId: self.nodeId, epoch, address, gossipAddress, decide: [decide] });
+    this.#startCheck({ nodeId: self.nodeId, epoch, address, gossipAddress, decide: [decide] });
   }
 
   /**
-   * Takes all rivals for unanswered. Call it before this node lowers its epoch: it could no longer
-   * tell its own answer from theirs.
+   * Ends all pending checks of duplicates of the local node, as if the duplicates had not
+   * responded. Call this method before lowering the local epoch, because afterwards the local node
+   * could mistake its own response to a ping for that of a duplicate.
    */
-  dropRivals(): void {
-    for (const [sequence, { nodeId }] of this.#questions)
-      if (nodeId === this.#context.self.nodeId) this.#settle(sequence, false);
-  }
-
-  /** A process at `rivalAddress` was refused the name of this live member, which is told too. */
-  noteRefused({ nodeId, address, gossipAddress }: Member, rivalAddress: string): void {
-    this.#report({ nodeId, ownerAddress: address, rivalAddress, hasStopped: false });
-    this.#gossip.send(gossipAddress, { kind: 'rival', nodeId, address: rivalAddress });
+  cancelDuplicateChecks(): void {
+    for (const [sequence, { nodeId }] of this.#pendingChecks)
+      if (nodeId === this.#context.self.nodeId) this.#finishCheck(sequence, false);
   }
 
   /**
-   * Another process wanted this node's own name and was refused. Reported at most once a second,
-   * because it may keep trying.
+   * Reports that a process at `duplicateAddress` was refused because this live member has its node
+   * id, and notifies the member too.
    */
-  noteRival(rivalAddress: string, now: number): void {
+  reportRefusedJoin({ nodeId, address, gossipAddress }: Member, duplicateAddress: string): void {
+    this.#report({ nodeId, ownerAddress: address, rivalAddress: duplicateAddress, hasStopped: false });
+    this.#gossip.send(gossipAddress, { kind: 'rival', nodeId, address: duplicateAddress });
+  }
+
+  /**
+   * Reports that another process tried to use the local node's id and was refused. The conflict is
+   * reported at most once a second, because that process may keep trying.
+   */
+  reportDuplicate(duplicateAddress: string, now: number): void {
     const { address } = this.#context.self;
-    if (rivalAddress === address || now - this.#rivalToldMs < TELL_EVERY_MS) return;
-    this.#rivalToldMs = now;
-    this.#report({ ownerAddress: address, rivalAddress, hasStopped: false });
+    if (duplicateAddress === address || now - this.#duplicateReportedAtMs < MIN_REPORT_INTERVAL_MS) return;
+    this.#duplicateReportedAtMs = now;
+    this.#report({ ownerAddress: address, rivalAddress: duplicateAddress, hasStopped: false });
   }
 
   /**
-   * This node was refused because a node at `ownerAddress` has its name. Reported once for each
-   * owner.
+   * Reports that a seed has refused the local node, because the node at `ownerAddress` has the same
+   * id. Repeated refusals for the same owner are reported only once.
    */
-  noteOwner(ownerAddress: string): void {
+  reportNameTaken(ownerAddress: string): void {
     const { nodeId, address } = this.#context.self;
-    if (ownerAddress === this.#toldOwner) return;
-    this.#toldOwner = ownerAddress;
+    if (ownerAddress === this.#reportedOwnerAddress) return;
+    this.#reportedOwnerAddress = ownerAddress;
     this.#context.emit({ kind: 'nameConflict', nodeId, ownerAddress, rivalAddress: address, hasStopped: false });
   }
 
-  /** True if the ack answered a question. `sender` is from the header of its datagram. */
-  handleAck(sender: Life, sequence: number): boolean {
-    const question = this.#questions.get(sequence);
-    if (question === undefined || !isSameLife(question, sender)) return false;
-    question.isAcked = true;
+  /**
+   * Records an ack from the node that is being checked. Returns false if the ack matches no pending
+   * check. `sender` is taken from the header of the ack's datagram.
+   */
+  handleAck(sender: NodeInstance, sequence: number): boolean {
+    const pendingCheck = this.#pendingChecks.get(sequence);
+    if (pendingCheck === undefined || !isSameInstance(pendingCheck, sender)) return false;
+    pendingCheck.isAcked = true;
     return true;
   }
 
-  /** True if the reliable ping belonged to a question. */
+  /**
+   * Handles the result of a reliable ping. Returns false if the ping belongs to no pending check.
+   */
   handleReliable(sequence: number, result: ReliablePingResult): boolean {
-    const question = this.#questions.get(sequence);
-    if (question === undefined) return false;
-    if (result.kind === 'answered' && isSameLife(question, result)) this.#settle(sequence, true);
-    else if (this.#context.timers.isSet('nameCheck', sequence)) question.hasPingFailed = true;
-    else this.#settle(sequence, false);
+    const pendingCheck = this.#pendingChecks.get(sequence);
+    if (pendingCheck === undefined) return false;
+    if (result.kind === 'answered' && isSameInstance(pendingCheck, result)) this.#finishCheck(sequence, true);
+    else if (this.#context.timers.isSet('nameCheck', sequence)) pendingCheck.hasPingFailed = true;
+    else this.#finishCheck(sequence, false);
     return true;
   }
 
-  /** The probe timeout is over. After an ack, the end of the reliable ping decides. */
+  /**
+   * Handles the timeout of a check, and concludes that the node is gone. If the node has sent an
+   * ack and its reliable ping is still pending, the result of that ping decides instead.
+   */
   handleTimer(sequence: number): void {
-    const question = this.#questions.get(sequence);
-    if (!question?.isAcked || question.hasPingFailed) this.#settle(sequence, false);
+    const pendingCheck = this.#pendingChecks.get(sequence);
+    if (!pendingCheck?.isAcked || pendingCheck.hasPingFailed) this.#finishCheck(sequence, false);
   }
 
-  /** Tells the subscribers and the shell. The name is this node's own unless given. */
+  /**
+   * Emits `nameConflict` both as an event for subscribers and as an effect for the engine's caller.
+   * `nodeId` defaults to the local node's id.
+   */
   #report(conflict: {
     readonly nodeId?: string;
     readonly ownerAddress: string;
@@ -129,15 +153,15 @@ export class NameGuard {
     this.#context.push({ kind: 'nameConflict', nodeId, address, otherAddress, isLocal: hasStopped });
   }
 
-  #ask(question: Question): void {
+  #startCheck(pendingCheck: Question): void {
     const { settings, timers } = this.#context;
     const sequence = this.#context.nextSequence();
-    const timeoutMs = Math.max(settings.probeTimeoutMs, HANDSHAKE_MS);
-    this.#questions.set(sequence, question);
+    const timeoutMs = Math.max(settings.probeTimeoutMs, HANDSHAKE_TIMEOUT_MS);
+    this.#pendingChecks.set(sequence, pendingCheck);
     timers.set('nameCheck', sequence, settings.probeTimeoutMs);
-    const { nodeId, epoch, address, gossipAddress } = question;
-    // The announcement goes along because nodes do not answer strangers, and the owner may not know
-    // this node.
+    const { nodeId, epoch, address, gossipAddress } = pendingCheck;
+    // Include the local node's announcement, because the pinged node may not know the local node,
+    // and nodes do not respond to unknown senders.
     this.#gossip.send(
       gossipAddress,
       { kind: 'ping', sequence, targetId: nodeId, targetEpoch: epoch },
@@ -146,33 +170,39 @@ export class NameGuard {
     this.#context.push({ kind: 'sendReliablePing', token: sequence, nodeId, address, timeoutMs });
   }
 
-  #settle(sequence: number, isAnswered: boolean): void {
-    const question = this.#questions.get(sequence);
-    if (question === undefined) return;
-    this.#questions.delete(sequence);
+  #finishCheck(sequence: number, hasResponded: boolean): void {
+    const pendingCheck = this.#pendingChecks.get(sequence);
+    if (pendingCheck === undefined) return;
+    this.#pendingChecks.delete(sequence);
     this.#context.timers.cancel('nameCheck', sequence);
-    for (const decide of question.decide) decide(isAnswered);
+    for (const decide of pendingCheck.decide) decide(hasResponded);
   }
 }
 
-/** Asks a node whether it is still alive under a name. */
-interface Question extends Life {
+/** A pending check of whether a node instance is still running at an address. */
+interface Question extends NodeInstance {
   readonly address: string;
   readonly gossipAddress: string;
-  /** Everything that waits for the answer. */
-  readonly decide: ((isAnswered: boolean) => void)[];
+  /** The callbacks that are waiting for the result of the check. */
+  readonly decide: ((hasResponded: boolean) => void)[];
   isAcked?: boolean;
   hasPingFailed?: boolean;
 }
 
-type Life = Pick<Member, 'nodeId' | 'epoch'>;
+type NodeInstance = Pick<Member, 'nodeId' | 'epoch'>;
 
-function isSameLife(a: Life, b: Life): boolean {
+function isSameInstance(a: NodeInstance, b: NodeInstance): boolean {
   return a.nodeId === b.nodeId && a.epoch === b.epoch;
 }
 
-/** Enough for a busy owner, and well within one attempt to join. */
-const HANDSHAKE_MS = 2000;
-const TELL_EVERY_MS = 1000;
-/** At the same time, each for as long as a probe may take. */
-const MAX_RIVALS_ASKED = 4;
+/**
+ * The minimum timeout of the reliable ping. It is long enough for a busy node to complete a
+ * handshake, and well below the timeout of one join attempt.
+ */
+const HANDSHAKE_TIMEOUT_MS = 2000;
+const MIN_REPORT_INTERVAL_MS = 1000;
+/**
+ * The maximum number of duplicates of the local node that are checked at the same time. Each check
+ * can take as long as a probe.
+ */
+const MAX_DUPLICATE_CHECKS = 4;

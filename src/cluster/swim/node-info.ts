@@ -1,78 +1,95 @@
 import type { ServiceLoads } from './service-loads.ts';
 
 /**
- * Text pairs that every node of the cluster sees and that routing filters on, for example
- * `role=worker`.
+ * The key-value labels of a node, for example `role=worker`. Every node of the cluster sees them,
+ * and routing can filter workers by them.
  */
 export type Tags = Readonly<Record<string, string>>;
 
 /**
- * How this node sees another: `alive`; `suspect` after a failed probe, until it refutes; `failed`
- * if it did not refute in time; `left` after its goodbye. At equal epoch and incarnation the later
- * of these wins.
+ * The state of a node in the local node's view.
+ *
+ * - `alive`: the node is believed to be running.
+ * - `suspect`: a probe of the node has failed, and the node has not refuted the suspicion yet.
+ * - `failed`: the node did not refute the suspicion in time.
+ * - `left`: the node has left the cluster gracefully.
+ *
+ * If two updates have the same epoch and incarnation, the state that is later in this list wins.
  */
 export type NodeState = 'alive' | 'suspect' | 'failed' | 'left';
 
-/** A snapshot of one node as this node sees it. */
+/** A snapshot of one cluster member, as the local node sees it. */
 export interface NodeInfo {
-  /** Unique in the cluster. */
+  /** The name of the node, which is unique in the cluster. */
   readonly nodeId: string;
   /**
-   * Start of this life of the node, in milliseconds since 1970 (raised above what the cluster has
-   * seen). A higher epoch is a newer life.
+   * The time at which this instance of the node started, in milliseconds since 1970. A node raises
+   * the value if the cluster has already seen a higher epoch for its id, so a higher epoch always
+   * means a newer instance.
    */
   readonly epoch: number;
-  /** Raised only by the node itself, to refute a suspicion or to publish new tags. */
+  /**
+   * A counter that only the node itself increments, to refute a suspicion or to publish new tags.
+   */
   readonly incarnation: number;
   readonly state: NodeState;
-  /** `host:port` of its RPC server. */
+  /** The `host:port` of the node's RPC server. */
   readonly address: string;
-  /** `host:port` of its gossip socket. */
+  /** The `host:port` of the node's gossip socket. */
   readonly gossipAddress: string;
   readonly tags: Tags;
   /**
    * The names of the services that the node has registered, in ascending order. Absent if the node
-   * does not say: it is of version 0.2.0 or earlier, or its tags are too large to leave space for
-   * the names.
+   * does not announce them, because it runs version 0.2.0 or earlier, or because its tags are too
+   * large to leave space for the names.
    */
   readonly services?: readonly string[];
   /**
-   * False while this node still fetches tags of more than 512 bytes that the node has announced.
-   * Until then `tags` are the previous ones, or none in a new life.
+   * False while the local node is still fetching this node's latest tags, which is necessary for
+   * tags of more than 512 bytes. Until they arrive, `tags` holds the previous tags, or is empty if
+   * the node has restarted.
    */
   readonly hasCurrentTags: boolean;
-  /** Calls in flight on its server, as it last gossiped. */
+  /** The number of calls in flight on the node's server, as the node last reported it. */
   readonly load: number;
-  /** The same by service, if it has several and has said. @internal */
+  /**
+   * The calls in flight for each service, if the node has several services and has reported their
+   * loads. @internal
+   */
   readonly serviceLoads?: ServiceLoads | undefined;
-  /** When this node heard that, on the monotonic clock. Undefined if it never did. */
+  /**
+   * When the local node last received `load`, on the monotonic clock. Undefined if the node has
+   * never reported its load.
+   */
   readonly loadAtMs: number | undefined;
   /**
-   * When this node last heard from it, on the monotonic clock. Undefined if it only knows it
-   * through others.
+   * When the local node last received a message from this node, on the monotonic clock. Undefined
+   * if the node is known only from the gossip of other nodes.
    */
   readonly lastContactMs: number | undefined;
   /** True for the node that this process runs. */
   readonly isLocal: boolean;
 }
 
-/** A point in the history of one node id. */
+/**
+ * The version of a membership update about a node, which determines which of two updates is newer.
+ */
 export interface Version {
   readonly epoch: number;
   readonly incarnation: number;
 }
 
 /**
- * Negative if `a` is older than `b`, positive if newer, 0 if equal. The epoch decides, then the
- * incarnation.
+ * Returns a negative number if `a` is older than `b`, a positive number if it is newer, and 0 if
+ * both are equal. Epochs are compared first, then incarnations.
  */
 export function compareVersions(a: Version, b: Version): number {
   return a.epoch === b.epoch ? a.incarnation - b.incarnation : a.epoch - b.epoch;
 }
 
 /**
- * True if a claim beats what is on record: by a higher version, or at equal versions by a stronger
- * state ({@link STATE_RANK}).
+ * Whether the received `claim` overrides the stored state `held`. It does if its version is higher,
+ * or if the versions are equal and its state has a higher {@link STATE_RANK}.
  */
 export function supersedes(
   claim: Version & { readonly state: NodeState },
@@ -82,15 +99,23 @@ export function supersedes(
   return order === 0 ? STATE_RANK[claim.state] > STATE_RANK[held.state] : order > 0;
 }
 
-/** True for the states in which a node takes part: it is probed, gossiped to and counted. */
+/**
+ * Whether a node in this state is an active member, which is probed, receives gossip and counts
+ * towards the cluster's size.
+ */
 export function isActive(state: NodeState): boolean {
   return state === 'alive' || state === 'suspect';
 }
 
-/** Which state wins at equal versions; also its number on the wire. */
+/**
+ * The precedence of the states: at equal versions, the higher rank wins. The rank is also the
+ * state's number on the wire.
+ */
 export const STATE_RANK: Readonly<Record<NodeState, number>> = { alive: 0, suspect: 1, failed: 2, left: 3 };
 
-/** The state for a number from the wire. */
+/**
+ * Returns the state that a number on the wire stands for, or undefined if the number is unknown.
+ */
 export function stateFromRank(rank: number): NodeState | undefined {
   return STATES[rank];
 }

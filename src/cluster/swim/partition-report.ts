@@ -4,8 +4,8 @@ import type { ClusterView } from './cluster-view.ts';
 import type { SwimContext } from './context.ts';
 
 /**
- * Asks the partition detector for its verdict whenever that may have changed, and tells the
- * subscribers.
+ * Connects the partition detector to the membership engine. It re-evaluates the detector whenever
+ * the result may have changed, and emits the partition events.
  */
 export class PartitionReport {
   readonly #context: SwimContext;
@@ -16,54 +16,58 @@ export class PartitionReport {
     this.#view = view;
   }
 
-  /** Whether a partition was reported and is not over. */
+  /** Whether a network partition was detected and has not healed yet. */
   get isPartitioned(): boolean {
     return this.#context.partition.isPartitioned;
   }
 
   /**
-   * Whether this side reaches more than half of the expected nodes, or half with the lowest node
-   * id. False if this node is not running.
+   * Whether the local node reaches more than half of the expected nodes, or exactly half including
+   * the node with the lowest id. Returns false if the local node is not running.
    */
   hasQuorum(now: number): boolean {
     return this.#context.phase === 'running' && this.#context.partition.hasQuorum(now);
   }
 
-  /** Nodes that failed and are still expected. */
+  /** Returns the ids of the nodes that have failed but are still expected to come back. */
   missedIds(now: number): readonly string[] {
     return this.#context.phase === 'running' ? this.#context.partition.missedIds(now) : [];
   }
 
   /**
-   * Counts the missed nodes as having left, here at once and on the rest of this side when gossip
-   * reaches it. One that is alive after all refutes that and comes back.
+   * Marks the failed nodes that are still expected as having left. This takes effect on the local
+   * node immediately, and on the other reachable nodes when gossip reaches them. A node that is
+   * alive after all refutes the update and comes back.
    */
   forgetMissingNodes(now: number): void {
     const { partition, table } = this.#context;
     for (const nodeId of this.missedIds(now)) {
       const member = table.get(nodeId);
       if (member !== undefined) this.#view.giveUp(member, now);
-      partition.noteGone(nodeId, now);
+      partition.recordGone(nodeId, now);
       this.#context.hasSizeChanged = true;
     }
   }
 
-  /** The size of the cluster has changed, or the detector's deadline has come. */
+  /**
+   * Evaluates the partition detector, and emits an event for each change. This is called when the
+   * cluster's size has changed, and at the end of the detector's grace time.
+   */
   judge(now: number): void {
     const { partition, timers } = this.#context;
     for (let change = partition.evaluate(now); change !== undefined; change = partition.evaluate(now))
-      this.#tell(change);
+      this.#emitChange(change);
     if (partition.deadlineMs === undefined) timers.cancel('partition', 0);
     else timers.set('partition', 0, partition.deadlineMs - now);
   }
 
-  /** This process was blocked for `byMs`, which does not count towards the grace time. */
+  /** Extends the detector's grace time by `byMs`, the time for which the event loop was blocked. */
   shift(byMs: number, now: number): void {
     this.#context.partition.shift(byMs);
     this.judge(now);
   }
 
-  #tell(change: PartitionChange): void {
+  #emitChange(change: PartitionChange): void {
     const { reachable, expected } = change;
     switch (change.kind) {
       case 'suspected':

@@ -6,21 +6,27 @@ import { hasAddress, type Member, type MemberTable, shuffled } from './member.ts
 import type { PingRequestPart } from './messages.ts';
 import { isActive } from './node-info.ts';
 
-/** How a `sendReliablePing` ended. */
+/**
+ * The result of a `sendReliablePing` effect: the identity of the node that responded, or a failure.
+ */
 export type ReliablePingResult =
   | { readonly kind: 'answered'; readonly nodeId: string; readonly epoch: number; readonly incarnation: number }
   | { readonly kind: 'failed' };
 
 /**
- * Probes one member a round, in shuffled order.
+ * SWIM's failure detector (SWIM, section 3.1). It probes one member in each probe interval, in a
+ * shuffled order. A probe goes through these stages:
  *
  * ```
- * direct    -> answered   an ack in time                          (the member is fine)
- *           -> indirect   no ack within the direct timeout: asks relays and the reliable transport
- * indirect  -> answered   any ack, even a late direct one
- *           -> failed     no ack until the verdict is due         (the member becomes suspect)
+ * direct    -> succeeded  an ack arrived in time
+ *           -> indirect   no ack arrived within the direct timeout, so the member is pinged
+ *                         through other members (relays) and over the reliable transport
+ * indirect  -> succeeded  any ack arrived, including a late direct one
+ *           -> failed     no ack arrived before the final deadline; the member becomes suspect
  * ```
- * When phi crosses its threshold, a probe starts as `indirect` at once, alongside the direct ping.
+ *
+ * When a member's phi crosses the threshold, a probe starts in the `indirect` stage, and sends the
+ * direct ping at the same time.
  */
 export class Prober {
   readonly #context: SwimContext;
@@ -35,18 +41,21 @@ export class Prober {
     this.#view = parts.view;
   }
 
-  /** A round is due: probes the next member. */
+  /** Probes the next member, and schedules the next probe. */
   tick(now: number): void {
     const { timers, health, settings, probeList } = this.#context;
     timers.set('probe', 0, health.scale(settings.probeIntervalMs));
     const member = probeList.next();
     if (member !== undefined) this.begin(member, now);
-    // Otherwise only a successful probe lowers the score, and a lone node would keep its score
-    // forever.
+    // There is no member to probe. Improve the health score anyway, because otherwise only a
+    // successful probe improves it, and a node that is alone would keep a bad score forever.
     else health.add(-1);
   }
 
-  /** Probes one member. With `isFull`, tries all ways at once. */
+  /**
+   * Starts a probe of a member. If `isFull` is true, the indirect pings are sent together with the
+   * direct ping, instead of after its timeout.
+   */
   begin(member: Member, now: number, isFull = false): void {
     const { timers, counters } = this.#context;
     const sequence = this.#context.nextSequence();
@@ -58,43 +67,52 @@ export class Prober {
     const directMs = this.directTimeoutMs;
     if (isFull) this.#goIndirect(sequence, probe);
     else timers.set('probeDirect', sequence, directMs);
-    timers.set('probeVerdict', sequence, isFull ? this.#indirectMs(0) : directMs + this.#indirectMs(directMs));
+    timers.set(
+      'probeVerdict',
+      sequence,
+      isFull ? this.#indirectTimeoutMs(0) : directMs + this.#indirectTimeoutMs(directMs),
+    );
   }
 
-  /** How long to wait for a direct response before asking others. */
+  /** How long a probe waits for a direct ack before it asks other members to ping the target. */
   get directTimeoutMs(): number {
     const { probeTimeoutMinMs, probeTimeoutMs } = this.#context.settings;
     return this.#roundTrips.timeoutMs(probeTimeoutMinMs, probeTimeoutMs);
   }
 
-  /** A measured round trip to any member. */
-  noteRoundTrip(roundTripMs: number): void {
+  /** Records a round-trip time to any member, from which the direct timeout is derived. */
+  recordRoundTrip(roundTripMs: number): void {
     this.#roundTrips.add(roundTripMs);
   }
 
-  /** There is no direct response yet. */
+  /** Moves a probe to the indirect stage, because no direct ack has arrived in time. */
   handleDirectTimeout(sequence: number): void {
     const probe = this.#probes.get(sequence);
     if (probe?.stage !== 'direct') return;
-    if (this.#context.table.get(probe.nodeId)?.state === 'alive') this.#context.loss.note(false);
+    if (this.#context.table.get(probe.nodeId)?.state === 'alive') this.#context.loss.record(false);
     this.#goIndirect(sequence, probe);
   }
 
-  /** True if the ack answered a probe. */
+  /**
+   * Completes the probe to which an ack belongs. Returns false if the ack matches no pending probe.
+   */
   handleAck(sender: Member, sequence: number, now: number): boolean {
     const probe = this.#probes.get(sequence);
     if (probe === undefined) return false;
     if (sender.nodeId === probe.nodeId) {
       if (sender.epoch !== probe.epoch) return false;
-      this.noteRoundTrip(now - probe.sentMs);
-      if (probe.stage === 'direct') this.#context.loss.note(true);
+      this.recordRoundTrip(now - probe.sentMs);
+      if (probe.stage === 'direct') this.#context.loss.record(true);
     } else if (!probe.relays.includes(sender.nodeId)) return false;
     else this.#context.counters.probesSavedIndirectly += 1;
     this.#succeed(sequence);
     return true;
   }
 
-  /** True if the nack belonged to a probe. */
+  /**
+   * Records that a relay could not reach the target either. Returns false if the nack matches no
+   * pending probe.
+   */
   handleNack(sender: Member, sequence: number): boolean {
     const probe = this.#probes.get(sequence);
     if (!probe?.relays.includes(sender.nodeId)) return false;
@@ -102,7 +120,7 @@ export class Prober {
     return true;
   }
 
-  /** The end of the reliable ping of a probe. */
+  /** Handles the result of the ping that a probe has sent over the reliable transport. */
   handleReliable(sequence: number, result: ReliablePingResult): void {
     const probe = this.#probes.get(sequence);
     if (probe === undefined || result.kind === 'failed') return;
@@ -116,32 +134,41 @@ export class Prober {
       this.#context.requestSync(member, 'newLife');
   }
 
-  /** The time is up: the member becomes suspect, unless it just answered a call. */
+  /**
+   * Handles the final deadline of a probe that received no ack. The member becomes suspect, unless
+   * a call or a response has arrived from it within the last probe interval.
+   */
   handleVerdict(sequence: number, now: number): void {
     const probe = this.#probes.get(sequence);
     if (probe === undefined) return;
     this.#end(sequence);
     const { counters, health, settings, table } = this.#context;
     counters.probesFailed += 1;
-    health.add(this.#ownFault(probe));
+    health.add(this.#healthPenalty(probe));
     const member = table.get(probe.nodeId);
     if (member === undefined || member.epoch !== probe.epoch || !isActive(member.state)) return;
-    const hasAnswered = member.lastCallMs !== undefined && now - member.lastCallMs < settings.probeIntervalMs;
-    if (hasAnswered && !probe.isReplaced) counters.probesVetoed += 1;
+    const hasRecentCall = member.lastCallMs !== undefined && now - member.lastCallMs < settings.probeIntervalMs;
+    if (hasRecentCall && !probe.isReplaced) counters.probesVetoed += 1;
     else this.#view.suspect(member, now);
   }
 
-  /** This process was blocked, so the probes in flight prove nothing. */
+  /**
+   * Discards all pending probes. This is called after the event loop was blocked, when a missing
+   * ack says nothing about the probed member.
+   */
   voidAll(): void {
     for (const sequence of [...this.#probes.keys()]) this.#end(sequence);
   }
 
   /**
-   * How much a failed probe speaks against this node itself: if relays sent no nack, its own
-   * network may be bad. While it hears other nodes, only relays that it heard since count. After
-   * the loss of many nodes at once most relays are gone too, which is not this node's fault.
+   * Returns how much a failed probe adds to the local health score. A relay that sent no nack
+   * suggests that the local node's own network is faulty, so each such relay adds one point.
+   *
+   * If other datagrams have arrived since the probe began, a relay counts only if it has sent one
+   * of them. After many nodes fail at once, most relays are gone too, and their silence is not the
+   * local node's fault.
    */
-  #ownFault(probe: Probe): number {
+  #healthPenalty(probe: Probe): number {
     const { lastHeardMs, table, without } = this.#context;
     if (probe.relays.length === 0 || without.has('nack')) return 1;
     const silent = probe.relays.filter((nodeId) => !probe.nacks.has(nodeId));
@@ -152,7 +179,8 @@ export class Prober {
   #ping(member: Member, sequence: number): void {
     const { nodeId, epoch, incarnation } = member;
     if (member.state !== 'suspect' || this.#context.without.has('buddy')) return this.#gossip.ping(member, sequence);
-    // Lifeguard's buddy rule: the suspect itself must be the first to know.
+    // Lifeguard's buddy system: a ping to a suspect carries the suspicion, so that the suspect can
+    // refute it as early as possible.
     this.#gossip.ping(member, sequence, {
       kind: 'suspect',
       nodeId,
@@ -195,10 +223,10 @@ export class Prober {
   }
 
   /**
-   * How long to wait for indirect responses: longer if this node is slow, but never beyond the
-   * round.
+   * Returns how long to wait for indirect acks. The wait grows with the local health score, but the
+   * whole probe must end within the probe interval, which grows in the same way.
    */
-  #indirectMs(directMs: number): number {
+  #indirectTimeoutMs(directMs: number): number {
     const { health, settings } = this.#context;
     return Math.min(health.scale(settings.probeTimeoutMs), health.scale(settings.probeIntervalMs) - directMs);
   }
@@ -220,141 +248,150 @@ interface Probe {
   readonly epoch: number;
   readonly sentMs: number;
   stage: 'direct' | 'indirect';
-  /** The nodes asked to ping the member. */
+  /** The ids of the nodes that were asked to ping the member on behalf of the local node. */
   relays: readonly string[];
-  /** Those of them that got no response either. */
+  /** The ids of the relays that have reported that the member did not respond to them either. */
   readonly nacks: Set<string>;
   /**
-   * Another process answered the reliable ping, so responses to calls say nothing about the member.
+   * Set if a different process responded to the reliable ping at the member's address. Recent calls
+   * to that address then do not show that the member is alive.
    */
   isReplaced?: boolean;
 }
 
 /**
- * Pings members on behalf of others and passes the response on. If there is none after 80 % of the
- * asker's timeout, the relay sends a nack, so that the asker knows that its own network works. A
- * late response is still passed on for a while.
+ * Serves indirect probes: pings a member on behalf of another node, and forwards the ack to that
+ * requester. If no ack has arrived after 80 % of the requester's timeout, the relay sends a nack,
+ * which shows the requester that its own network works. A late ack is still forwarded for one more
+ * timeout period.
  */
 export class Relay {
   readonly #context: SwimContext;
   readonly #gossip: Gossip;
-  readonly #jobs = new Map<number, Job>();
+  readonly #relayedPings = new Map<number, RelayedPing>();
 
   constructor(context: SwimContext, gossip: Gossip) {
     this.#context = context;
     this.#gossip = gossip;
   }
 
-  /** A member asks this node to ping another. */
-  begin(asker: Member, part: PingRequestPart): void {
+  /** Handles a member's request to ping another member on its behalf. */
+  begin(requester: Member, part: PingRequestPart): void {
     const target = this.#context.table.get(part.targetId);
     if (target === undefined || target.epoch !== part.targetEpoch || !hasAddress(target)) {
-      return this.#context.drop('unknownTarget', asker.gossipAddress);
+      return this.#context.drop('unknownTarget', requester.gossipAddress);
     }
-    if (this.#jobs.size >= MAX_JOBS) return this.#context.drop('overloaded', asker.gossipAddress);
+    if (this.#relayedPings.size >= MAX_RELAYED_PINGS) return this.#context.drop('overloaded', requester.gossipAddress);
     const sequence = this.#context.nextSequence();
     const timeoutMs = Math.min(part.timeoutMs, MAX_TIMEOUT_MS);
-    const job = {
-      askerId: asker.nodeId,
-      askerSequence: part.sequence,
+    const relayed = {
+      requesterId: requester.nodeId,
+      requesterSequence: part.sequence,
       targetId: part.targetId,
       timeoutMs,
       isNackSent: false,
     };
-    this.#jobs.set(sequence, job);
-    this.#context.timers.set('relay', sequence, timeoutMs * NACK_AT);
+    this.#relayedPings.set(sequence, relayed);
+    this.#context.timers.set('relay', sequence, timeoutMs * NACK_AFTER_FRACTION);
     this.#gossip.ping(target, sequence);
   }
 
-  /** True if the ack answered a relayed ping. */
+  /** Forwards a target's ack to the requester. Returns false if the ack matches no relayed ping. */
   handleAck(sender: Member, sequence: number): boolean {
-    const job = this.#jobs.get(sequence);
-    if (job === undefined || job.targetId !== sender.nodeId) return false;
+    const relayed = this.#relayedPings.get(sequence);
+    if (relayed === undefined || relayed.targetId !== sender.nodeId) return false;
     this.#end(sequence);
-    this.#answer(job, 'ack');
+    this.#respond(relayed, 'ack');
     return true;
   }
 
-  /** The target has not answered yet. */
+  /**
+   * Handles the timer of a relayed ping that has no ack. The first expiry sends the requester a
+   * nack, and the second one discards the ping.
+   */
   handleTimer(sequence: number): void {
-    const job = this.#jobs.get(sequence);
-    if (job === undefined) return;
-    if (job.isNackSent) return this.#end(sequence);
-    job.isNackSent = true;
-    if (!this.#context.without.has('nack')) this.#answer(job, 'nack');
-    this.#context.timers.set('relay', sequence, job.timeoutMs);
+    const relayed = this.#relayedPings.get(sequence);
+    if (relayed === undefined) return;
+    if (relayed.isNackSent) return this.#end(sequence);
+    relayed.isNackSent = true;
+    if (!this.#context.without.has('nack')) this.#respond(relayed, 'nack');
+    this.#context.timers.set('relay', sequence, relayed.timeoutMs);
   }
 
-  #answer(job: Job, kind: 'ack' | 'nack'): void {
-    const asker = this.#context.table.get(job.askerId);
-    if (asker !== undefined) this.#gossip.send(asker.gossipAddress, { kind, sequence: job.askerSequence });
+  #respond(relayed: RelayedPing, kind: 'ack' | 'nack'): void {
+    const requester = this.#context.table.get(relayed.requesterId);
+    if (requester !== undefined)
+      this.#gossip.send(requester.gossipAddress, { kind, sequence: relayed.requesterSequence });
   }
 
   #end(sequence: number): void {
-    this.#jobs.delete(sequence);
+    this.#relayedPings.delete(sequence);
     this.#context.timers.cancel('relay', sequence);
   }
 }
 
-interface Job {
-  readonly askerId: string;
-  readonly askerSequence: number;
+interface RelayedPing {
+  readonly requesterId: string;
+  readonly requesterSequence: number;
   readonly targetId: string;
   readonly timeoutMs: number;
   isNackSent: boolean;
 }
 
-/** As a share of the asker's timeout. */
-const NACK_AT = 0.8;
+/** The fraction of the requester's timeout after which the relay sends a nack. */
+const NACK_AFTER_FRACTION = 0.8;
 const MAX_TIMEOUT_MS = 60_000;
-const MAX_JOBS = 256;
+const MAX_RELAYED_PINGS = 256;
 
 /**
- * Derives the timeout of direct probes from recent round trips: four times the 99th percentile. On
- * a fast network the indirect probes then start sooner. Late responses to the direct probe still
- * count until the verdict.
+ * Derives the timeout of direct probes from recent round-trip times, as four times their 99th
+ * percentile. On a fast network, indirect probes therefore start sooner. A short timeout is safe,
+ * because a late direct ack still counts until the probe's final deadline.
  */
 export class RoundTripWindow {
-  readonly #samples = new Float64Array(WINDOW);
+  readonly #samples = new Float64Array(WINDOW_SIZE);
   #count = 0;
   #percentileMs = 0;
 
   add(roundTripMs: number): void {
-    this.#samples[this.#count % WINDOW] = roundTripMs;
+    this.#samples[this.#count % WINDOW_SIZE] = roundTripMs;
     this.#count += 1;
     this.#percentileMs = Math.max(roundTripMs, this.#percentileMs);
     if (this.#count % RECOMPUTE_EVERY === 0) this.#percentileMs = this.#percentile();
   }
 
-  /** The timeout within these bounds; `maxMs` until there are enough samples. */
+  /**
+   * Returns the timeout, clamped to the given bounds. Returns `maxMs` until there are enough
+   * samples.
+   */
   timeoutMs(minMs: number, maxMs: number): number {
-    if (this.#count < ENOUGH) return maxMs;
-    return Math.min(maxMs, Math.max(minMs, FACTOR * this.#percentileMs));
+    if (this.#count < MIN_SAMPLES) return maxMs;
+    return Math.min(maxMs, Math.max(minMs, TIMEOUT_FACTOR * this.#percentileMs));
   }
 
   #percentile(): number {
-    const filled = this.#samples.slice(0, Math.min(this.#count, WINDOW)).sort();
+    const filled = this.#samples.slice(0, Math.min(this.#count, WINDOW_SIZE)).sort();
     return filled[Math.ceil(filled.length * 0.99) - 1] ?? 0;
   }
 }
 
-const WINDOW = 128;
+const WINDOW_SIZE = 128;
 const RECOMPUTE_EVERY = 16;
-const ENOUGH = 8;
-const FACTOR = 4;
+const MIN_SAMPLES = 8;
+const TIMEOUT_FACTOR = 4;
 
 /**
- * The order of probes: a shuffled round robin, so that every node is probed once a round and a
- * failure is found in bounded time (SWIM, section 4.3). No round begins with the node that ended
- * the last one.
+ * Determines the order of probes by a shuffled round robin. Every member is probed once in each
+ * round, so a failure is detected in bounded time (SWIM, section 4.3). A round does not begin with
+ * the member that was probed last, unless there is no other member.
  */
 export class ProbeList {
   readonly #table: MemberTable;
   readonly #random: Random;
   #round: string[] = [];
   readonly #inRound = new Set<string>();
-  #next = 0;
-  #last: string | undefined;
+  #nextIndex = 0;
+  #lastProbedId: string | undefined;
 
   constructor(table: MemberTable, random: Random) {
     this.#table = table;
@@ -362,35 +399,37 @@ export class ProbeList {
   }
 
   /**
-   * Inserts a member that now takes part at a random position in the rest of the round. One that
-   * comes back keeps its position.
+   * Inserts a member that has become active at a random position in the rest of the round. A member
+   * that is already listed in the current round keeps its position.
    */
   add(nodeId: string): void {
     if (this.#inRound.has(nodeId)) return;
     this.#inRound.add(nodeId);
-    const place = this.#next + randomInteger(this.#random, this.#round.length - this.#next + 1);
-    // The member that it displaces goes to the end, which is fine because the order is random.
-    const displaced = this.#round[place];
-    this.#round[place] = nodeId;
+    const position = this.#nextIndex + randomInteger(this.#random, this.#round.length - this.#nextIndex + 1);
+    // The member that had this position moves to the end, which is fine because the order is
+    // random.
+    const displaced = this.#round[position];
+    this.#round[position] = nodeId;
     if (displaced !== undefined) this.#round.push(displaced);
-    // Made-up nodes can come and go much faster than a round ends.
-    if (this.#round.length > 2 * this.#table.size + SPARE_PLACES) this.#beginRound();
+    // Forged nodes can be added and forgotten much faster than a round ends. Start a new round if
+    // their stale entries have made the list too long.
+    if (this.#round.length > 2 * this.#table.size + MAX_STALE_ENTRIES) this.#beginRound();
   }
 
-  /** The next active member to probe, if any. */
+  /** Returns the next active member to probe, or undefined if there is none. */
   next(): Member | undefined {
     if (this.#table.active.length === 0) return undefined;
-    const member = this.#take();
+    const member = this.#nextInRound();
     if (member !== undefined) return member;
     this.#beginRound();
-    return this.#take();
+    return this.#nextInRound();
   }
 
-  #take(): Member | undefined {
-    while (this.#next < this.#round.length) {
-      const member = this.#table.get(this.#round[this.#next++] as string);
+  #nextInRound(): Member | undefined {
+    while (this.#nextIndex < this.#round.length) {
+      const member = this.#table.get(this.#round[this.#nextIndex++] as string);
       if (member === undefined || !isActive(member.state)) continue;
-      this.#last = member.nodeId;
+      this.#lastProbedId = member.nodeId;
       return member;
     }
     return undefined;
@@ -398,11 +437,11 @@ export class ProbeList {
 
   #beginRound(): void {
     this.#round = shuffled(this.#table.active, this.#random).map((member) => member.nodeId);
-    this.#next = 0;
+    this.#nextIndex = 0;
     this.#inRound.clear();
     for (const nodeId of this.#round) this.#inRound.add(nodeId);
     const first = this.#round[0];
-    if (first !== undefined && first === this.#last && this.#round.length > 1) {
+    if (first !== undefined && first === this.#lastProbedId && this.#round.length > 1) {
       const other = 1 + randomInteger(this.#random, this.#round.length - 1);
       this.#round[0] = this.#round[other] as string;
       this.#round[other] = first;
@@ -410,30 +449,38 @@ export class ProbeList {
   }
 }
 
-/** Slots in a round for members that were forgotten since it began. */
-const SPARE_PLACES = 1_000;
+/** How many extra entries a round may have, for members that were forgotten since it began. */
+const MAX_STALE_ENTRIES = 1_000;
 
 /**
- * Estimates the loss of datagrams from direct probes, which are answered if both the ping and its
- * ack get through. News is then sent more often, so that as many copies arrive as without loss.
- * Otherwise, with 300 nodes and 30 % loss, each node hears a change 8.4 times on average, and 300 *
- * e^-8.4 = 7 % of all changes miss a node until the next exchange of views.
+ * Estimates packet loss from the results of direct probes, which succeed only if both the ping and
+ * its ack arrive. Gossip uses the estimate to retransmit membership updates more often, so that as
+ * many copies arrive as without loss.
+ *
+ * Without this correction, in a cluster of 300 nodes with 30 % loss, each node receives an update
+ * 8.4 times on average. Then `300 * e^-8.4` = 7 % of all updates miss some node until its next
+ * sync.
  */
 export class LossEstimate {
-  /** Share of direct probes that were answered. Recent ones count most. */
-  #answered = 1;
+  /** An exponential moving average of the fraction of direct probes that were acknowledged. */
+  #ackRate = 1;
 
-  /** The result of a direct probe of a node that was not suspect. */
-  note(isAnswered: boolean): void {
-    this.#answered += ((isAnswered ? 1 : 0) - this.#answered) * WEIGHT;
+  /** Records whether a direct probe was acknowledged before its timeout. */
+  record(isAcked: boolean): void {
+    this.#ackRate += ((isAcked ? 1 : 0) - this.#ackRate) * LATEST_PROBE_WEIGHT;
   }
 
-  /** How many times more often to send news: 1 without loss, at most 2. */
+  /**
+   * The factor by which to multiply the retransmissions of an update: 1 without loss, and at most 2.
+   */
   get resendFactor(): number {
-    return Math.min(MAX_FACTOR, 1 / Math.sqrt(this.#answered));
+    return Math.min(MAX_RESEND_FACTOR, 1 / Math.sqrt(this.#ackRate));
   }
 }
 
-/** Weight of the latest probe. The estimate follows a change within about 20 probes. */
-const WEIGHT = 1 / 16;
-const MAX_FACTOR = 2;
+/**
+ * The weight of the latest probe in the average. The estimate follows a change within about 20
+ * probes.
+ */
+const LATEST_PROBE_WEIGHT = 1 / 16;
+const MAX_RESEND_FACTOR = 2;

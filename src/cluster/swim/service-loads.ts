@@ -1,17 +1,17 @@
 /**
- * The load of a node with several services, by service. It follows the body of a ping or ack, where
- * released nodes skip it silently.
+ * Encodes the load of each service, for a node that has several services. The loads are appended to
+ * the body of a ping or an ack, where nodes of earlier releases skip them silently.
  */
 import type { ByteReader } from '../../base/util/byte-reader.ts';
 import type { ByteWriter } from '../../base/util/byte-writer.ts';
 import { hashText } from '../../base/util/hash-text.ts';
 
-/** The busiest services of a node. One that is not listed counts as idle. */
+/** The loads of a node's busiest services. A service that is not listed counts as idle. */
 export type ServiceLoads = readonly { readonly hash: number; readonly load: number }[];
 
 export const MAX_SERVICE_LOADS = 16;
 
-/** What stands for the name of a service. */
+/** Returns the 32-bit hash that identifies a service on the wire, in place of its name. */
 export function serviceHash(service: string): number {
   return hashText(service) >>> 0;
 }
@@ -25,14 +25,14 @@ export function writeServiceLoads(writer: ByteWriter, loads: ServiceLoads | unde
   }
 }
 
-/** Reads the rest of a part. */
+/** Reads the optional per-service loads at the end of a ping or an ack. */
 export function readServiceLoads(reader: ByteReader): { readonly serviceLoads?: ServiceLoads } {
   if (reader.remaining === 0) return {};
   try {
     const length = Math.min(reader.readUint8(), MAX_SERVICE_LOADS);
     return { serviceLoads: Array.from({ length }, () => ({ hash: reader.readUint32(), load: reader.readVarint() })) };
   } catch {
-    // The ping or ack counts without them.
+    // The loads are malformed. Ignore them, so that the ping or ack itself is still handled.
     return {};
   }
 }

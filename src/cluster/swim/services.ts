@@ -1,33 +1,35 @@
 /**
- * A node's services travel as one of its tags, so that released nodes pass them on without knowing
- * them. Programs never see that tag: they get `NodeInfo.services` instead.
+ * A node announces the names of its services in a reserved tag, so that nodes of earlier releases
+ * pass the names on without understanding them. Applications never see that tag, and get
+ * `NodeInfo.services` instead.
  */
 import type { NodeInfo, Tags } from './node-info.ts';
 import { MAX_TAG_BYTES, MAX_TAGS, tagBytes } from './tags.ts';
 
 /**
- * Returns the tags as they travel. The services are left out if the program's own tags leave no
- * space for them.
+ * Returns the tags to announce, with the service names added as the reserved tag. The names are
+ * left out if the application's own tags leave no space for them.
  */
 export function withServices(tags: Tags, services: readonly string[] | undefined): Tags {
   if (services === undefined) return tags;
-  const { [SERVICES_TAG]: _, ...own } = tags;
-  const all = { ...own, [SERVICES_TAG]: JSON.stringify(services.toSorted()) };
-  return Object.keys(all).length <= MAX_TAGS && tagBytes(all) <= MAX_TAG_BYTES ? all : own;
+  const { [SERVICES_TAG]: _, ...ownTags } = tags;
+  const all = { ...ownTags, [SERVICES_TAG]: JSON.stringify(services.toSorted()) };
+  return Object.keys(all).length <= MAX_TAGS && tagBytes(all) <= MAX_TAG_BYTES ? all : ownTags;
 }
 
 /**
- * The reverse of {@link withServices}. Returns the same objects for the same `tags`. A list that
- * cannot be read counts as none.
+ * Separates the service names from announced tags, reversing {@link withServices}. The result is
+ * cached, so the same `tags` object yields the same `tags` and `services` objects. A malformed list
+ * of names is treated as absent.
  */
 export function splitServices(tags: Tags): Pick<NodeInfo, 'tags' | 'services'> {
   if (tags[SERVICES_TAG] === undefined) return { tags };
-  let parts = PARTS.get(tags);
+  let parts = SPLIT_CACHE.get(tags);
   if (parts === undefined) {
-    const { [SERVICES_TAG]: text = '', ...own } = tags;
+    const { [SERVICES_TAG]: text = '', ...ownTags } = tags;
     const services = parseNames(text);
-    parts = services === undefined ? { tags: own } : { tags: own, services };
-    PARTS.set(tags, parts);
+    parts = services === undefined ? { tags: ownTags } : { tags: ownTags, services };
+    SPLIT_CACHE.set(tags, parts);
   }
   return parts;
 }
@@ -42,10 +44,11 @@ function parseNames(text: string): readonly string[] | undefined {
     const names: unknown = JSON.parse(text);
     return Array.isArray(names) && names.every((name) => typeof name === 'string') ? names : undefined;
   } catch {
-    // The node is then tried like one that announces nothing.
+    // The list is not valid JSON, so the node is treated like one that does not announce its
+    // services.
     return undefined;
   }
 }
 
 const SERVICES_TAG = 'rpcnet.services';
-const PARTS = new WeakMap<Tags, Pick<NodeInfo, 'tags' | 'services'>>();
+const SPLIT_CACHE = new WeakMap<Tags, Pick<NodeInfo, 'tags' | 'services'>>();

@@ -1,54 +1,60 @@
 import { expectInteger, expectNames, expectNumber, invalidArgument } from '../../base/errors/expect.ts';
 
 /**
- * How fast the membership engine works and what it may cost. Every setting has a default for each
- * {@link Profile}. `n` is the number of nodes that are alive or suspect, this one included. If you
- * set the interval of probes, gossip or heartbeats, defaults that would contradict it move to fit.
+ * The timing and the resource limits of the membership protocol. Every setting has a default for
+ * each {@link Profile}. In the formulas, `n` is the number of nodes that are alive or suspect,
+ * including the local node. If you set the interval of probes, gossip or heartbeats, any defaults
+ * that would conflict with it are adjusted automatically.
  */
 export interface SwimSettings {
   /**
-   * Milliseconds between two probes by this node. Lower finds failures sooner, at the price of
-   * traffic in proportion. Default 1000 (wan 5000).
+   * Milliseconds between two probes by the local node. A lower value detects failures sooner, and
+   * causes proportionally more traffic. Default 1000 (wan 5000).
    */
   readonly probeIntervalMs: number;
   /**
-   * Longest wait for a direct response before relays are asked, in milliseconds, and how long the
-   * relays have. The wait adapts to the network: 4 times the 99th percentile of the round trips,
-   * between `probeTimeoutMinMs` and this. Default 500 (wan 3000, local 200).
+   * The longest wait for a direct response to a probe, in milliseconds, before other nodes (relays)
+   * are asked to ping the target. The relays then get this much time too. The direct wait adapts to
+   * the network: it is 4 times the 99th percentile of the round-trip times, between
+   * `probeTimeoutMinMs` and this value. Default 500 (wan 3000, local 200).
    */
   readonly probeTimeoutMs: number;
-  /** Shortest wait for a direct response. Default 100 (wan 500, local 50). */
+  /**
+   * The shortest wait for a direct response to a probe, in milliseconds. Default 100 (wan 500,
+   * local 50).
+   */
   readonly probeTimeoutMinMs: number;
   /**
-   * How many others to ask to probe a node that did not answer. Each costs four small datagrams.
-   * Default 3 (local 1).
+   * How many other nodes are asked to ping a node that did not respond to a direct probe. Each of
+   * them costs four small datagrams. Default 3 (local 1).
    */
   readonly indirectProbes: number;
   /**
-   * Whether to also ask such a node over the reliable transport, so that blocked UDP does not look
-   * like a failure. Default true.
+   * Whether a node that did not respond to a direct probe is also pinged over the reliable
+   * transport, so that blocked UDP is not mistaken for a failure. Default true.
    */
   readonly reliablePing: boolean;
   /**
-   * Milliseconds between two rounds of gossip while there is news. Default 200 (wan 500, local
-   * 100).
+   * Milliseconds between two rounds of gossip, while there are membership updates to spread.
+   * Default 200 (wan 500, local 100).
    */
   readonly gossipIntervalMs: number;
-  /** How many nodes hear the news in each round. Default 3 (wan 4). */
+  /** How many nodes receive the membership updates in each round of gossip. Default 3 (wan 4). */
   readonly gossipFanout: number;
   /**
-   * How long a failed node still hears the news, so that it can refute. Default 30,000 (wan 60,000,
-   * local 15,000).
+   * For how many milliseconds a failed node still receives gossip, so that it can refute its
+   * failure. Default 30,000 (wan 60,000, local 15,000).
    */
   readonly gossipToFailedMs: number;
   /**
-   * Each piece of news is sent `retransmitMult * ceil(log10(n + 1))` times, and up to twice as
-   * often if probes show that datagrams are lost. Default 4 (local 2).
+   * Each membership update is sent `retransmitMult * ceil(log10(n + 1))` times, and up to twice as
+   * often if probes show that datagrams are being lost. Default 4 (local 2).
    */
   readonly retransmitMult: number;
   /**
-   * The shortest suspicion lasts `suspicionMult * max(1, log10(n)) * probeIntervalMs`. Higher gives
-   * slow nodes more time to refute, and delays `nodeFailed` by as much. Default 4 (wan 6, local 3).
+   * A node stays suspect for at least `suspicionMult * max(1, log10(n)) * probeIntervalMs` before
+   * it is declared failed. A higher value gives slow nodes more time to refute the suspicion, and
+   * delays `nodeFailed` by the same amount. Default 4 (wan 6, local 3).
    */
   readonly suspicionMult: number;
   /**
@@ -56,96 +62,112 @@ export interface SwimSettings {
    * `suspicionTimeoutMs * max(1, log10(n))`. Default 0: not used.
    */
   readonly suspicionTimeoutMs: number;
-  /** The longest suspicion, that of a single accuser, in multiples of the shortest. Default 6. */
+  /**
+   * The duration of a suspicion that no other node confirms, as a multiple of the shortest
+   * duration. Default 6.
+   */
   readonly suspicionMaxMult: number;
   /**
-   * Lifeguard's health score stays below this. At worst, a node probes this many times more slowly.
-   * Default 8.
+   * The exclusive upper limit of Lifeguard's local health score. A node with the worst score probes
+   * this many times more slowly than a healthy node. Default 8.
    */
   readonly localHealthMax: number;
   /**
-   * Milliseconds between two exchanges of whole views with a random node, times
-   * `ceil(log2(n) - 5) + 1` above 32 nodes. 0 turns them off. An exchange costs about 30 bytes for
-   * each member. Default 30,000 (wan 60,000, local 15,000).
+   * Milliseconds between two exchanges of the whole membership view with a random node. Above 32
+   * nodes, the interval is multiplied by `ceil(log2(n) - 5) + 1`. 0 turns the exchanges off. An
+   * exchange costs about 30 bytes for each member. Default 30,000 (wan 60,000, local 15,000).
    */
   readonly syncIntervalMs: number;
   /**
-   * Milliseconds between two attempts to reach a failed node again, each made with probability
-   * failed / alive. The first three come after 1/8, 1/4 and 1/2 of it. 0 turns them off. Default
-   * 30,000 (wan 60,000, local 5000).
+   * Milliseconds between two attempts to reach a failed node again. Each attempt is made with a
+   * probability of the number of failed nodes divided by `n`. After a failure, the first three
+   * attempts come after 1/8, 1/4 and 1/2 of the interval. 0 turns the attempts off. Default 30,000
+   * (wan 60,000, local 5000).
    */
   readonly reconnectIntervalMs: number;
   /**
-   * How long a failed node is retried and remembered. Longer while it is missed in a partition.
-   * Default 24 hours (local 10 minutes).
+   * How long a failed node is remembered and retried, in milliseconds. A node that a partition has
+   * cut off is kept for longer. Default 24 hours (local 10 minutes).
    */
   readonly failedRetentionMs: number;
   /**
-   * How long a node that left is remembered, so that late news does not bring it back. Default 24
-   * hours (local 5 minutes).
+   * How long a node that has left is remembered, in milliseconds, so that a delayed membership
+   * update cannot bring it back. Default 24 hours (local 5 minutes).
    */
   readonly leftRetentionMs: number;
   /**
-   * The most nodes that may be alive or suspect, this one included. Above it, seeds refuse joins
-   * with `RESOURCE_EXHAUSTED`, and gossip about further nodes is dropped and counted
-   * (`membersFull`). Use the same value on all nodes. Each member costs about 2 KB of memory.
-   * Default 10,000.
+   * The maximum number of nodes that may be alive or suspect, including the local node. At this
+   * limit, seeds refuse joins with `RESOURCE_EXHAUSTED`, and gossip about further nodes is dropped
+   * and counted as `membersFull`. Use the same value on all nodes. Each member costs about 2 KB of
+   * memory. Default 10,000.
    */
   readonly maxMembers: number;
   /**
-   * The most failed and left nodes to remember: this, or `2 n` if that is more. The oldest are
-   * forgotten first. Default 1000.
+   * The maximum number of failed and left nodes to remember. If `2 * n` is larger, that is the
+   * limit instead. The oldest entries are forgotten first. Default 1000.
    */
   readonly maxTombstones: number;
   /**
-   * Milliseconds between two joins with the seeds while there are other nodes. The first comes
-   * after a random part of it. 0 turns them off. Default 60,000 (wan 120,000, local 5000).
+   * Milliseconds between two repeated joins through the seeds, while the local node knows other
+   * live nodes. The first repetition comes after a random fraction of the interval. 0 turns the
+   * repetitions off. Default 60,000 (wan 120,000, local 5000).
    */
   readonly seedRejoinIntervalMs: number;
   /**
-   * Longest pause between two joins with the seeds while this node is alone: 1 s at first,
-   * doubling, with up to 25 % jitter. Default 5000.
+   * The longest pause between two attempts to join through the seeds while the local node is alone,
+   * in milliseconds. The pause starts at 1 s and doubles, with up to 25 % jitter. Default 5000.
    */
   readonly aloneRejoinMs: number;
   /**
-   * How long a leaving node stays at most to pass its goodbye on. Default 1000 (wan 3000, local
-   * 200).
+   * The longest time for which a leaving node keeps gossiping its leave message, in milliseconds.
+   * Default 1000 (wan 3000, local 200).
    */
   readonly leaveLingerMs: number;
   /** Milliseconds from the end of one round of heartbeats to the next. Default 1000 (wan 5000). */
   readonly heartbeatIntervalMs: number;
   /**
-   * How old a worker's load may get while calls are balanced over it, in milliseconds. With more
-   * than 50 workers at 1000, it gets as old as 20 ms for each worker. Lower balances better and
-   * costs up to 200 bytes for each worker and interval. Default 1000 (wan 2000).
+   * How old a worker's reported load may get while calls are balanced over that worker, in
+   * milliseconds. At most 50 loads are refreshed each second, so with the value 1000 and more than
+   * 50 workers, the age grows to 20 ms times the number of workers. A lower value balances better,
+   * and costs up to 200 bytes for each worker and interval. Default 1000 (wan 2000).
    */
   readonly loadIntervalMs: number;
   /**
-   * Largest datagram before encryption, which adds 34 bytes. Every path carries 1200 in all.
-   * Default 1166.
+   * The maximum size of a gossip datagram in bytes before encryption, which adds 34 bytes. The
+   * default results in 1200 bytes, which every network path can carry. Default 1166.
    */
   readonly maxDatagramBytes: number;
 }
 
-/** The highest `maxDatagramBytes`, which fits into a jumbo frame. */
+/** The highest allowed value of `maxDatagramBytes`, which still fits into a jumbo frame. */
 export const MAX_DATAGRAM_BYTES = 8_900;
 
 /**
- * `lan`: one data center. `wan`: round trips up to a second. `local`: one machine, for development
- * and tests.
+ * A set of defaults for the membership protocol.
+ *
+ * - `lan` is the default. Keep it between regions too: it was measured with round trips of up to
+ *   150 ms.
+ * - `wan` is only for networks whose round trips approach the default probe timeout of 500 ms. With
+ *   this profile, a crash takes about 40 s to be noticed.
+ * - `local` is for development and tests on one machine.
  */
 export type Profile = 'lan' | 'wan' | 'local';
 
-/** A profile, and the settings that differ from it. */
+/** A profile, and the settings that override its defaults. */
 export interface SwimSettingsOptions extends Partial<SwimSettings> {
-  /** Default `lan`. */
+  /**
+   * The set of defaults to use. Keep `lan` between regions too: it was measured with round trips of
+   * up to 150 ms. Choose `wan` only if round trips approach the default probe timeout of 500 ms,
+   * because a crash then takes about 40 s to be noticed. `local` is for one machine. Default `lan`.
+   */
   readonly profile?: Profile;
 }
 
 /**
- * Fills in the defaults of the profile, fitted to the intervals that are given.
- * @throws RpcError `INVALID_ARGUMENT` naming the first value that makes no sense, alone or with the
- * others.
+ * Returns the complete settings. Missing values are taken from the profile, and are adjusted to fit
+ * the intervals that `options` sets.
+ * @throws RpcError `INVALID_ARGUMENT` naming the first value that is out of range or conflicts with
+ * another setting.
  */
 export function resolveSwimSettings(options: SwimSettingsOptions = {}): SwimSettings {
   expectNames('tuning', options, { profile: true, ...SETTINGS });
@@ -158,7 +180,7 @@ export function resolveSwimSettings(options: SwimSettingsOptions = {}): SwimSett
   });
   const settings = fitDefaults(Object.fromEntries(values), given);
   for (const rule of RULES) {
-    if (!rule.isKept(settings)) throw invalidArgument(rule.name, rule.expected(settings), settings[rule.name]);
+    if (!rule.isSatisfied(settings)) throw invalidArgument(rule.name, rule.expected(settings), settings[rule.name]);
   }
   if (settings.suspicionTimeoutMs > 0 && given.suspicionMult !== undefined) {
     throw invalidArgument(
@@ -170,7 +192,7 @@ export function resolveSwimSettings(options: SwimSettingsOptions = {}): SwimSett
   return settings;
 }
 
-/** The shortest suspicion in a cluster of up to ten nodes. */
+/** Returns the minimum duration of a suspicion in a cluster of up to ten nodes. */
 export function baseSuspicionMs(settings: SwimSettings): number {
   return settings.suspicionTimeoutMs > 0
     ? settings.suspicionTimeoutMs
@@ -180,8 +202,8 @@ export function baseSuspicionMs(settings: SwimSettings): number {
 const PROFILES: readonly string[] = ['lan', 'wan', 'local'] satisfies Profile[];
 
 /**
- * The range of a setting, and its defaults. Other profiles have that of `lan` unless they are
- * given. A switch has no range.
+ * The valid range of a setting, and its default for each profile. A profile without a value uses
+ * the default of `lan`. A boolean setting has no range.
  */
 interface Setting {
   readonly min?: number;
@@ -195,12 +217,14 @@ const SECOND = 1000;
 const MINUTE = 60 * SECOND;
 const HOUR = 60 * MINUTE;
 const DAY = 24 * HOUR;
-/** The longest timer of Node.js. A longer one would fire at once. */
+/**
+ * The longest delay that a Node.js timer supports. A timer with a longer delay fires immediately.
+ */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 
 /**
- * The upper limits keep products with the health score or the size of the cluster below the longest
- * timer.
+ * The range and defaults of each setting. The upper limits ensure that a delay still fits into a
+ * timer after it has been scaled by the health score or by the cluster's size.
  */
 const SETTINGS: Readonly<Record<keyof SwimSettings, Setting>> = {
   probeIntervalMs: { min: 10, max: HOUR, lan: SECOND, wan: 5 * SECOND },
@@ -241,9 +265,9 @@ function expectInRange(name: string, value: unknown, { min, max = Number.MAX_SAF
 }
 
 /**
- * Moves the defaults that would break one of the {@link RULES}, so that the interval of probes,
- * gossip or heartbeats can be set alone. Given values never move, nor do settings that already fit.
- * Each step depends on those before it.
+ * Adjusts the defaults that would violate one of the {@link RULES}, so that a user can set the
+ * interval of probes, gossip or heartbeats without setting anything else. Values that the user has
+ * given, and defaults that already fit, stay unchanged. Each step depends on the steps before it.
  */
 function fitDefaults(settings: SwimSettings, given: Partial<SwimSettings>): SwimSettings {
   if ((given.probeIntervalMs ?? given.gossipIntervalMs ?? given.heartbeatIntervalMs) === undefined) return settings;
@@ -263,48 +287,48 @@ function fitDefaults(settings: SwimSettings, given: Partial<SwimSettings>): Swim
   if (baseSuspicionMs(s) < minSuspicionMs(s)) raise('suspicionMult', Math.ceil(minSuspicionMs(s) / s.probeIntervalMs));
   raise('syncIntervalMs', s.gossipIntervalMs);
   raise('leaveLingerMs', s.gossipIntervalMs);
-  raise('failedRetentionMs', leastRetentionMs(s));
-  raise('leftRetentionMs', leastRetentionMs(s));
+  raise('failedRetentionMs', minRetentionMs(s));
+  raise('leftRetentionMs', minRetentionMs(s));
   return s;
 }
 
 type NumericSetting = Exclude<keyof SwimSettings, 'reliablePing'>;
 
-/** How one setting depends on others. */
+/** A constraint that one setting must satisfy in relation to the other settings. */
 interface Rule {
   readonly name: keyof SwimSettings;
-  readonly isKept: (settings: SwimSettings) => boolean;
-  /** What the value must be, then why, then what to do. */
+  readonly isSatisfied: (settings: SwimSettings) => boolean;
+  /** Returns the text for the error message: the allowed values, the reason, and the remedy. */
   readonly expected: (settings: SwimSettings) => string;
 }
 
 const RULES: readonly Rule[] = [
   {
     name: 'probeTimeoutMinMs',
-    isKept: (s) => s.probeTimeoutMinMs <= s.probeTimeoutMs,
+    isSatisfied: (s) => s.probeTimeoutMinMs <= s.probeTimeoutMs,
     expected: (s) => `at most probeTimeoutMs (${s.probeTimeoutMs}): lower it or raise probeTimeoutMs`,
   },
   {
     name: 'probeTimeoutMs',
-    isKept: (s) => s.probeTimeoutMs + s.probeTimeoutMinMs <= s.probeIntervalMs,
+    isSatisfied: (s) => s.probeTimeoutMs + s.probeTimeoutMinMs <= s.probeIntervalMs,
     expected: (s) =>
       `at most probeIntervalMs - probeTimeoutMinMs (${s.probeIntervalMs - s.probeTimeoutMinMs}), so that relays have time to answer before the next probe: lower it or raise probeIntervalMs`,
   },
   {
     name: 'gossipIntervalMs',
-    isKept: (s) => s.gossipIntervalMs <= s.probeIntervalMs,
+    isSatisfied: (s) => s.gossipIntervalMs <= s.probeIntervalMs,
     expected: (s) =>
       `at most probeIntervalMs (${s.probeIntervalMs}), so that a suspect can refute before the next probe: lower it`,
   },
   {
     name: 'suspicionTimeoutMs',
-    isKept: (s) => s.suspicionTimeoutMs === 0 || s.suspicionTimeoutMs >= minSuspicionMs(s),
+    isSatisfied: (s) => s.suspicionTimeoutMs === 0 || s.suspicionTimeoutMs >= minSuspicionMs(s),
     expected: (s) =>
       `0 or at least ${minSuspicionMs(s)} (${MIN_SUSPICION}), so that a suspect has time to refute: raise it`,
   },
   {
     name: 'suspicionMult',
-    isKept: (s) => baseSuspicionMs(s) >= minSuspicionMs(s),
+    isSatisfied: (s) => baseSuspicionMs(s) >= minSuspicionMs(s),
     expected: (s) => {
       const least = Math.ceil((minSuspicionMs(s) / s.probeIntervalMs) * 100) / 100;
       return `at least ${least} (${MIN_SUSPICION}), so that a suspect has time to refute: raise it or lower gossipIntervalMs`;
@@ -312,31 +336,31 @@ const RULES: readonly Rule[] = [
   },
   {
     name: 'suspicionMaxMult',
-    isKept: (s) => longestSuspicionMs(s) <= LONGEST_TIMER_MS,
+    isSatisfied: (s) => longestSuspicionMs(s) <= LONGEST_TIMER_MS,
     expected: (s) =>
       `low enough for suspicions to end within ${LONGEST_TIMER_MS} ms (now ${Math.round(longestSuspicionMs(s))}): lower it or suspicionMult`,
   },
   {
     name: 'heartbeatIntervalMs',
-    isKept: (s) => s.heartbeatIntervalMs >= s.probeTimeoutMs,
+    isSatisfied: (s) => s.heartbeatIntervalMs >= s.probeTimeoutMs,
     expected: (s) =>
       `at least probeTimeoutMs (${s.probeTimeoutMs}), so that each heartbeat is answered before the next: raise it`,
   },
   {
     name: 'syncIntervalMs',
-    isKept: (s) => s.syncIntervalMs === 0 || s.syncIntervalMs >= s.gossipIntervalMs,
+    isSatisfied: (s) => s.syncIntervalMs === 0 || s.syncIntervalMs >= s.gossipIntervalMs,
     expected: (s) =>
       `0 or at least gossipIntervalMs (${s.gossipIntervalMs}), because an exchange of views costs more than a round of gossip: raise it`,
   },
   {
     name: 'gossipToFailedMs',
-    isKept: (s) => s.gossipToFailedMs <= s.failedRetentionMs,
+    isSatisfied: (s) => s.gossipToFailedMs <= s.failedRetentionMs,
     expected: (s) =>
       `at most failedRetentionMs (${s.failedRetentionMs}), after which the node is forgotten: lower it or raise failedRetentionMs`,
   },
   {
     name: 'failedRetentionMs',
-    isKept: (s) => s.failedRetentionMs >= 2 * s.reconnectIntervalMs,
+    isSatisfied: (s) => s.failedRetentionMs >= 2 * s.reconnectIntervalMs,
     expected: (s) =>
       `at least twice reconnectIntervalMs (${2 * s.reconnectIntervalMs}), so that a failed node is retried before it is forgotten: raise it or lower reconnectIntervalMs`,
   },
@@ -344,44 +368,49 @@ const RULES: readonly Rule[] = [
   retentionRule('leftRetentionMs'),
   {
     name: 'aloneRejoinMs',
-    isKept: (s) => s.seedRejoinIntervalMs === 0 || s.aloneRejoinMs <= s.seedRejoinIntervalMs,
+    isSatisfied: (s) => s.seedRejoinIntervalMs === 0 || s.aloneRejoinMs <= s.seedRejoinIntervalMs,
     expected: (s) =>
       `at most seedRejoinIntervalMs (${s.seedRejoinIntervalMs}), because a node that is alone needs its seeds more: lower it`,
   },
   {
     name: 'leaveLingerMs',
-    isKept: (s) => s.leaveLingerMs === 0 || s.leaveLingerMs >= s.gossipIntervalMs,
+    isSatisfied: (s) => s.leaveLingerMs === 0 || s.leaveLingerMs >= s.gossipIntervalMs,
     expected: (s) =>
-      `0 or at least gossipIntervalMs (${s.gossipIntervalMs}), so that the goodbye is passed on once: raise it`,
+      `0 or at least gossipIntervalMs (${s.gossipIntervalMs}), so that the leave message is passed on once: raise it`,
   },
 ];
 
 function retentionRule(name: 'failedRetentionMs' | 'leftRetentionMs'): Rule {
   return {
     name,
-    isKept: (s) => s[name] >= leastRetentionMs(s),
+    isSatisfied: (s) => s[name] >= minRetentionMs(s),
     expected: (s) =>
-      `at least ${leastRetentionMs(s)} (the longest suspicion plus syncIntervalMs), so that late news does not bring the node back: raise it`,
+      `at least ${minRetentionMs(s)} (the longest suspicion plus syncIntervalMs), so that a late update does not bring the node back: raise it`,
   };
 }
 
 const MIN_SUSPICION = 'one probe, then gossip there and back';
 
 /**
- * What {@link MIN_SUSPICION} takes among ten nodes. In larger clusters, suspicions and the rounds
- * of gossip both grow with the logarithm of the size.
+ * Returns the time that a suspect needs to refute a suspicion in a cluster of ten nodes: one probe
+ * interval, plus gossip to the suspect and back. Larger clusters need no separate check, because
+ * suspicions and the rounds of gossip both grow with the logarithm of the size.
  */
 function minSuspicionMs(settings: SwimSettings): number {
   const rounds = Math.ceil(Math.log(10) / Math.log(1 + settings.gossipFanout));
   return settings.probeIntervalMs + 2 * rounds * settings.gossipIntervalMs;
 }
 
-/** The longest suspicion in a cluster of `maxMembers`. */
+/** Returns the longest possible duration of a suspicion, in a cluster of `maxMembers` nodes. */
 function longestSuspicionMs(settings: SwimSettings): number {
   return baseSuspicionMs(settings) * Math.max(1, Math.log10(settings.maxMembers)) * settings.suspicionMaxMult;
 }
 
-/** By then a node that missed a goodbye has found the absence itself and told the rest. */
-function leastRetentionMs(settings: SwimSettings): number {
+/**
+ * Returns the minimum time for which a departed node must be remembered. After this time, a node
+ * that missed the leave message has detected the absence itself and told the others, so it no
+ * longer reports the departed node as alive.
+ */
+function minRetentionMs(settings: SwimSettings): number {
   return baseSuspicionMs(settings) * settings.suspicionMaxMult + settings.syncIntervalMs;
 }

@@ -1,14 +1,15 @@
 import { baseSuspicionMs, type SwimSettings } from './settings.ts';
 
 /**
- * One suspicion of one node by this one: which nodes share it, and when it runs out. Times are
- * monotonic milliseconds.
+ * Tracks the local node's suspicion of one member: which nodes have confirmed it, and when it
+ * expires. The timeout shrinks with each confirmation (Lifeguard's dynamic suspicion timeout).
+ * Times are monotonic milliseconds.
  */
 export class Suspicion {
   readonly #window: SuspicionWindow;
   readonly #accusers: Set<string>;
   #startedMs: number;
-  #isSettled = false;
+  #isFullyConfirmed = false;
 
   constructor(window: SuspicionWindow, accuser: string, startedMs: number) {
     this.#window = window;
@@ -16,14 +17,17 @@ export class Suspicion {
     this.#startedMs = startedMs;
   }
 
-  /** When the node counts as failed if nothing more is heard. */
+  /**
+   * When the member will be declared failed, unless a refutation or another confirmation arrives.
+   */
   get deadlineMs(): number {
-    const confirmations = this.#isSettled ? this.#window.needed : this.#accusers.size - 1;
+    const confirmations = this.#isFullyConfirmed ? this.#window.needed : this.#accusers.size - 1;
     return this.#startedMs + suspicionTimeoutMs(this.#window, confirmations);
   }
 
   /**
-   * Adds an accuser. True if it is new and was still needed, so that it is worth telling others.
+   * Records that another node also suspects the member. Returns true if the accuser is new and more
+   * confirmations were still needed, in which case the caller gossips the confirmation.
    */
   confirm(accuser: string): boolean {
     if (this.#accusers.has(accuser) || this.#accusers.size > this.#window.needed) return false;
@@ -31,29 +35,35 @@ export class Suspicion {
     return true;
   }
 
-  /** Another node's suspicion ran out, which is as good as all confirmations. */
+  /**
+   * Reduces the timeout to its minimum, because another node has already declared the member
+   * failed. That report counts as all the needed confirmations.
+   */
   settle(): void {
-    this.#isSettled = true;
+    this.#isFullyConfirmed = true;
   }
 
-  /** Moves the deadline by the time that this process was blocked and could hear no one refute. */
+  /**
+   * Postpones the deadline by `byMs`, the time for which the event loop was blocked and could not
+   * receive a refutation.
+   */
   shift(byMs: number): void {
     this.#startedMs += byMs;
   }
 }
 
-/** The bounds of a suspicion. */
+/** The minimum and maximum duration of a suspicion. */
 interface SuspicionWindow {
   readonly minMs: number;
   readonly maxMs: number;
-  /** Confirmations until `minMs` applies. */
+  /** The number of confirmations at which the duration reaches `minMs`. */
   readonly needed: number;
 }
 
 /**
- * How long a suspicion lasts that `confirmations` others share: from `maxMs` with none down to
- * `minMs` with all that are needed. The scale is logarithmic, so that the first confirmation counts
- * most (Lifeguard, section IV.B).
+ * Returns how long a suspicion lasts when `confirmations` other nodes have confirmed it. The
+ * duration falls from `maxMs` without confirmations to `minMs` with all that are needed. The scale
+ * is logarithmic, so the first confirmation has the largest effect (Lifeguard, section IV.B).
  */
 export function suspicionTimeoutMs(window: SuspicionWindow, confirmations: number): number {
   const { minMs, maxMs, needed } = window;
@@ -62,24 +72,26 @@ export function suspicionTimeoutMs(window: SuspicionWindow, confirmations: numbe
 }
 
 /**
- * How many others must confirm a suspicion before its shortest time applies: 2, or 0 if the cluster
- * has fewer other nodes.
+ * Returns how many other nodes must confirm a suspicion before its minimum duration applies. The
+ * number is 2, or 0 if the cluster has fewer than two nodes in addition to the accuser and the
+ * suspect.
  */
 export function confirmationsNeeded(clusterSize: number): number {
   return clusterSize - 2 < CONFIRMATIONS ? 0 : CONFIRMATIONS;
 }
 
-/** Lifeguard's k, with the default suspicion multiplier: mult - 2. */
+/** Lifeguard's parameter K. The value is the default `suspicionMult` minus 2. */
 const CONFIRMATIONS = 2;
 
-/** The shortest time that a node stays suspect: `baseMs * max(1, log10(clusterSize))`. */
+/** Returns the minimum duration of a suspicion: `baseMs * max(1, log10(clusterSize))`. */
 export function suspicionMinMs(baseMs: number, clusterSize: number): number {
   return baseMs * Math.max(1, Math.log10(Math.max(1, clusterSize)));
 }
 
 /**
- * Nodes that one event cut off are noticed to be silent within this time of each other: twice the
- * shortest suspicion. In simulations of up to 200 nodes, 1.7 times was enough.
+ * Returns the time window within which the local node notices the silence of all nodes that a
+ * single network failure has cut off. The window is twice the minimum duration of a suspicion. In
+ * simulations of up to 200 nodes, a factor of 1.7 was enough.
  */
 export function lossWindowMs(settings: SwimSettings, clusterSize: number): number {
   return 2 * suspicionMinMs(baseSuspicionMs(settings), clusterSize);

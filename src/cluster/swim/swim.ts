@@ -29,31 +29,40 @@ import { expectTags, ownTags, type TagHash } from './tags.ts';
 import { expectAddress, expectNodeId, MAX_EPOCH } from './wire-fields.ts';
 
 /**
- * The membership engine of one node: SWIM with Lifeguard, without clock, sockets or promises. Each
- * method takes what happened and the monotonic time in milliseconds, and returns what to do
- * (`effects.ts`). This folder holds the rules and the formats. `cluster/` carries the effects out,
- * or a simulation.
+ * The membership engine of one node. It implements the SWIM gossip protocol (Das, Gupta and
+ * Motivala, 2002) with the Lifeguard extensions (Dadgar, Phillips and Currey, 2017).
  *
- * Carry out all effects of one call before the next call. `start` comes first, once. Pass in a join
- * or an exchange of views only if its sender has proved the name in it.
+ * The engine is a state machine without a clock, sockets or promises. Its methods take an input and
+ * the monotonic time in milliseconds, and return a list of effects (`effects.ts`). The caller,
+ * which is `cluster/swim-driver.ts` or a simulation, carries the effects out.
  *
- * A datagram goes to {@link Inbound}, which checks its sender, and news in it to
- * {@link ClusterView}, which decides what this node believes.
+ * Call `start` first, and only once. Carry out all effects of one call before making the next call.
+ * Pass in a join or a sync only if its sender has proved that it owns the node id in the message.
+ *
+ * {@link Inbound} checks the sender of each datagram, and passes the membership updates in the
+ * datagram to {@link ClusterView}, which decides the state of each member.
+ *
+ * This folder uses the following terms:
+ * - A *node instance* is one run of a node, identified by its node id and its epoch (start time).
+ * - An *announcement* is an `alive` update, which carries a node's addresses and tags.
+ * - A member is *active* if it is alive or suspect, and *down* if it has failed or left.
+ * - A *sync* is an exchange of membership views between two nodes, over the reliable transport.
+ * - To *expel* a node is to ban it from the cluster.
  */
 export class Swim {
   readonly #parts: ReturnType<typeof createParts>;
 
-  /** @throws RpcError `INVALID_ARGUMENT` for a name, address or tags that cannot be announced. */
+  /** @throws RpcError `INVALID_ARGUMENT` if the node id, an address or the tags are invalid. */
   constructor(options: SwimOptions) {
     this.#parts = createParts(options);
   }
 
-  /** Whether this side has a quorum, or is known to be cut off. */
+  /** Reports whether the local node's side of the cluster has a quorum, or is partitioned. */
   get partition(): PartitionReport {
     return this.#parts.partition;
   }
 
-  /** Begins to take part. */
+  /** Starts the periodic timers, announces the local node, and joins through the seeds, if any. */
   start(now: number): readonly SwimEffect[] {
     const { timers, settings, random, epochs } = this.#parts.context;
     if (this.#parts.context.phase !== 'idle') return [];
@@ -69,8 +78,8 @@ export class Swim {
   }
 
   /**
-   * Takes one decrypted and authenticated datagram. Any bytes are fine: what makes no sense is
-   * dropped with a reason.
+   * Handles one datagram that the caller has decrypted and authenticated. Malformed input never
+   * throws: it is reported by a `dropped` effect with the reason.
    */
   handleDatagram(bytes: Uint8Array, from: string, now: number): readonly SwimEffect[] {
     this.#parts.inbound.handleDatagram(bytes, from, now);
@@ -78,49 +87,54 @@ export class Swim {
   }
 
   /**
-   * A timer is due. Late, repeated and cancelled ones are harmless. Hand in datagrams that have
-   * already arrived first.
+   * Handles a timer that is due. A timer that was cancelled, replaced or already handled is
+   * ignored. Pass in the datagrams that have already arrived first, because one of them may be the
+   * ack for which the timer is waiting.
    */
   handleTimer(timer: SwimTimer, now: number): readonly SwimEffect[] {
     if (this.#parts.context.timers.claim(timer)) this.#runTimer(timer, now);
     return this.#finish(now);
   }
 
-  /** The end of a `sendReliablePing`. */
+  /** Handles the result of the `sendReliablePing` effect that had this token. */
   handleReliablePingResult(token: number, result: ReliablePingResult, now: number): readonly SwimEffect[] {
     const { nameGuard, prober } = this.#parts;
     if (!nameGuard.handleReliable(token, result)) prober.handleReliable(token, result);
     return this.#finish(now);
   }
 
-  /** What to send to a seed. */
+  /** Returns the request that the local node sends to a seed in order to join the cluster. */
   createJoinRequest(): JoinRequest {
     return this.#parts.join.createRequest();
   }
 
   /**
-   * A newcomer asks to join. The response is a `replyJoin` effect with the same token, from this
-   * call or a later one.
+   * Handles another node's request to join the cluster. The response is a `replyJoin` effect with
+   * the same token, which this call or a later one returns.
    */
   handleJoinRequest(request: JoinRequest, token: number, now: number): readonly SwimEffect[] {
     this.#parts.join.handleRequest(request, token, now);
     return this.#finish(now);
   }
 
-  /** A seed answered this node's `request`. */
+  /** Handles a seed's reply to the join `request` that the local node has sent. */
   handleJoinReply(reply: JoinReply, request: JoinRequest, now: number): readonly SwimEffect[] {
     this.#parts.join.handleReply(reply, request, now);
     return this.#finish(now);
   }
 
-  /** What to send for a `requestSync`. Call it only when sending, so that it is fresh. */
+  /**
+   * Returns the request to send for a `requestSync` effect. Call this method immediately before
+   * sending, so that the request describes the current view.
+   */
   createSyncRequest(): SyncRequest {
     return this.#parts.sync.createRequest();
   }
 
   /**
-   * Another node wants to exchange views. If `reply` is undefined, refuse the call: that node is of
-   * another cluster, or this one is leaving.
+   * Handles another node's request to exchange membership views. If `reply` is undefined, the
+   * caller must refuse the call, for example because the requester belongs to another cluster or
+   * the local node is leaving.
    */
   handleSyncRequest(
     request: SyncRequest,
@@ -131,8 +145,8 @@ export class Swim {
   }
 
   /**
-   * The other node's view. Send it the `followUp`, if any, and pass the response to
-   * `handleSyncReply` too.
+   * Handles a peer's reply to a sync request. If `followUp` is defined, the caller must send it to
+   * the same peer, and pass the peer's reply to this method too.
    */
   handleSyncReply(
     reply: SyncReply,
@@ -142,12 +156,15 @@ export class Swim {
     return { followUp, effects: this.#finish(now) };
   }
 
-  /** Another node wants tags of some nodes. If the result is undefined, refuse the call. */
+  /**
+   * Handles another node's request for tags that are too large for gossip. If the result is
+   * undefined, the caller must refuse the call.
+   */
   handleTagsRequest(request: TagsRequest): TagsReply | undefined {
-    return this.#parts.tags.answer(request);
+    return this.#parts.tags.respond(request);
   }
 
-  /** The end of a `fetchTags`. */
+  /** Handles the result of the `fetchTags` effect that had this token. */
   handleTagsResult(token: number, result: TagsFetchResult, now: number): readonly SwimEffect[] {
     for (const { member, tags } of this.#parts.tags.handleResult(token, result, now))
       this.#parts.view.takeTags(member, tags, now);
@@ -156,8 +173,9 @@ export class Swim {
   }
 
   /**
-   * Replaces this node's tags. @throws RpcError `INVALID_ARGUMENT` unless they are at most 256 text
-   * pairs of 16 KiB in all.
+   * Replaces the local node's tags, and announces the new ones to the cluster.
+   * @throws RpcError `INVALID_ARGUMENT` unless the tags are at most 256 pairs of strings, with a
+   * total size of at most 16 KiB.
    */
   setTags(tags: Tags, now: number): readonly SwimEffect[] {
     expectTags(tags);
@@ -165,21 +183,27 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** Calls in flight on this node's server. Every datagram carries the number. */
+  /**
+   * Sets the local node's load, which is the number of calls in flight on its server. The header of
+   * every outgoing datagram carries this number.
+   */
   setLoad(load: number, serviceLoads?: ServiceLoads): void {
     this.#parts.context.self.serviceLoads = serviceLoads;
     this.#parts.context.self.load = Math.max(0, Math.floor(load));
   }
 
-  /** Keeps the loads of these nodes fresh from now on, at most 256 of them, and of no others. */
+  /**
+   * Sets the nodes whose load is kept up to date by extra pings. The list replaces the previous
+   * one, and only its first 256 entries are used.
+   */
   followLoads(nodeIds: readonly string[], now: number): readonly SwimEffect[] {
     this.#parts.loads.follow(nodeIds);
     return this.#finish(now);
   }
 
   /**
-   * The operator says that the missed nodes are gone for good: see
-   * {@link PartitionReport.forgetMissingNodes}.
+   * Treats the failed nodes that are still expected as having left, because an operator has
+   * declared them permanently gone. See {@link PartitionReport.forgetMissingNodes}.
    */
   forgetMissingNodes(now: number): readonly SwimEffect[] {
     this.#parts.partition.forgetMissingNodes(now);
@@ -187,8 +211,9 @@ export class Swim {
   }
 
   /**
-   * Says goodbye. `leaveFinished` comes when gossip has passed that on, at the latest after the
-   * linger time, and at once if this node has stopped.
+   * Begins a graceful leave by sending the leave message. The `leaveFinished` effect follows when
+   * gossip has spread the message, or after `leaveLingerMs` at the latest. If the engine is not
+   * running, that effect is returned immediately.
    */
   leave(now: number): readonly SwimEffect[] {
     const { context, leave } = this.#parts;
@@ -198,8 +223,9 @@ export class Swim {
   }
 
   /**
-   * After the goodbye, keeps the view current until `stop`, by asking other nodes for theirs. It
-   * takes no datagrams and claims nothing, so the next process can have this node's name and ports.
+   * Keeps the view up to date after the local node has left, by syncing with other nodes until
+   * `stop` is called. In this phase the engine receives no datagrams and announces nothing, so a
+   * replacement process can already use the same node id and ports.
    */
   watch(now: number): readonly SwimEffect[] {
     const { context, sync } = this.#parts;
@@ -209,15 +235,18 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** Stops without a goodbye, so the others will find this node failed. Idempotent. */
+  /**
+   * Stops the engine without sending a leave message, so the other nodes will declare the local
+   * node failed. Calling it again has no effect.
+   */
   stop(now: number): readonly SwimEffect[] {
     this.#parts.context.stop();
     return this.#finish(now);
   }
 
   /**
-   * Another node was expelled, and nothing from it is used any more. Or it was readmitted and may
-   * come back.
+   * Records that another node was expelled or readmitted. The engine ignores all messages from an
+   * expelled node. A readmitted node may join again.
    */
   setExpelled(nodeId: string, isExpelled: boolean, now: number): readonly SwimEffect[] {
     this.#parts.view.setExpelled(nodeId, isExpelled, now);
@@ -225,8 +254,8 @@ export class Swim {
   }
 
   /**
-   * A call or a response came from a peer over the reliable transport. Cheap enough for every
-   * message.
+   * Records that a call or a response has arrived from a peer over the reliable transport, which
+   * shows that the peer is alive. This method is cheap enough to call for every message.
    */
   noteContact(nodeId: string, now: number): void {
     const member = this.#parts.context.table.get(nodeId);
@@ -236,17 +265,22 @@ export class Swim {
     this.#parts.context.phi.contact(nodeId, now);
   }
 
-  /** A connection to a peer was opened or closed. Peers with an open one are watched. */
+  /**
+   * Records that a connection to a peer was opened or closed. The phi detector also watches the
+   * peers to which a connection is open.
+   */
   setConnected(nodeId: string, isConnected: boolean): void {
     this.#parts.context.phi.setConnected(nodeId, isConnected);
   }
 
   /**
-   * This process was blocked for `stallMs` until now and could hear no other node. Call this before
-   * passing in the timers and datagrams that waited.
+   * Records that the event loop was blocked for the last `stallMs` milliseconds, during which the
+   * local node could not receive anything. Call this method before passing in the timers and
+   * datagrams that were delayed by the stall.
    *
-   * More than half a probe timeout counts against this node's health. More than a whole one voids
-   * the probes and heartbeats in flight, and moves the deadlines of suspicions and partitions.
+   * A stall of more than half a probe timeout worsens the local health score. A stall of more than
+   * a whole probe timeout also discards the probes and heartbeats in flight, and postpones the
+   * deadlines of suspicions and of the partition detector.
    */
   noteStall(stallMs: number, now: number): readonly SwimEffect[] {
     const { health, settings, without, phase } = this.#parts.context;
@@ -262,43 +296,45 @@ export class Swim {
     return this.#finish(now);
   }
 
-  /** All nodes that subscribers know, this one first. */
+  /**
+   * Returns the local node, followed by all members that have been reported to event subscribers.
+   */
   nodes(): readonly NodeInfo[] {
     const nodes = [toNodeInfo(this.#parts.context.self)];
     for (const member of this.#parts.context.table.all()) if (member.isAnnounced) nodes.push(toNodeInfo(member));
     return nodes;
   }
 
-  /** One node, if subscribers know it. */
+  /** Returns the node with this id, or undefined if {@link nodes} does not list it. */
   node(nodeId: string): NodeInfo | undefined {
     const { self, table } = this.#parts.context;
     const member = nodeId === self.nodeId ? self : table.get(nodeId);
     return member?.isAnnounced || member?.isLocal ? toNodeInfo(member) : undefined;
   }
 
-  /** The number of events so far: {@link nodes} is current up to this one. */
+  /** The number of events emitted so far. {@link nodes} reflects all of these events. */
   get version(): number {
     return this.#parts.context.version;
   }
 
-  /** How often this node has heard that it is suspect or failed. */
+  /** How often the local node has refuted a claim that it is suspect, has failed or has left. */
   get refutations(): number {
     return this.#parts.context.counters.refutations;
   }
 
-  /** The ids of the peers that are watched by heartbeats. */
+  /** Returns the ids of the peers to which the local node sends heartbeats. */
   watched(): readonly string[] {
     return this.#parts.context.phi.watched();
   }
 
-  /** The suspicion level of a watched peer. Undefined if it is not watched. */
+  /** Returns a peer's suspicion level (phi), or undefined if the peer gets no heartbeats. */
   phi(nodeId: string, now: number): number | undefined {
     return this.#parts.context.phi.phi(nodeId, now);
   }
 
   /**
-   * The intervals between a watched peer's heartbeats in milliseconds, oldest first. Empty if it is
-   * not watched.
+   * Returns the measured intervals between a peer's heartbeats in milliseconds, oldest first. The
+   * list is empty if the phi detector does not watch the peer.
    */
   heartbeatHistory(nodeId: string): readonly number[] {
     return this.#parts.context.phi.history(nodeId);
@@ -326,7 +362,7 @@ export class Swim {
         return this.#parts.prober.tick(now);
       case 'gossip':
         this.#parts.gossip.tick(now);
-        return this.#parts.leave.noteRound();
+        return this.#parts.leave.finishIfSpread();
       case 'heartbeat':
         return this.#parts.heartbeats.tick(now);
       case 'sync':
@@ -353,7 +389,7 @@ export class Swim {
       case 'partition':
         return this.#parts.partition.judge(now);
       case 'localHealth':
-        // `#finish` reports the score.
+        // This timer only has to cause a call of `#finish`, which reports a changed health score.
         return;
       case 'greeting':
         return this.#parts.greeter.tick(now);
@@ -368,23 +404,26 @@ export class Swim {
     }
   }
 
-  /** Ends every call: handles what follows from it as a whole, and returns its effects. */
+  /**
+   * Runs the checks that are needed once after each input, however many members the input has
+   * changed, and returns the effects that were collected while handling the input.
+   */
   #finish(now: number): readonly SwimEffect[] {
     this.#parts.context.epochs.tick(now);
     if (this.#parts.context.hasSizeChanged && this.#parts.context.phase === 'running') {
       this.#parts.context.hasSizeChanged = false;
-      this.#parts.heal.noteSize();
+      this.#parts.heal.handleSizeChange();
       this.#parts.partition.judge(now);
     }
     this.#parts.view.bound(now);
-    this.#parts.health.note(now);
+    this.#parts.health.reportIfChanged(now);
     return this.#parts.context.takeEffects();
   }
 }
 
 const HOUSEKEEPING_MS = 10_000;
 
-/** Each part gets the ones it uses, so none is made before those. */
+/** Creates the components of the engine, each after the components that it depends on. */
 function createParts(options: SwimOptions) {
   const { clusterName = 'default', hasSeeds = false } = options;
   expectText('clusterName', clusterName);
@@ -440,19 +479,23 @@ function createLocalMember({ nodeId, address, gossipAddress, epoch, tags = {}, h
 
 export interface SwimOptions {
   readonly nodeId: string;
-  /** Start of this life in milliseconds since 1970. */
+  /** The start time of this node instance, in milliseconds since 1970. */
   readonly epoch: number;
-  /** The present in milliseconds since 1970. Default: `epoch` plus the time since the start. */
+  /**
+   * Returns the wall-clock time in milliseconds since 1970. Default: `epoch` plus the time since
+   * the start.
+   */
   readonly wallNow?: () => number;
-  /** `host:port` at which others reach the RPC server. */
+  /** The `host:port` at which other nodes reach the local node's RPC server. */
   readonly address: string;
-  /** `host:port` at which others reach the gossip socket. */
+  /** The `host:port` at which other nodes reach the local node's gossip socket. */
   readonly gossipAddress: string;
-  /** Nodes with another one are refused. Default `default`. */
+  /** The name of the cluster. Nodes with a different name are refused. Default `default`. */
   readonly clusterName?: string;
   readonly tags?: Tags;
   /**
-   * Whether `joinSeeds` can be carried out. Default false: this node waits for others to join it.
+   * Whether seeds are configured, so that the `joinSeeds` effect can be carried out. Without seeds,
+   * the local node waits for other nodes to join through it. Default false.
    */
   readonly hasSeeds?: boolean;
   readonly settings: SwimSettings;
@@ -460,27 +503,29 @@ export interface SwimOptions {
   readonly phi: PhiDetector;
   readonly partition: PartitionDetector;
   readonly hashTags: TagHash;
-  /** Parts of Lifeguard to turn off, for tests. Default none. */
+  /** The features of Lifeguard to turn off, for tests. Default none. */
   readonly without?: readonly LifeguardPart[];
 }
 
-/** Numbers about one engine. `alive` includes this node. */
+/** Statistics of the membership engine. The `alive` count includes the local node. */
 export interface SwimStats {
   readonly alive: number;
   readonly suspect: number;
   readonly failed: number;
   readonly left: number;
-  /** All nodes in memory, including those that subscribers do not know. */
+  /**
+   * The number of other nodes in the member table, including those that `nodes()` does not list.
+   */
   readonly remembered: number;
-  /** Peers that get heartbeats. */
+  /** The number of peers to which the local node sends heartbeats. */
   readonly watched: number;
-  /** How far this node trusts its own judgement: 0 is healthy. */
+  /** Lifeguard's local health score. 0 is healthy, and a higher score slows down probing. */
   readonly healthScore: number;
-  /** A partition was reported and has not healed. */
+  /** Whether a network partition was detected and has not healed yet. */
   readonly isPartitioned: boolean;
-  /** Pieces of news still to be passed on. */
+  /** The number of membership updates that are queued for gossip. */
   readonly newsWaiting: number;
-  /** The present timeout of direct probes, which follows the measured round trips. */
+  /** The current timeout of direct probes, which adapts to the measured round-trip times. */
   readonly directTimeoutMs: number;
   readonly counters: Readonly<SwimCounters>;
 }

@@ -15,17 +15,20 @@ import { hasAddress, type Member, toRecord } from './member.ts';
 import { compareVersions, isActive, supersedes, type Tags } from './node-info.ts';
 
 /**
- * Exchanges views over the reliable transport, to find what gossip missed. Nodes compare digests
- * and send each other only the differences.
+ * Implements push-pull anti-entropy: two nodes exchange their membership views over the reliable
+ * transport, to repair what gossip has missed. They compare digests, and send each other only the
+ * records that differ.
  *
- * 1. A sends a digest of its view: id, epoch, incarnation, state and checksum of each member,
- *    itself included.
- * 2. B refutes what A says about B, takes A's own record, and answers with the records that A lacks
- *    or has older or different, and the ids that B wants.
- * 3. A takes them, refutes what B says about A, and sends the wanted records.
+ * 1. Node A sends a digest of its view, with the id, epoch, incarnation, state and checksum of each
+ *    member, including itself.
+ * 2. Node B refutes any false claim about itself, and applies A's own record. It replies with the
+ *    records that A lacks or has in an older or different form, and with the ids of the records
+ *    that B wants.
+ * 3. Node A applies the records, refutes any false claim about itself, and sends the wanted
+ *    records.
  *
- * Above {@link PAGE_SIZE} members an exchange covers one page of them, by the hash of the id. The
- * pages are covered round-robin.
+ * With more than {@link PAGE_SIZE} members, the view is divided into pages by the hash of the node
+ * id. Each sync then covers one page, in round-robin order.
  */
 export class Sync {
   readonly #context: SwimContext;
@@ -39,18 +42,19 @@ export class Sync {
     this.#localNode = parts.localNode;
   }
 
-  /** A round is due: exchanges views with a random member. */
+  /** Requests the periodic sync with a random member, and schedules the next one. */
   tick(): void {
     this.schedule(1);
     const { table, random, phase } = this.#context;
-    // A watcher receives no gossip, so it also polls departed nodes in case they restarted or their
-    // leave message was forged.
-    const gone = phase === 'watching' && random.next() < GONE_SHARE ? table.sampleDown(1, random, hasAddress) : [];
-    for (const partner of [...table.sampleActive(1, random), ...gone])
+    // In the `watching` phase the local node receives no gossip. So it also polls departed nodes,
+    // in case they have restarted or their leave message was forged.
+    const departed =
+      phase === 'watching' && random.next() < DEPARTED_POLL_FRACTION ? table.sampleDown(1, random, hasAddress) : [];
+    for (const partner of [...table.sampleActive(1, random), ...departed])
       this.#context.requestSync(partner, 'antiEntropy');
   }
 
-  /** Schedules the next round after this share of the interval. */
+  /** Schedules the next periodic sync after the fraction `share` of the sync interval. */
   schedule(share: number): void {
     const { timers, settings, clusterSize, phase } = this.#context;
     const intervalMs = phase === 'watching' ? WATCH_INTERVAL_MS : settings.syncIntervalMs;
@@ -61,9 +65,9 @@ export class Sync {
     const { clusterName, self, table } = this.#context;
     const pages = Math.max(1, Math.ceil((table.size + 1) / PAGE_SIZE));
     const page = this.#nextPage++ % pages;
-    // Names can be made up so that they all fall on one page. The other side would refuse such a
-    // digest.
-    const listed = this.#onPage(page, pages).slice(0, MAX_DIGEST_ENTRIES);
+    // An attacker can forge node ids that all hash to the same page. Truncate the list, because the
+    // peer would refuse a digest with too many entries.
+    const listed = this.#membersOnPage(page, pages).slice(0, MAX_DIGEST_ENTRIES);
     const digest = listed.map((member) => {
       const { nodeId, epoch, incarnation, state } = member;
       return { nodeId, epoch, incarnation, state, checksum: checksumOf(member, self.nodeId) };
@@ -71,68 +75,78 @@ export class Sync {
     return { clusterName, sender: toRecord(self), page, pages, digest, records: [] };
   }
 
-  /** Undefined if the other side is of another cluster, or this node is leaving. */
+  /**
+   * Handles a peer's sync request. Returns undefined if the peer belongs to another cluster or uses
+   * the local node's id, or if the local node is leaving or has stopped.
+   */
   handleRequest(request: SyncRequest, now: number): SyncReply | undefined {
     const { clusterName, self, phase, counters } = this.#context;
     const { sender, digest } = request;
     if (request.clusterName !== clusterName || phase !== 'running' || sender.nodeId === self.nodeId) return undefined;
     counters.syncs += 1;
-    const about = digest?.find((entry) => entry.nodeId === self.nodeId);
-    if (about !== undefined) this.#localNode.hear({ ...about, address: '', gossipAddress: '' });
+    const ownEntry = digest?.find((entry) => entry.nodeId === self.nodeId);
+    if (ownEntry !== undefined) this.#localNode.hear({ ...ownEntry, address: '', gossipAddress: '' });
     for (const record of [sender, ...request.records]) this.#view.hearRecord(record, sender.nodeId, now);
-    this.#noteContact(sender, now);
+    this.#recordContact(sender, now);
     if (digest === undefined) return { sender: toRecord(self), records: [], wanted: [], hasMore: false };
-    return this.#answer(digest, request, now);
+    return this.#createReply(digest, request, now);
   }
 
-  /** Takes the response. Returns the last message, if one is needed. */
+  /**
+   * Applies a peer's sync reply. Returns a follow-up request if the peer wants records, or if the
+   * local node has just refuted a claim in the reply.
+   */
   handleReply(reply: SyncReply, now: number): SyncRequest | undefined {
     const { clusterName, self, table, phase, isLearning } = this.#context;
     const { sender } = reply;
     if (!isLearning || sender.nodeId === self.nodeId) return undefined;
     const before = { epoch: self.epoch, incarnation: self.incarnation };
     this.#view.hearRecord(sender, sender.nodeId, now);
-    for (const record of reply.records) this.#hearAnswered(record, sender.nodeId, now);
-    this.#noteContact(sender, now);
-    // A node that turns new members away would ask for the same ones forever.
-    if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#askAgain(sender);
-    // A watcher's view may be stale, so it sends no records.
+    for (const record of reply.records) this.#applyReplyRecord(record, sender.nodeId, now);
+    this.#recordContact(sender, now);
+    // Do not ask for more if the cluster is full. The local node would drop the new members, and
+    // would therefore receive the same records forever.
+    if (reply.hasMore && reply.records.length > 0 && !this.#context.isFull) this.#repeatSync(sender);
+    // In the `watching` phase the local view may be stale, so no records are sent.
     if (phase === 'watching') return undefined;
     const wanted = reply.wanted.map((nodeId) => table.get(nodeId)).filter((member) => member !== undefined);
     if (wanted.length === 0 && compareVersions(self, before) === 0) return undefined;
-    const { records, hasMore } = fit(wanted);
-    // The last message has no response that could ask for the rest, so the next exchange has to
-    // find it.
-    if (hasMore) this.#askAgain(sender);
+    const { records, hasMore } = fitRecords(wanted);
+    // If the wanted records do not all fit, start another sync. The reply to a follow-up request
+    // never asks for more records.
+    if (hasMore) this.#repeatSync(sender);
     return { clusterName, sender: toRecord(self), page: 0, pages: 1, digest: undefined, records };
   }
 
-  /** What a newcomer learns here is no news to the cluster, so it does not pass it on. */
-  #hearAnswered(record: MemberRecord, from: string, now: number): void {
+  /**
+   * Applies a record from a sync reply. A node that has just joined does not gossip the members
+   * that it discovers this way, because the rest of the cluster already knows them.
+   */
+  #applyReplyRecord(record: MemberRecord, from: string, now: number): void {
     const { table, queue, toGreet } = this.#context;
     const isNew = table.get(record.nodeId) === undefined;
     this.#view.hearRecord(record, from, now);
     if (isNew && toGreet !== undefined) queue.forget(record.nodeId);
   }
 
-  #answer(digest: readonly DigestEntry[], request: SyncRequest, now: number): SyncReply {
+  #createReply(digest: readonly DigestEntry[], request: SyncRequest, now: number): SyncReply {
     const { self, table, isFull } = this.#context;
     const listed = new Set<string>();
-    const better: Member[] = [];
+    const toSend: Member[] = [];
     const wanted: string[] = [];
     for (const entry of digest) {
       if (listed.has(entry.nodeId)) continue;
       listed.add(entry.nodeId);
-      const held = table.get(entry.nodeId);
+      const stored = table.get(entry.nodeId);
       if (entry.nodeId === self.nodeId) continue;
-      if (held === undefined ? isActive(entry.state) && !isFull : isBehind(held, entry)) wanted.push(entry.nodeId);
-      else if (held !== undefined && (supersedes(held, entry) || differs(held, entry, request.sender.nodeId)))
-        better.push(held);
+      if (stored === undefined ? isActive(entry.state) && !isFull : isBehind(stored, entry)) wanted.push(entry.nodeId);
+      else if (stored !== undefined && (supersedes(stored, entry) || differs(stored, entry, request.sender.nodeId)))
+        toSend.push(stored);
     }
-    for (const member of this.#onPage(request.page, request.pages)) {
-      if (member !== self && !listed.has(member.nodeId) && isWorthTelling(member, now)) better.push(member);
+    for (const member of this.#membersOnPage(request.page, request.pages)) {
+      if (member !== self && !listed.has(member.nodeId) && isWorthSending(member, now)) toSend.push(member);
     }
-    const { records, hasMore } = fit(better);
+    const { records, hasMore } = fitRecords(toSend);
     return {
       sender: toRecord(self),
       records,
@@ -141,20 +155,20 @@ export class Sync {
     };
   }
 
-  /** One page of all known nodes, this one included. */
-  #onPage(page: number, pages: number): Member[] {
+  /** Returns the known nodes, including the local one, whose ids hash to the given page. */
+  #membersOnPage(page: number, pages: number): Member[] {
     const all = [this.#context.self, ...this.#context.table.all()];
     return pages === 1 ? all : all.filter((member) => hashText(member.nodeId) % pages === page);
   }
 
-  /** Exchanges views about the same page once more. */
-  #askAgain(sender: MemberRecord): void {
+  /** Requests another sync with the same peer, for the same page of the view. */
+  #repeatSync(sender: MemberRecord): void {
     if (this.#nextPage > 0) this.#nextPage -= 1;
     const member = this.#context.table.get(sender.nodeId);
     if (member !== undefined) this.#context.requestSync(member, 'hasMore');
   }
 
-  #noteContact(sender: MemberRecord, now: number): void {
+  #recordContact(sender: MemberRecord, now: number): void {
     const member = this.#context.table.get(sender.nodeId);
     if (member !== undefined && member.epoch === sender.epoch) member.lastContactMs = now;
   }
@@ -166,22 +180,25 @@ interface SyncParts {
 }
 
 /**
- * By how much a cluster of this size stretches the interval: 1 up to 32 nodes, one more for each
- * doubling.
+ * Returns the factor by which the sync interval grows with the cluster's size. It is 1 for up to 32
+ * nodes, and one more for each doubling.
  */
 function syncScale(clusterSize: number): number {
   return clusterSize <= 32 ? 1 : Math.ceil(Math.log2(clusterSize) - 5) + 1;
 }
 
-/** As many records as fit one message, alive members first. */
-export function fit(members: readonly Member[]): { readonly records: MemberRecord[]; readonly hasMore: boolean } {
+/** Returns the records of as many members as fit into one message, with alive members first. */
+export function fitRecords(members: readonly Member[]): {
+  readonly records: MemberRecord[];
+  readonly hasMore: boolean;
+} {
   const records: MemberRecord[] = [];
   let bytes = 0;
   const alive = members.filter((member) => member.state === 'alive');
   const rest = members.filter((member) => member.state !== 'alive');
   for (const member of [...alive, ...rest]) {
-    // A suspicion can come before the addresses. Readers refuse the whole message for such a
-    // record.
+    // A suspicion can arrive before the member's addresses are known. Skip such a member, because
+    // the receiver rejects the whole message if an active record has no address.
     if (isActive(member.state) && !hasAddress(member)) continue;
     const record = toRecord(member);
     bytes += recordBytes(record);
@@ -192,34 +209,39 @@ export function fit(members: readonly Member[]): { readonly records: MemberRecor
 }
 
 /**
- * Whether to tell a node about a member that it does not know. The end of a member is passed on
- * only by nodes that knew it, and only for a short time. Otherwise nodes that forget it would learn
- * it from each other again and again.
+ * Whether to send a member's record to a peer that does not know the member. A member that has
+ * failed or left is sent only by nodes that knew it while it was active, and only for a minute.
+ * Otherwise nodes that had forgotten the member would keep relearning it from each other.
  */
-export function isWorthTelling(member: Member, now: number): boolean {
-  return isActive(member.state) || (member.isAnnounced && now - member.stateSinceMs < FRESH_END_MS);
+export function isWorthSending(member: Member, now: number): boolean {
+  return isActive(member.state) || (member.isAnnounced && now - member.stateSinceMs < RECENT_DEPARTURE_MS);
 }
 
 /**
- * True if the other side knows more of a member, or its address and tags for a version known here
- * only from a suspicion.
+ * Whether the peer's digest entry shows that the local node needs the peer's record. That is the
+ * case if the entry is newer, or if the local node knows the entry's version only from an update
+ * without addresses and tags, such as a suspicion.
  */
-function isBehind(held: Member, entry: DigestEntry): boolean {
-  return supersedes(entry, held) || (compareVersions(entry, held) === 0 && compareVersions(entry, held.details) > 0);
+function isBehind(stored: Member, entry: DigestEntry): boolean {
+  return (
+    supersedes(entry, stored) || (compareVersions(entry, stored) === 0 && compareVersions(entry, stored.details) > 0)
+  );
 }
 
 /**
- * Whether the other side has other addresses or tags for the same version. When it sees both, it
- * makes their owner announce a higher one.
+ * Whether the peer has different addresses or tags for the same version of a member. The peer is
+ * then sent the local record. When it sees the contradiction it suspects the member, which makes
+ * the member announce a higher version with the true data.
  */
-function differs(held: Member, entry: DigestEntry, senderId: string): boolean {
-  if (entry.checksum === undefined || held.state !== 'alive' || entry.state !== 'alive') return false;
-  return compareVersions(entry, held) === 0 && entry.checksum !== checksumOf(held, senderId);
+function differs(stored: Member, entry: DigestEntry, senderId: string): boolean {
+  if (entry.checksum === undefined || stored.state !== 'alive' || entry.state !== 'alive') return false;
+  return compareVersions(entry, stored) === 0 && entry.checksum !== checksumOf(stored, senderId);
 }
 
 /**
- * It depends on the node that sends the digest, so a lie cannot be made to match the truth for all
- * of them.
+ * Returns a checksum of a member's addresses and tags. It is salted with the id of the digest's
+ * sender, so that an attacker cannot craft forged data whose checksum collides with the real one
+ * for every sender.
  */
 function checksumOf({ address, gossipAddress, tags, tagsReference }: Member, senderId: string): number {
   const announced =
@@ -233,18 +255,24 @@ function textOf(tags: Tags): string {
   return text;
 }
 
-/** Sorting the tags of thousands of members would block each exchange. */
+/**
+ * Caches the sorted text of each tags object. Sorting the tags of thousands of members for every
+ * sync would block the event loop.
+ */
 const TAG_TEXTS = new WeakMap<Tags, string>();
 
-/** The most members that one digest lists, on average over the pages. */
+/** The maximum average number of members on a page, and therefore in one digest. */
 export const PAGE_SIZE = 4096;
 
-const FRESH_END_MS = 60_000;
+const RECENT_DEPARTURE_MS = 60_000;
 
-/** Short, because syncs are a watcher's only source of updates. */
+/**
+ * The sync interval in the `watching` phase. It is short, because syncs are the only source of
+ * updates after the local node has left.
+ */
 const WATCH_INTERVAL_MS = 500;
 /**
- * The fraction of a watcher's rounds that also poll a departed node. Low, because each attempt can
- * take seconds to fail.
+ * The fraction of sync rounds in the `watching` phase that also poll a departed node. It is low,
+ * because each attempt can take seconds to fail.
  */
-const GONE_SHARE = 0.25;
+const DEPARTED_POLL_FRACTION = 0.25;

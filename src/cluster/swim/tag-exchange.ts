@@ -4,28 +4,30 @@ import { hasAddress, type Member, resetTags } from './member.ts';
 import { isActive, type Tags } from './node-info.ts';
 import { decodeTags, encodeTags, hasCurrentTags, isSameReference, NO_TAGS } from './tags.ts';
 
-/** How a `fetchTags` ended. */
+/** The result of a `fetchTags` effect. */
 export type TagsFetchResult =
   | { readonly kind: 'answered'; readonly reply: TagsReply }
-  /** `retryAfterMs`: the other side was busy and said when to come back. */
+  /** `retryAfterMs` is present if the peer was busy and has said when to try again. */
   | { readonly kind: 'failed'; readonly retryAfterMs?: number };
 
 /**
- * Fetches tags that are too large for announcements, and serves them to others.
+ * Fetches the tags that are too large for announcements, and serves such tags to other nodes.
  *
- * This node first asks the first node that passed the announcement on, then the latest, and after
- * that the owner and random nodes in turn. So when one node of a thousand changes its tags, not all
- * others ask it. One request covers everything wanted from the same node. The hash tells whether an
- * answer is right, whichever node sent it. A want ends when the tags are here, or when their node
- * is gone or announces others.
+ * The first attempt goes to the node that first gossiped the announcement, and the second to the
+ * node that did so most recently. Further attempts alternate between the owner of the tags and a
+ * random node. So when one node of a thousand changes its tags, the others do not all ask that
+ * node. One request covers the tags of several nodes, and the announced hash verifies the reply,
+ * whichever node sent it. Attempts end when the tags have arrived, or when their owner is gone or
+ * has announced other tags.
  *
- * A member can make up thousands of nodes with large tags, so fetched tags have a budget. When half
- * of it is used, those of failed and left nodes are dropped. If that is not enough, only owners are
- * asked: they show a certificate with their name, which made-up nodes lack.
+ * A malicious member can forge thousands of nodes with large tags, so fetched tags have a memory
+ * budget. When half of the budget is used, the tags of failed and left nodes are dropped. If that
+ * is not enough, tags are fetched only from their owner. The owner must show a certificate for its
+ * node id, which a forged node does not have.
  */
 export class TagExchange {
   readonly #context: SwimContext;
-  readonly #wants = new Map<string, Want>();
+  readonly #missingTags = new Map<string, MissingTags>();
   readonly #fetches = new Map<number, Fetch>();
   #timerAtMs = Number.POSITIVE_INFINITY;
 
@@ -33,30 +35,41 @@ export class TagExchange {
     this.#context = context;
   }
 
-  /** `from` passed on a member's announcement, whose tags may have to be fetched. */
+  /**
+   * Schedules a fetch of the member's tags, unless the stored ones are current. `from` is the node
+   * that gossiped the member's announcement, and is remembered as a possible source.
+   */
   want(member: Member, from: string, now: number): void {
     const { tagsReference } = member;
     if (tagsReference === undefined || hasCurrentTags(member)) return;
-    let want = this.#wants.get(member.nodeId);
-    if (want === undefined || !isSameReference(want, tagsReference)) {
+    let missing = this.#missingTags.get(member.nodeId);
+    if (missing === undefined || !isSameReference(missing, tagsReference)) {
       const { hash, bytes } = tagsReference;
-      want = { nodeId: member.nodeId, hash, bytes, tellers: [], attempts: 0, dueMs: now + GATHER_MS, isAsked: false };
-      this.#wants.set(member.nodeId, want);
-      this.#armAt(want.dueMs, now);
+      missing = {
+        nodeId: member.nodeId,
+        hash,
+        bytes,
+        sourceIds: [],
+        attempts: 0,
+        dueMs: now + BATCH_DELAY_MS,
+        isRequested: false,
+      };
+      this.#missingTags.set(member.nodeId, missing);
+      this.#armAt(missing.dueMs, now);
     }
-    if (!want.tellers.includes(from)) want.tellers.push(from);
-    if (want.tellers.length > MAX_TELLERS) want.tellers.splice(1, 1);
+    if (!missing.sourceIds.includes(from)) missing.sourceIds.push(from);
+    if (missing.sourceIds.length > MAX_SOURCES) missing.sourceIds.splice(1, 1);
   }
 
-  /** A want is due. */
+  /** Handles the `tags` timer by starting the fetches that are due. */
   tick(now: number): void {
     this.#timerAtMs = Number.POSITIVE_INFINITY;
     this.fetchDue(now);
   }
 
   /**
-   * The end of a `fetchTags`: returns the tags that it brought. Call {@link fetchDue} after taking
-   * them.
+   * Handles the result of a `fetchTags` effect. Returns the tags that match their announced hash,
+   * and schedules a retry for the others. Call {@link fetchDue} after storing the returned tags.
    */
   handleResult(
     token: number,
@@ -69,69 +82,74 @@ export class TagExchange {
       result.kind === 'answered' ? result.reply.found.map(({ nodeId, encoded }) => [nodeId, encoded]) : [],
     );
     const fetched: { member: Member; tags: Tags }[] = [];
-    for (const want of fetch?.wants ?? []) {
-      const member = this.#wantingMember(want);
-      if (this.#wants.get(want.nodeId) !== want || member === undefined) continue;
-      want.isAsked = false;
-      const encoded = found.get(want.nodeId);
-      const tags = encoded && this.#check(want, encoded);
+    for (const missing of fetch?.entries ?? []) {
+      const member = this.#memberLacking(missing);
+      if (this.#missingTags.get(missing.nodeId) !== missing || member === undefined) continue;
+      missing.isRequested = false;
+      const encoded = found.get(missing.nodeId);
+      const tags = encoded && this.#verify(missing, encoded);
       if (tags !== undefined) {
-        this.#wants.delete(want.nodeId);
+        this.#missingTags.delete(missing.nodeId);
         fetched.push({ member, tags });
         continue;
       }
       if (encoded !== undefined) this.#context.drop('wrongTags', fetch?.sourceAddress ?? '');
-      this.#putOff(want, result, now);
+      this.#scheduleRetry(missing, result, now);
     }
     return fetched;
   }
 
-  /** Asks for everything that is due, as far as there are turns. */
+  /** Starts the fetches that are due, within the limits on concurrent fetches and on memory. */
   fetchDue(now: number): void {
     if (!this.#context.isLearning || this.#fetches.size >= MAX_FETCHES) return;
     const due = this.#due(now);
-    const heldBytes = due.length === 0 ? 0 : this.#makeRoom();
+    const heldBytes = due.length === 0 ? 0 : this.#freeMemory();
     if (heldBytes >= MAX_HELD_BYTES) {
       this.#context.drop('tagsFull', '');
-      return this.#armAt(now + FULL_PAUSE_MS, now);
+      return this.#armAt(now + RETRY_WHEN_FULL_MS, now);
     }
-    for (const want of due) {
+    for (const missing of due) {
       if (this.#fetches.size >= MAX_FETCHES) break;
-      if (!want.isAsked) this.#begin(want, heldBytes >= MAX_HEARSAY_BYTES, now);
+      if (!missing.isRequested) this.#begin(missing, heldBytes >= OWNER_ONLY_THRESHOLD_BYTES, now);
     }
     this.#arm(now);
   }
 
   /**
-   * Ends the wants that are over, and returns those that are due. Nodes that were heard come first,
-   * because made-up ones can take all turns.
+   * Removes the entries whose tags are no longer needed, and returns those that are due for a
+   * fetch. Members that have contacted the local node come first, because forged nodes could
+   * otherwise occupy all the concurrent fetches.
    */
-  #due(now: number): readonly Want[] {
-    const heard: Want[] = [];
-    const unheard: Want[] = [];
-    for (const want of this.#wants.values()) {
-      const member = this.#wantingMember(want);
-      if (member === undefined) this.#wants.delete(want.nodeId);
-      else if (!want.isAsked && want.dueMs <= now) (member.lastContactMs === undefined ? unheard : heard).push(want);
+  #due(now: number): readonly MissingTags[] {
+    const contacted: MissingTags[] = [];
+    const neverContacted: MissingTags[] = [];
+    for (const missing of this.#missingTags.values()) {
+      const member = this.#memberLacking(missing);
+      if (member === undefined) this.#missingTags.delete(missing.nodeId);
+      else if (!missing.isRequested && missing.dueMs <= now)
+        (member.lastContactMs === undefined ? neverContacted : contacted).push(missing);
     }
-    return heard.concat(unheard);
+    return contacted.concat(neverContacted);
   }
 
   /**
-   * Drops the fetched tags of failed and left nodes if room is short. Returns the memory that all
-   * fetched tags take then.
+   * Drops the fetched tags of failed and left members if half of the memory budget is used. Returns
+   * the memory that the remaining fetched tags take.
    */
-  #makeRoom(): number {
+  #freeMemory(): number {
     const { active, down } = this.#context.table;
     const activeBytes = fetchedBytesOf(active);
     const allBytes = activeBytes + fetchedBytesOf(down);
-    if (allBytes < MAX_HEARSAY_BYTES) return allBytes;
+    if (allBytes < OWNER_ONLY_THRESHOLD_BYTES) return allBytes;
     for (const member of down) if (member.fetchedBytes > 0) resetTags(member, NO_TAGS);
     return activeBytes;
   }
 
-  /** Serves the tags that this node has. Undefined if the request is from another cluster. */
-  answer(request: TagsRequest): TagsReply | undefined {
+  /**
+   * Returns those of the requested tags that the local node has. Returns undefined if the request
+   * comes from another cluster, or if the engine has not started or has stopped.
+   */
+  respond(request: TagsRequest): TagsReply | undefined {
     const { clusterName, self, table, phase } = this.#context;
     if (request.clusterName !== clusterName || phase === 'idle' || phase === 'stopped') return undefined;
     const found: { nodeId: string; encoded: Uint8Array }[] = [];
@@ -147,35 +165,37 @@ export class TagExchange {
     return { found };
   }
 
-  /** The tags, if they are the announced ones. */
-  #check(want: Want, encoded: Uint8Array): Tags | undefined {
-    const isRight = encoded.length === want.bytes && this.#context.hashTags(encoded) === want.hash;
-    return isRight ? decodeTags(encoded) : undefined;
+  /** Decodes fetched tags. Returns undefined unless they have the announced size and hash. */
+  #verify(missing: MissingTags, encoded: Uint8Array): Tags | undefined {
+    const isAsAnnounced = encoded.length === missing.bytes && this.#context.hashTags(encoded) === missing.hash;
+    return isAsAnnounced ? decodeTags(encoded) : undefined;
   }
 
-  #putOff(want: Want, result: TagsFetchResult, now: number): void {
+  #scheduleRetry(missing: MissingTags, result: TagsFetchResult, now: number): void {
     const { random } = this.#context;
-    const backoffMs = Math.min(MAX_BACKOFF_MS, FIRST_BACKOFF_MS * 2 ** want.attempts);
+    const backoffMs = Math.min(MAX_BACKOFF_MS, FIRST_BACKOFF_MS * 2 ** missing.attempts);
     const busyMs = result.kind === 'failed' ? Math.min(MAX_BACKOFF_MS, result.retryAfterMs ?? 0) : 0;
-    want.attempts += 1;
-    want.dueMs = now + Math.max(backoffMs, busyMs) * (0.75 + random.next() / 2);
-    // To the end of the line, so that wants which always fail cannot keep the others waiting.
-    this.#wants.delete(want.nodeId);
-    this.#wants.set(want.nodeId, want);
+    missing.attempts += 1;
+    missing.dueMs = now + Math.max(backoffMs, busyMs) * (0.75 + random.next() / 2);
+    // Move the entry to the end of the map, so that fetches that always fail cannot starve the
+    // others.
+    this.#missingTags.delete(missing.nodeId);
+    this.#missingTags.set(missing.nodeId, missing);
   }
 
-  #begin(first: Want, isOwnerOnly: boolean, now: number): void {
+  #begin(first: MissingTags, isOwnerOnly: boolean, now: number): void {
     const { clusterName, counters, table } = this.#context;
     const source = isOwnerOnly ? table.get(first.nodeId) : this.#sourceOf(first);
     if (source === undefined) return;
-    // A node that is being asked gets the next request when it has answered.
+    // Send only one request at a time to each node. The next one follows when that node has
+    // responded.
     for (const { sourceId } of this.#fetches.values()) if (sourceId === source.nodeId) return;
-    const wants = isOwnerOnly ? [first] : this.#batch(first, source.nodeId, now);
-    for (const want of wants) want.isAsked = true;
+    const entries = isOwnerOnly ? [first] : this.#batch(first, source.nodeId, now);
+    for (const missing of entries) missing.isRequested = true;
     const token = this.#context.nextSequence();
-    this.#fetches.set(token, { sourceId: source.nodeId, sourceAddress: source.address, wants });
+    this.#fetches.set(token, { sourceId: source.nodeId, sourceAddress: source.address, entries });
     counters.tagFetches += 1;
-    const request = { clusterName, wanted: wants.map(({ nodeId, hash }) => ({ nodeId, hash })) };
+    const request = { clusterName, wanted: entries.map(({ nodeId, hash }) => ({ nodeId, hash })) };
     this.#context.push({
       kind: 'fetchTags',
       token,
@@ -186,50 +206,56 @@ export class TagExchange {
     });
   }
 
-  /** Everything due that the same node passed on. */
-  #batch(first: Want, sourceId: string, now: number): Want[] {
-    const wants = [first];
+  /**
+   * Returns `first` together with other due entries that can be fetched from the same source, up to
+   * the size limits of one request.
+   */
+  #batch(first: MissingTags, sourceId: string, now: number): MissingTags[] {
+    const entries = [first];
     let bytes = first.bytes;
-    for (const want of this.#wants.values()) {
-      if (wants.length >= MAX_TAGS_ASKED || bytes + want.bytes > MAX_BATCH_BYTES) break;
-      if (want === first || want.isAsked || want.dueMs > now) continue;
-      if (!want.tellers.includes(sourceId) && want.nodeId !== sourceId) continue;
-      wants.push(want);
-      bytes += want.bytes;
+    for (const missing of this.#missingTags.values()) {
+      if (entries.length >= MAX_TAGS_ASKED || bytes + missing.bytes > MAX_BATCH_BYTES) break;
+      if (missing === first || missing.isRequested || missing.dueMs > now) continue;
+      if (!missing.sourceIds.includes(sourceId) && missing.nodeId !== sourceId) continue;
+      entries.push(missing);
+      bytes += missing.bytes;
     }
-    return wants;
+    return entries;
   }
 
-  #sourceOf({ nodeId, tellers, attempts }: Want): Member | undefined {
+  #sourceOf({ nodeId, sourceIds, attempts }: MissingTags): Member | undefined {
     const { table, random } = this.#context;
     const owner = table.get(nodeId);
-    const tellerId = attempts === 0 ? tellers[0] : attempts === 1 ? tellers.at(-1) : undefined;
-    const teller = tellerId === undefined ? undefined : table.get(tellerId);
-    if (teller !== undefined && isActive(teller.state) && hasAddress(teller)) return teller;
-    const isRandomTurn = attempts >= 2 && attempts % 2 === 1;
-    return (isRandomTurn ? table.sampleActive(1, random, hasAddress)[0] : undefined) ?? owner;
+    const sourceId = attempts === 0 ? sourceIds[0] : attempts === 1 ? sourceIds.at(-1) : undefined;
+    const source = sourceId === undefined ? undefined : table.get(sourceId);
+    if (source !== undefined && isActive(source.state) && hasAddress(source)) return source;
+    const usesRandomSource = attempts >= 2 && attempts % 2 === 1;
+    return (usesRandomSource ? table.sampleActive(1, random, hasAddress)[0] : undefined) ?? owner;
   }
 
-  /** The member, while it is active and these are the tags it announced last. */
-  #wantingMember(want: Want): Member | undefined {
-    const member = this.#context.table.get(want.nodeId);
+  /**
+   * Returns the member whose tags are missing. Returns undefined if the tags are no longer needed,
+   * because the member is inactive, has announced other tags, or already has them.
+   */
+  #memberLacking(missing: MissingTags): Member | undefined {
+    const member = this.#context.table.get(missing.nodeId);
     const isWanted =
       member !== undefined &&
       isActive(member.state) &&
-      isSameReference(member.tagsReference, want) &&
+      isSameReference(member.tagsReference, missing) &&
       !hasCurrentTags(member);
     return isWanted ? member : undefined;
   }
 
   /**
-   * Sets the timer for the next want. While all turns are taken, an answer triggers the next
-   * request instead.
+   * Sets the timer for the next fetch that will become due. No timer is needed while the maximum
+   * number of fetches is in flight, because the result of one of them starts the next fetch.
    */
   #arm(now: number): void {
     if (this.#fetches.size >= MAX_FETCHES) return;
     let nextMs = Number.POSITIVE_INFINITY;
-    for (const want of this.#wants.values())
-      if (!want.isAsked && want.dueMs > now) nextMs = Math.min(nextMs, want.dueMs);
+    for (const missing of this.#missingTags.values())
+      if (!missing.isRequested && missing.dueMs > now) nextMs = Math.min(nextMs, missing.dueMs);
     this.#armAt(nextMs, now);
   }
 
@@ -244,31 +270,33 @@ function fetchedBytesOf(members: readonly Member[]): number {
   return members.reduce((sum, member) => sum + member.fetchedBytes, 0);
 }
 
-/** Tags that a node announced and this one lacks. */
-interface Want {
+/**
+ * The tags that a member has announced by reference, and that the local node still has to fetch.
+ */
+interface MissingTags {
   readonly nodeId: string;
   readonly hash: string;
   readonly bytes: number;
-  /** The nodes that passed the announcement on: the first, and the latest few. */
-  readonly tellers: string[];
+  /** The ids of nodes that gossiped the announcement: the first one, and the most recent few. */
+  readonly sourceIds: string[];
   attempts: number;
   dueMs: number;
-  /** True while a fetch for it is under way. */
-  isAsked: boolean;
+  /** True while a request for these tags is in flight. */
+  isRequested: boolean;
 }
 
 interface Fetch {
   readonly sourceId: string;
   readonly sourceAddress: string;
-  readonly wants: readonly Want[];
+  readonly entries: readonly MissingTags[];
 }
 
-/** How long to wait for more wants that one request can cover. */
-const GATHER_MS = 10;
-const MAX_TELLERS = 4;
-/** Fetches at the same time, each from another node. */
+/** How long the first fetch is delayed, so that one request can cover the tags of several nodes. */
+const BATCH_DELAY_MS = 10;
+const MAX_SOURCES = 4;
+/** The maximum number of concurrent fetches. Each one goes to a different node. */
 const MAX_FETCHES = 4;
-/** Of one answer. */
+/** The maximum total size of the tags in one reply. */
 const MAX_BATCH_BYTES = 256 * 1024;
 const TIMEOUT_MS = 3_000;
 const FIRST_BACKOFF_MS = 100;
@@ -277,10 +305,11 @@ const MAX_BACKOFF_MS = 30_000;
  * Once fetched tags take this much memory, a node's tags are fetched only from that node. Enough
  * for 1,000 nodes with the largest tags.
  */
-const MAX_HEARSAY_BYTES = 64 * 1024 * 1024;
+const OWNER_ONLY_THRESHOLD_BYTES = 64 * 1024 * 1024;
 /**
- * Fetching stops at this much memory. Asking only owners is not enough: with a join token or a
- * shared certificate, a member can pose as any node.
+ * Fetching stops when fetched tags take this much memory. Fetching only from owners is not a
+ * sufficient defence, because a member with a join token or a shared certificate can pose as any
+ * node.
  */
-const MAX_HELD_BYTES = 2 * MAX_HEARSAY_BYTES;
-const FULL_PAUSE_MS = 5_000;
+const MAX_HELD_BYTES = 2 * OWNER_ONLY_THRESHOLD_BYTES;
+const RETRY_WHEN_FULL_MS = 5_000;

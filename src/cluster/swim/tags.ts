@@ -4,57 +4,66 @@ import { ByteWriter } from '../../base/util/byte-writer.ts';
 import type { Tags } from './node-info.ts';
 
 /**
- * Stands in an announcement for tags of more than {@link MAX_INLINE_TAG_BYTES}. The nodes that hear
- * it fetch the tags over the reliable transport (`tag-exchange.ts`), and the hash tells whether
- * they got the right ones.
+ * Replaces the tags in an announcement if they are larger than {@link MAX_INLINE_TAG_BYTES}. A node
+ * that receives the reference fetches the tags over the reliable transport (`tag-exchange.ts`), and
+ * verifies them against the hash.
  */
 export interface TagsReference {
-  /** Size of the tags as {@link encodeTags} writes them. */
+  /** The size of the tags in bytes, as {@link encodeTags} writes them. */
   readonly bytes: number;
   readonly hash: string;
 }
 
 /**
- * The first 16 bytes of the SHA-256 hash, as 32 hexadecimal digits. Passed in, because this folder
- * is pure.
+ * A function that returns the first 16 bytes of the SHA-256 hash of encoded tags, as 32 hexadecimal
+ * digits. It is injected, because the code in this folder may not import `node:crypto`.
  */
 export type TagHash = (encoded: Uint8Array) => string;
 
-/** What an announcement says of a node's tags. */
+/** The tags as they appear in a node's announcement: either inline, or as a reference. */
 export interface AnnouncedTags {
   readonly tags: Tags;
-  /** Given instead of tags that are too large. */
+  /** Present if the tags are too large to be sent inline. `tags` is then empty. */
   readonly tagsReference?: TagsReference;
 }
 
-/** The tags on record of a node, and how it announced its latest ones. */
+/** The tags that are stored for a node, together with the reference in its latest announcement. */
 export interface HeldTags {
   readonly tags: Tags;
   /** The hash of `tags`, if they are too large for an announcement. */
   readonly tagsHash: string | undefined;
-  /** What the latest announcement has instead of tags. */
+  /** The reference in the node's latest announcement, or undefined if its tags were sent inline. */
   readonly tagsReference: TagsReference | undefined;
 }
 
-/** False while the tags that a node announced are still to be fetched. */
+/**
+ * Whether the stored tags are the latest ones that the node has announced. Returns false while
+ * those still have to be fetched.
+ */
 export function hasCurrentTags(held: HeldTags): boolean {
   return held.tagsReference === undefined || held.tagsReference.hash === held.tagsHash;
 }
 
 /**
- * True if both are missing, or agree in hash and size. A forged reference may have the right hash
- * and a wrong size.
+ * Whether two references have the same hash and size, or are both undefined. The size is compared
+ * too, because a forged reference may combine the right hash with a wrong size.
  */
 export function isSameReference(a: TagsReference | undefined, b: TagsReference | undefined): boolean {
   return a?.hash === b?.hash && a?.bytes === b?.bytes;
 }
 
-/** What to tell others of a node's tags. */
+/**
+ * Returns a node's tags in the form in which they are sent to other nodes: inline or as a
+ * reference.
+ */
 export function announcedTags({ tags, tagsReference }: HeldTags): AnnouncedTags {
   return tagsReference === undefined ? { tags } : { tags: NO_TAGS, tagsReference };
 }
 
-/** This node's own tags, ready to be announced. */
+/**
+ * Copies the local node's tags, and computes a reference to them if they are too large to be sent
+ * inline.
+ */
 export function ownTags(tags: Tags, hash: TagHash): HeldTags {
   const copy = { ...tags };
   if (tagBytes(copy) <= MAX_INLINE_TAG_BYTES) return { tags: copy, tagsHash: undefined, tagsReference: undefined };
@@ -63,7 +72,7 @@ export function ownTags(tags: Tags, hash: TagHash): HeldTags {
   return { tags: copy, tagsHash: tagsReference.hash, tagsReference };
 }
 
-/** True if both have the same pairs, in any order. */
+/** Whether two sets of tags contain the same key-value pairs, in any order. */
 export function hasSameTags(a: Tags, b: Tags): boolean {
   if (a === b) return true;
   const keys = Object.keys(a);
@@ -71,8 +80,8 @@ export function hasSameTags(a: Tags, b: Tags): boolean {
 }
 
 /**
- * Throws unless the tags are text pairs within {@link MAX_TAGS} and {@link MAX_TAG_BYTES}. @throws
- * RpcError `INVALID_ARGUMENT` naming the tag or the size.
+ * Checks that the tags are pairs of strings within {@link MAX_TAGS} and {@link MAX_TAG_BYTES}.
+ * @throws RpcError `INVALID_ARGUMENT` naming the invalid tag or the excessive size.
  */
 export function expectTags(tags: unknown): asserts tags is Tags {
   if (typeof tags !== 'object' || tags === null || Array.isArray(tags))
@@ -80,7 +89,8 @@ export function expectTags(tags: unknown): asserts tags is Tags {
   for (const [key, value] of Object.entries(tags)) {
     if (key.length === 0) throw invalidArgument('tags', 'pairs whose keys are not empty', key);
     if (typeof value !== 'string') throw invalidArgument(`tags.${key}`, 'a string', value);
-    // Other nodes would get another text, and this one would refute it for ever.
+    // A lone surrogate does not survive UTF-8 encoding. Other nodes would store a different string,
+    // and the local node would keep refuting their version of its tags forever.
     if (!key.isWellFormed() || !value.isWellFormed())
       throw invalidArgument(`tags.${key}`, 'text without half an emoji (a lone surrogate)', value);
   }
@@ -98,7 +108,8 @@ export function expectTags(tags: unknown): asserts tags is Tags {
 }
 
 /**
- * The size of the pairs on the wire: keys and values in UTF-8, each with one or two length bytes.
+ * Returns the size of the tags on the wire. Each key and value is UTF-8, with a length prefix of
+ * one or two bytes.
  */
 export function tagBytes(tags: Tags): number {
   let total = 0;
@@ -107,15 +118,15 @@ export function tagBytes(tags: Tags): number {
 }
 
 /**
- * About the most memory that tags take, in bytes. One letter outside Latin-1 makes a text take two
- * bytes for each.
+ * Estimates the maximum memory that the tags take, in bytes. The size is doubled, because V8 uses
+ * two bytes for every character of a string that has any character outside Latin-1.
  */
 export function tagMemory(tags: Tags): number {
-  return 2 * tagBytes(tags) + MEMORY_OF_A_TAG * Object.keys(tags).length;
+  return 2 * tagBytes(tags) + TAG_OVERHEAD_BYTES * Object.keys(tags).length;
 }
 
-/** The headers of two strings, and a place in a hash table. */
-const MEMORY_OF_A_TAG = 128;
+/** The memory overhead of one tag in bytes: two string headers and an entry in a hash table. */
+const TAG_OVERHEAD_BYTES = 128;
 
 function textBytes(text: string): number {
   const bytes = Buffer.byteLength(text);
@@ -135,7 +146,10 @@ export function writeAnnouncedTags(writer: ByteWriter, { tags, tagsReference }: 
   writer.writeRaw(Buffer.from(tagsReference.hash, 'hex'));
 }
 
-/** Reads until the end of the announcement. @throws MalformedBytesError. */
+/**
+ * Reads the tags of an announcement, and any extensions up to the end of the announcement.
+ * @throws MalformedBytesError if the bytes are invalid.
+ */
 export function readAnnouncedTags(reader: ByteReader): AnnouncedTags {
   const tags = readTags(reader, MAX_INLINE_TAG_BYTES);
   let tagsReference: TagsReference | undefined;
@@ -157,7 +171,8 @@ function readReference(body: Buffer): TagsReference {
 }
 
 /**
- * The one way to write large tags, in the order of their keys: this is what nodes hash and fetch.
+ * Encodes large tags in their canonical form, sorted by key. Nodes hash and transfer exactly these
+ * bytes.
  */
 export function encodeTags(tags: Tags): Uint8Array {
   const writer = new ByteWriter();
@@ -165,11 +180,12 @@ export function encodeTags(tags: Tags): Uint8Array {
   return writer.take();
 }
 
-/** Reads what {@link encodeTags} wrote. Undefined for any other bytes. */
+/** Decodes the output of {@link encodeTags}. Returns undefined for any other bytes. */
 export function decodeTags(encoded: Uint8Array): Tags | undefined {
   try {
     const tags = readTags(new ByteReader(encoded), MAX_TAG_BYTES);
-    // Otherwise this node could not pass on what it accepted.
+    // Accept only the canonical encoding. The local node encodes the tags again when it serves them
+    // to other nodes, and the result must match the announced hash.
     return Buffer.compare(encodeTags(tags), encoded) === 0 ? tags : undefined;
   } catch (error) {
     if (error instanceof MalformedBytesError) return undefined;
@@ -199,20 +215,28 @@ function writeTags(writer: ByteWriter, tags: Tags): void {
 
 export const NO_TAGS: Tags = Object.freeze({});
 
-/** The most tags of a node. A tag takes far more memory and time than its few bytes on the wire. */
+/**
+ * The maximum number of tags of a node. The count is limited in addition to the size, because each
+ * tag costs far more memory and time than its few bytes on the wire suggest.
+ */
 export const MAX_TAGS = 256;
 
-/** The largest tags of a node, as {@link tagBytes} counts them. */
+/** The maximum total size of a node's tags, as {@link tagBytes} counts it. */
 export const MAX_TAG_BYTES: number = 16 * 1024;
 
-/** The largest tags that travel in every announcement of their node. */
+/** The maximum size of tags that are sent inline in a node's announcements. */
 export const MAX_INLINE_TAG_BYTES = 512;
 
-/** The largest result of {@link encodeTags}: the count, then the pairs. */
+/**
+ * The maximum size of the output of {@link encodeTags}, which is the count followed by the pairs.
+ */
 export const MAX_ENCODED_TAG_BYTES: number = MAX_TAG_BYTES + 3;
 
-/** Size of a hash on the wire. In memory it is twice as many hexadecimal digits. */
+/**
+ * The size of a tag hash on the wire. In memory, a hash is a string of twice as many hexadecimal
+ * digits.
+ */
 export const HASH_BYTES = 16;
 
-/** The type of the only extension so far. */
+/** The type number of the announcement extension that carries a {@link TagsReference}. */
 const TAGS_REFERENCE = 1;

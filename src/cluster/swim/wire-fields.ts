@@ -5,14 +5,15 @@ import type { ByteWriter } from '../../base/util/byte-writer.ts';
 import { type NodeState, STATE_RANK, stateFromRank } from './node-info.ts';
 
 /**
- * The fields that datagrams and internal calls share, with their limits. Readers accept only what a
- * correct node could have written.
+ * Reads a node id. This file encodes the fields that both datagrams and internal calls use, and
+ * defines their limits. Its readers accept only values that a correct node could have written.
  *
- * @throws MalformedBytesError from every reader.
+ * @throws MalformedBytesError for an invalid value, as do all readers in this file.
  */
 export function readNodeId(reader: ByteReader): string {
   const nodeId = reader.readString();
-  // Measured after decoding, because bytes that are not UTF-8 grow when they are passed on.
+  // Measure the length after decoding. Invalid UTF-8 is decoded to replacement characters, which
+  // take more bytes when the id is passed on to other nodes.
   const bytes = Buffer.byteLength(nodeId);
   if (bytes === 0 || bytes > MAX_NODE_ID_BYTES) throw new MalformedBytesError(`a node id of ${bytes} bytes`);
   return nodeId;
@@ -30,7 +31,10 @@ export function readAddress(reader: ByteReader): string {
   return address;
 }
 
-/** Like {@link readAddress}, but may be empty if the sender does not know the address. */
+/**
+ * Reads an address like {@link readAddress}, but also accepts the empty string, which means that
+ * the sender does not know the address.
+ */
 export function readOptionalAddress(reader: ByteReader): string {
   const address = reader.readString();
   if (address !== '' && !isAddress(address)) throw new MalformedBytesError('an address is not host:port');
@@ -48,7 +52,7 @@ export function writeState(writer: ByteWriter, state: NodeState): void {
   writer.writeUint8(STATE_RANK[state]);
 }
 
-/** Fills in the two bytes at `lengthAt`: the length of what was written after them. */
+/** Fills in the two-byte length prefix at `lengthAt` with the number of bytes written after it. */
 export function writeLength(writer: ByteWriter, lengthAt: number): void {
   const end = writer.position;
   writer.position = lengthAt;
@@ -56,7 +60,10 @@ export function writeLength(writer: ByteWriter, lengthAt: number): void {
   writer.position = end;
 }
 
-/** Throws unless `nodeId` can be a node's name. @throws RpcError `INVALID_ARGUMENT`. */
+/**
+ * Checks that `nodeId` is a valid node id.
+ * @throws RpcError `INVALID_ARGUMENT` if it is not.
+ */
 export function expectNodeId(nodeId: unknown): asserts nodeId is string {
   expectText('nodeId', nodeId);
   if (nodeId.isWellFormed() && Buffer.byteLength(nodeId) <= MAX_NODE_ID_BYTES) return;
@@ -64,8 +71,8 @@ export function expectNodeId(nodeId: unknown): asserts nodeId is string {
 }
 
 /**
- * Throws unless `address` is a `host:port` that can be announced. @throws RpcError
- * `INVALID_ARGUMENT`.
+ * Checks that `address` is a `host:port` that can be announced to other nodes.
+ * @throws RpcError `INVALID_ARGUMENT` if it is not.
  */
 export function expectAddress(name: string, address: unknown): asserts address is string {
   expectText(name, address);
@@ -77,16 +84,19 @@ function isAddress(address: string): boolean {
   return Buffer.byteLength(address) <= MAX_ADDRESS_BYTES && (parseAddress(address)?.port ?? 0) > 0;
 }
 
-/** Bytes of a node id in UTF-8. */
+/** The maximum length of a node id, in bytes of UTF-8. */
 export const MAX_NODE_ID_BYTES = 128;
 
 /**
- * Bytes of a `host:port`. Chosen so that a node's whole record fits one datagram with every other
- * field at its limit.
+ * The maximum length of a `host:port` in bytes. The value is chosen so that a node's whole record
+ * fits into one datagram even if every other field is at its limit.
  */
 export const MAX_ADDRESS_BYTES = 160;
 
-/** Higher epochs are not believed, because a node must be able to go above any epoch that is. */
+/**
+ * The highest epoch that is accepted from the wire. It is well below the largest safe integer,
+ * because a node must be able to exceed any accepted epoch in order to refute it.
+ */
 export const MAX_EPOCH: number = Number.MAX_SAFE_INTEGER - 0xffff_ffff;
 
 /** Incarnations are unsigned 32-bit numbers. */

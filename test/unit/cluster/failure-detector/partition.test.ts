@@ -22,7 +22,7 @@ describe('a partition', () => {
 
   test('is over when more than the threshold is reachable again', () => {
     const detector = partitioned();
-    detector.noteReachable('a', 'host-a:1', 50_000);
+    detector.recordReachable('a', 'host-a:1', 50_000);
     assert.deepEqual(detector.evaluate(50_000), { kind: 'healed', reachable: 3, expected: 5 });
     assert.equal(detector.evaluate(50_001), undefined);
   });
@@ -31,7 +31,7 @@ describe('a partition', () => {
     const detector = cluster('a', ['b', 'c', 'd']);
     lose(detector, ['b', 'c'], 0);
     detector.evaluate(0);
-    detector.noteReachable('b', 'host-b:1', 20_000);
+    detector.recordReachable('b', 'host-b:1', 20_000);
     assert.equal(detector.evaluate(20_000), undefined);
     lose(detector, ['b'], 25_000);
     detector.evaluate(25_000);
@@ -41,7 +41,7 @@ describe('a partition', () => {
 
   test('is not made of nodes that left', () => {
     const detector = cluster('a', ['b', 'c', 'd']);
-    for (const nodeId of ['b', 'c', 'd']) detector.noteGone(nodeId, 0);
+    for (const nodeId of ['b', 'c', 'd']) detector.recordGone(nodeId, 0);
     detector.evaluate(0);
     assert.equal(detector.evaluate(60_000), undefined);
   });
@@ -81,11 +81,11 @@ describe('nodes that crash and come back under new names', () => {
       const detector = cluster('a', ['b', 'c']);
       for (let life = 0; life < 60; life++) {
         const bornMs = life * 10_000;
-        detector.noteReachable(`x-${life}`, addressOf(life), bornMs);
+        detector.recordReachable(`x-${life}`, addressOf(life), bornMs);
         assert.equal(detector.evaluate(bornMs), undefined);
         // The next life begins before the failure of this one is known.
         if (life > 0)
-          detector.noteLost(`x-${life - 1}`, {
+          detector.recordLost(`x-${life - 1}`, {
             nowMs: bornMs + 6000,
             silentSinceMs: bornMs + 1000,
             windowMs: WINDOW_MS,
@@ -98,13 +98,17 @@ describe('nodes that crash and come back under new names', () => {
     test(`are not missed when all are killed one after the other and start ${what}`, () => {
       const detector = cluster('a', []);
       for (let i = 0; i < 9; i++)
-        detector.noteReachable(`old-${i}`, what === 'on new hosts' ? `old-host-${i}:1` : addressOf(i), -3_600_000);
+        detector.recordReachable(`old-${i}`, what === 'on new hosts' ? `old-host-${i}:1` : addressOf(i), -3_600_000);
       for (let round = 0; round < 3; round++) {
         for (let i = 0; i < 9; i++) {
           const killedMs = (round * 9 + i) * 20_000;
           const previous = round === 0 ? `old-${i}` : `new-${round - 1}-${i}`;
-          detector.noteReachable(`new-${round}-${i}`, addressOf(100 * (round + 1) + i), killedMs + 500);
-          detector.noteLost(previous, { nowMs: killedMs + 6000, silentSinceMs: killedMs + 1500, windowMs: WINDOW_MS });
+          detector.recordReachable(`new-${round}-${i}`, addressOf(100 * (round + 1) + i), killedMs + 500);
+          detector.recordLost(previous, {
+            nowMs: killedMs + 6000,
+            silentSinceMs: killedMs + 1500,
+            windowMs: WINDOW_MS,
+          });
           assert.equal(detector.evaluate(killedMs + 6000), undefined);
           assert.equal(detector.evaluate(killedMs + 19_000), undefined);
         }
@@ -116,7 +120,7 @@ describe('nodes that crash and come back under new names', () => {
   test('never make more expected than were there at once', () => {
     const detector = cluster('a', ['b', 'c', 'd']);
     for (let i = 0; i < 5; i++) {
-      for (const name of ['p', 'q']) detector.noteReachable(`${name}-${i}`, `host-${name}-${i}:1`, i * 90_000);
+      for (const name of ['p', 'q']) detector.recordReachable(`${name}-${i}`, `host-${name}-${i}:1`, i * 90_000);
       lose(detector, [`p-${i}`, `q-${i}`], i * 90_000 + 80_000);
     }
     lose(detector, ['b', 'c'], 445_000);
@@ -126,7 +130,7 @@ describe('nodes that crash and come back under new names', () => {
 
   test('end a partition when they take the places of those that are lost', () => {
     const detector = partitioned();
-    detector.noteReachable('f', 'host-a:1', 60_000);
+    detector.recordReachable('f', 'host-a:1', 60_000);
     assert.deepEqual(detector.evaluate(60_000), { kind: 'healed', reachable: 3, expected: 5 });
   });
 });
@@ -134,17 +138,17 @@ describe('nodes that crash and come back under new names', () => {
 describe('nodes that were there for a short time', () => {
   test('are missed when they are lost together', () => {
     const detector = new PartitionDetector('a');
-    for (const nodeId of ['b', 'c', 'd']) detector.noteReachable(nodeId, `host-${nodeId}:1`, 0);
+    for (const nodeId of ['b', 'c', 'd']) detector.recordReachable(nodeId, `host-${nodeId}:1`, 0);
     for (const nodeId of ['b', 'c'])
-      detector.noteLost(nodeId, { nowMs: 14_000, silentSinceMs: 8000, windowMs: WINDOW_MS });
+      detector.recordLost(nodeId, { nowMs: 14_000, silentSinceMs: 8000, windowMs: WINDOW_MS });
     detector.evaluate(14_000);
     assert.equal(detector.evaluate(44_000)?.kind, 'detected');
   });
 
   test('are not missed when they are lost alone', () => {
     const detector = new PartitionDetector('a');
-    detector.noteReachable('b', 'host-b:1', 0);
-    detector.noteLost('b', { nowMs: 20_000, silentSinceMs: 14_000, windowMs: WINDOW_MS });
+    detector.recordReachable('b', 'host-b:1', 0);
+    detector.recordLost('b', { nowMs: 20_000, silentSinceMs: 14_000, windowMs: WINDOW_MS });
     detector.evaluate(20_000);
     assert.equal(detector.evaluate(60_000), undefined);
     assert.equal(detector.isMissed('b', 60_000), false);
@@ -161,9 +165,9 @@ test('a node that failed is missed for ten minutes, and as long as a partition l
   assert.equal(split.isMissed('a', 24 * 3_600_000), true);
 });
 
-test('nodes that say goodbye from the other side end a partition', () => {
+test('nodes that leave gracefully from the other side end a partition', () => {
   const detector = partitioned();
-  for (const nodeId of ['a', 'b']) detector.noteGone(nodeId, 50_000);
+  for (const nodeId of ['a', 'b']) detector.recordGone(nodeId, 50_000);
   assert.deepEqual(detector.evaluate(50_000), { kind: 'healed', reachable: 2, expected: 3 });
 });
 
@@ -208,9 +212,9 @@ describe('a loss of many at once', () => {
     assert.equal(detector.evaluate(30_999), undefined);
     assert.deepEqual(detector.evaluate(31_000), { kind: 'detected', reachable: 6, expected: 10, isMinority: false });
     assert.equal(detector.evaluate(6 * 3_600_000), undefined);
-    detector.noteReachable('n-1', 'host-n-1:1', 7 * 3_600_000);
+    detector.recordReachable('n-1', 'host-n-1:1', 7 * 3_600_000);
     assert.equal(detector.evaluate(7 * 3_600_000), undefined);
-    detector.noteReachable('n-2', 'host-n-2:1', 7 * 3_600_000);
+    detector.recordReachable('n-2', 'host-n-2:1', 7 * 3_600_000);
     assert.deepEqual(detector.evaluate(7 * 3_600_000), { kind: 'healed', reachable: 8, expected: 10 });
   });
 
@@ -230,7 +234,7 @@ describe('a loss of many at once', () => {
       ['n-2', 3000],
       ['n-3', 0],
     ] as const) {
-      detector.noteLost(nodeId, { nowMs: 20_000, silentSinceMs, windowMs: WINDOW_MS });
+      detector.recordLost(nodeId, { nowMs: 20_000, silentSinceMs, windowMs: WINDOW_MS });
     }
     assert.deepEqual(detector.evaluate(20_000), { kind: 'suspected', lost: 3, reachable: 7, expected: 10 });
   });
@@ -239,7 +243,7 @@ describe('a loss of many at once', () => {
     const detector = cluster('a', names(9));
     lose(detector, names(3), 0);
     assert.equal(detector.evaluate(0)?.kind, 'suspected');
-    for (const nodeId of names(3)) detector.noteReachable(nodeId, `host-${nodeId}:1`, 10_000);
+    for (const nodeId of names(3)) detector.recordReachable(nodeId, `host-${nodeId}:1`, 10_000);
     assert.equal(detector.evaluate(10_000), undefined);
     assert.equal(detector.evaluate(40_000), undefined);
     lose(detector, names(3), 50_000);
@@ -250,15 +254,15 @@ describe('a loss of many at once', () => {
     const detector = cluster('a', names(9));
     lose(detector, names(4), 0);
     detector.evaluate(0);
-    for (let i = 0; i < 3; i++) detector.noteReachable(`other-${i}`, `other-host-${i}:1`, 10_000);
+    for (let i = 0; i < 3; i++) detector.recordReachable(`other-${i}`, `other-host-${i}:1`, 10_000);
     detector.evaluate(10_000);
     assert.equal(detector.evaluate(60_000), undefined);
     assert.equal(detector.isPartitioned, false);
   });
 
-  test('is none when the nodes said goodbye', () => {
+  test('is none when the nodes left gracefully', () => {
     const detector = cluster('a', names(9));
-    for (const nodeId of names(4)) detector.noteGone(nodeId, 0);
+    for (const nodeId of names(4)) detector.recordGone(nodeId, 0);
     assert.equal(detector.evaluate(0), undefined);
     assert.equal(detector.evaluate(60_000), undefined);
   });
@@ -280,8 +284,8 @@ test('a side that becomes the minority during a partition reports that once more
   lose(detector, ['n-5', 'n-6'], 40_000);
   assert.deepEqual(detector.evaluate(40_000), { kind: 'detected', reachable: 4, expected: 10, isMinority: true });
   assert.equal(detector.evaluate(40_000), undefined);
-  detector.noteReachable('n-5', 'host-n-5:1', 50_000);
-  detector.noteReachable('n-6', 'host-n-6:1', 50_000);
+  detector.recordReachable('n-5', 'host-n-5:1', 50_000);
+  detector.recordReachable('n-6', 'host-n-6:1', 50_000);
   lose(detector, ['n-5', 'n-6'], 60_000);
   assert.equal(detector.evaluate(60_000), undefined);
 });
@@ -294,7 +298,7 @@ describe('a quorum', () => {
     assert.equal(detector.hasQuorum(0), true);
     lose(detector, ['n-3'], 0);
     assert.equal(detector.hasQuorum(0), false);
-    detector.noteReachable('n-1', 'host-n-1:1', 1);
+    detector.recordReachable('n-1', 'host-n-1:1', 1);
     assert.equal(detector.hasQuorum(1), true);
   });
 
@@ -384,7 +388,7 @@ const WINDOW_MS = 8000;
 
 function cluster(nodeId: string, others: readonly string[], options = {}): PartitionDetector {
   const detector = new PartitionDetector(nodeId, options);
-  for (const other of others) detector.noteReachable(other, `host-${other}:1`, -3_600_000);
+  for (const other of others) detector.recordReachable(other, `host-${other}:1`, -3_600_000);
   return detector;
 }
 
@@ -394,7 +398,8 @@ function names(count: number): string[] {
 }
 
 function lose(detector: PartitionDetector, nodeIds: readonly string[], nowMs: number): void {
-  for (const nodeId of nodeIds) detector.noteLost(nodeId, { nowMs, silentSinceMs: nowMs - 5000, windowMs: WINDOW_MS });
+  for (const nodeId of nodeIds)
+    detector.recordLost(nodeId, { nowMs, silentSinceMs: nowMs - 5000, windowMs: WINDOW_MS });
 }
 
 function partitioned(): PartitionDetector {

@@ -5,7 +5,7 @@ import { aliveOf, EngineUnderTest, EPOCH, recordOf } from './engine-under-test.t
 describe('a cluster that has as many members as it may have', () => {
   const full = (): EngineUnderTest => new EngineUnderTest({ tuning: { maxMembers: 4 } }).meet('a', 'b', 'c');
 
-  test('refuses a newcomer, and takes those that it knows', () => {
+  test('refuses a joining node, and takes those that it knows', () => {
     const seed = full();
     const ask = (nodeId: string, epoch: number): unknown => {
       const request = { clusterName: 'default', minVersion: 1, maxVersion: 1, self: recordOf(nodeId, { epoch }) };

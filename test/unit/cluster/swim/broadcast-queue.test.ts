@@ -3,7 +3,7 @@ import { describe, test } from 'node:test';
 import fc from 'fast-check';
 import { BroadcastQueue, transmitLimit } from '../../../../src/cluster/swim/broadcast-queue.ts';
 
-describe('how often news is sent: 4 * ceil(log10(n + 1))', () => {
+describe('how often an update is sent: 4 * ceil(log10(n + 1))', () => {
   for (const [nodes, limit] of [
     [3, 4],
     [9, 4],
@@ -35,7 +35,7 @@ describe('the queue', () => {
     assert.equal(queue.has('a'), false);
   });
 
-  test('drops older news about the same node', () => {
+  test('drops older updates about the same node', () => {
     const queue = filled('a', 'b');
     queue.add('a', bytesOf('a again'));
     queue.replace('a', bytesOf('a anew'));

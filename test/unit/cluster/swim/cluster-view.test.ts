@@ -48,14 +48,14 @@ for (const held of STATES) {
       }
     }
 
-    test('is alive in a new life, whatever its incarnation', () => {
+    test('is alive in a new instance, whatever its incarnation', () => {
       const engine = holding(held, 5);
       engine.receive('other', aliveOf('subject', { epoch: EPOCH + 1, incarnation: 0 }));
       assert.equal(engine.stateOf('subject'), 'alive');
       assert.equal(engine.told('subject').at(-1), held === 'left' ? 'nodeJoined' : 'nodeRestarted');
     });
 
-    test('does not change by news of an older life', () => {
+    test('does not change by an update about an older instance', () => {
       const engine = holding(held, 5);
       for (const news of STATES) engine.receive('other', { ...partOf(news, 9), epoch: EPOCH - 1 } as Part);
       assert.equal(engine.stateOf('subject'), held);
@@ -111,7 +111,7 @@ describe('events', () => {
     assert.ok(event?.kind === 'nodeRecovered' && event.previousState === 'failed');
   });
 
-  test('are not repeated by news that is known', () => {
+  test('are not repeated by an update that is already known', () => {
     const engine = holding('alive', 5);
     for (let i = 0; i < 3; i++) {
       engine.receive('other', aliveOf('subject', { incarnation: 5 }), partOf('suspect', 5), partOf('suspect', 5));
@@ -132,7 +132,7 @@ describe('events', () => {
     }
   });
 
-  test('do not come from a new life of a departed node of which only the failure is heard, and no goodbye is gossiped for it', () => {
+  test('do not come from a new instance of a departed node of which only the failure is heard, and no leave message is gossiped for it', () => {
     const engine = holding('left', 5);
     const life = { nodeId: 'subject', epoch: EPOCH + 1, incarnation: 0 };
     engine.receive('other', { kind: 'failed', ...life, from: 'other' });

@@ -21,7 +21,7 @@ describe('a node that was expelled', () => {
     assert.deepEqual(about, []);
   });
 
-  test('gets no answer, and nothing it says is used', () => {
+  test('gets no response, and nothing it says is used', () => {
     const engine = expelled();
     const effects = engine.receive(
       'b',
@@ -33,7 +33,7 @@ describe('a node that was expelled', () => {
     assert.equal(engine.swim.stats().counters.dropped.expelled, 1);
   });
 
-  test('does not come back by what others say of it, with a new life, or from an exchange', () => {
+  test('does not come back by what others say of it, with a new instance, or from an exchange', () => {
     const engine = expelled();
     engine.receive('a', aliveOf('b', { incarnation: 9 }), aliveOf('b', { epoch: EPOCH + 9 }));
     engine.receive('a', { kind: 'suspect', nodeId: 'b', epoch: EPOCH, incarnation: 20, from: 'a' });

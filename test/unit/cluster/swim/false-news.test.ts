@@ -15,7 +15,7 @@ import type { Codec } from '../../../../src/rpc/wire/method.ts';
 import { aliveOf, EngineUnderTest, EPOCH, recordOf } from './engine-under-test.ts';
 
 describe('a node that hears of a newer process with its name', () => {
-  it('does not take its own answer for that of the other process', () => {
+  it('does not take its own response for that of the other process', () => {
     const push = { kind: 'left', nodeId: 'me', epoch: EPOCH + 1, incarnation: 0 } as const;
     // A twin draws the same random step, which an attacker guesses within some hundred tries.
     const twin = new EngineUnderTest().meet('liar');

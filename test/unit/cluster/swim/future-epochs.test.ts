@@ -7,7 +7,7 @@ const DAY_MS = 86_400_000;
 const highest = { epoch: MAX_EPOCH, incarnation: MAX_INCARNATION };
 
 describe('a name', () => {
-  it('cannot be taken to the end of its range, whatever the news says', () => {
+  it('cannot be taken to the end of its range, whatever an update says', () => {
     const engine = new EngineUnderTest().meet('a', 'b');
     engine.receive('b', { kind: 'left', nodeId: 'a', ...highest });
     engine.receive('b', { kind: 'failed', nodeId: 'a', from: 'b', ...highest });

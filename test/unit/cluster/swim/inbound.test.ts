@@ -13,7 +13,7 @@ describe('a ping', () => {
     assert.deepEqual(partsIn(effects, 'ack', 'a'), [{ kind: 'ack', sequence: 5 }]);
   });
 
-  test('for another node or a coming life is not answered', () => {
+  test('for another node or a future instance is not answered', () => {
     const engine = new EngineUnderTest().meet('a');
     for (const wrong of [ping('you', EPOCH), ping('me', EPOCH + 1)]) {
       const effects = engine.receive('a', wrong);
@@ -22,12 +22,12 @@ describe('a ping', () => {
     }
   });
 
-  test('for an earlier life is answered with what this life is', () => {
+  test('for an earlier instance is answered with the current announcement', () => {
     const engine = new EngineUnderTest().meet('a');
     assert.equal(partsIn(engine.receive('a', ping('me', EPOCH - 1)), 'alive', 'a')[0]?.epoch, EPOCH);
   });
 
-  test('of a stranger is not answered, but a member is asked who that is, once a second', () => {
+  test('of an unknown node is not answered, but a member is asked who that is, once a second', () => {
     const engine = new EngineUnderTest().meet('a');
     const effects = engine.receive('stranger', ping('me', EPOCH));
     assert.deepEqual(sentIn(effects), []);
@@ -42,14 +42,14 @@ describe('a ping', () => {
     assert.equal(engine.swim.node('stranger'), undefined);
   });
 
-  test('of a stranger that introduces itself is answered to the address that it announced', () => {
+  test('of an unknown node that introduces itself is answered to the address that it announced', () => {
     const engine = new EngineUnderTest().meet('a');
     const effects = engine.receive('new', ping('me', EPOCH), aliveOf('new'));
     assert.equal(partsIn(effects, 'ack', 'new').length, 1);
     assert.equal(engine.stateOf('new'), 'alive');
   });
 
-  test('of a new life at another address is answered there, and the old address is told', () => {
+  test('of a new instance at another address is answered there, and the old address is told', () => {
     const engine = new EngineUnderTest().meet('a');
     const moved = { ...aliveOf('a', { epoch: EPOCH + 5 }), gossipAddress: 'elsewhere:2' };
     const effects = engine.receiveFrom({ nodeId: 'a', epoch: EPOCH + 5, load: 0 }, ping('me', EPOCH), moved);
@@ -95,7 +95,7 @@ describe('an address that is not the one known of the sender', () => {
     }
   });
 
-  test('makes an old life not be told', () => {
+  test('makes an old instance not be told', () => {
     const engine = new EngineUnderTest();
     engine.receiveFrom({ nodeId: 'a', epoch: EPOCH + 5, load: 0 }, aliveOf('a', { epoch: EPOCH + 5 }));
     const effects = engine.receiveAt(victim, { nodeId: 'a', epoch: EPOCH, load: 0 }, ping('me', EPOCH));
@@ -103,7 +103,7 @@ describe('an address that is not the one known of the sender', () => {
   });
 });
 
-test('a member from which nothing was heard is pinged with an announcement, so that it can answer', () => {
+test('a member from which nothing was heard is pinged with an announcement, so that it can respond', () => {
   const engine = new EngineUnderTest().meet('a');
   engine.receive('a', aliveOf('far'));
   engine.pass(3000, 'probe', 'heartbeat');
@@ -122,7 +122,7 @@ test('a member from which nothing was heard is pinged with an announcement, so t
 });
 
 describe('a sender', () => {
-  test('whose life is over is told so, at most once a second', () => {
+  test('whose instance was replaced is told so, at most once a second', () => {
     const engine = new EngineUnderTest();
     engine.receive('a', aliveOf('a', { epoch: EPOCH }));
     engine.receiveFrom({ nodeId: 'a', epoch: EPOCH, load: 0 }, aliveOf('a', { epoch: EPOCH + 5 }));
@@ -181,7 +181,7 @@ describe('this node, hearing about itself', () => {
     assert.deepEqual([engine.swim.node('me')?.state, engine.swim.node('me')?.incarnation], ['alive', 1]);
   });
 
-  test('ignores what was refuted before, and what is about an earlier life', () => {
+  test('ignores what was refuted before, and what is about an earlier instance', () => {
     const engine = new EngineUnderTest().meet('a');
     for (let i = 0; i < 3; i++)
       engine.receive('a', { kind: 'suspect', nodeId: 'me', epoch: EPOCH, incarnation: 0, from: 'b' });
@@ -190,13 +190,13 @@ describe('this node, hearing about itself', () => {
     assert.equal(engine.swim.stats().counters.refutations, 1);
   });
 
-  test('goes above an epoch that an earlier life of it left behind', () => {
+  test('goes above an epoch that an earlier instance of it left behind', () => {
     const engine = new EngineUnderTest().meet('a');
     engine.receive('a', { kind: 'failed', nodeId: 'me', epoch: EPOCH + 50, incarnation: 9, from: 'b' });
     assertAbove(EPOCH + 50, engine.swim.node('me')?.epoch);
   });
 
-  test('answers a YouAre with its announcement, even when it has nothing to refute', () => {
+  test('responds to a YouAre with its announcement, even when it has nothing to refute', () => {
     const engine = new EngineUnderTest().meet('a');
     engine.take(engine.swim.setTags({ a: '1' }, 0));
     const effects = engine.receive('a', {
@@ -225,7 +225,7 @@ describe('this node, hearing about itself', () => {
   });
 });
 
-test('one datagram is never answered with more than one to the sender and three elsewhere', () => {
+test('one datagram is never responded with more than one to the sender and three elsewhere', () => {
   const engine = new EngineUnderTest().meet('a', 'b', 'c');
   const parts = Array.from({ length: 60 }, (_, sequence) => ({ ...ping('me', EPOCH), sequence }));
   const effects = engine.receive('a', ...parts);
@@ -263,7 +263,7 @@ test('what was meant for another node and is replayed here changes nothing', () 
   assert.deepEqual([sentIn(effects), reasonsIn(effects)], [[], ['wrongTarget', 'wrongTarget']]);
 });
 
-test('a request to ping another sends one ping there, and at most an excuse and one answer back', () => {
+test('a request to ping another sends one ping there, and at most a nack and one ack back', () => {
   const engine = new EngineUnderTest().meet('a', 'b');
   const request = { kind: 'pingRequest', targetId: 'b', targetEpoch: EPOCH, timeoutMs: 500 } as const;
   const effects = engine.receive('a', ...Array.from({ length: 60 }, (_, sequence) => ({ ...request, sequence })));
@@ -292,7 +292,7 @@ test('a datagram causes nothing to be sent to the address that it came from, unl
   );
 });
 
-test('nothing that is sent is above the limit, even with much news', () => {
+test('nothing that is sent is above the limit, even with many queued updates', () => {
   const engine = new EngineUnderTest().meet('a');
   for (let i = 0; i < 100; i++) engine.receive('a', aliveOf(`node-${i}`, { tags: { text: 'x'.repeat(i * 4) } }));
   engine.receive('a', ping('me', EPOCH));

@@ -17,7 +17,7 @@ import {
 } from './engine-under-test.ts';
 
 describe('a seed', () => {
-  test('accepts a newcomer, knows it from then on and tells it who is there', () => {
+  test('accepts a joining node, knows it from then on and tells it who is there', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const reply = accepted(ask(seed, requestOf('new')));
     assert.deepEqual(reply.members.map((record) => record.nodeId).sort(), ['a', 'b']);
@@ -41,7 +41,7 @@ describe('a seed', () => {
       reason: 'nameConflict',
     },
   ] as const) {
-    test(`refuses a newcomer ${what}`, () => {
+    test(`refuses a joining node ${what}`, () => {
       const seed = new EngineUnderTest();
       const [reply] = repliesIn(ask(seed, { ...requestOf('new'), ...request }));
       assert.equal(reply?.kind === 'refused' && reply.reason, reason);
@@ -49,7 +49,7 @@ describe('a seed', () => {
     });
   }
 
-  test('tells of the conflict when a newcomer at another address has its own name', () => {
+  test('tells of the conflict when a joining node at another address has its own name', () => {
     const told = (self: MemberRecord): SwimEffect[] =>
       ask(new EngineUnderTest(), { ...requestOf('new'), self }).filter((effect) => effect.kind === 'nameConflict');
     assert.deepEqual(told(recordOf('me', { address: 'elsewhere:1' })), [
@@ -65,14 +65,14 @@ describe('a seed', () => {
     assert.equal(reply?.kind === 'refused' && reply.reason, 'leaving');
   });
 
-  test('tells a newcomer whose clock was set back the epoch to go above', () => {
+  test('tells a joining node whose clock was set back the epoch to go above', () => {
     const seed = new EngineUnderTest().meet('new');
     const reply = accepted(ask(seed, requestOf('new', { epoch: EPOCH - 500 })));
     assert.equal(reply.epochFloor, EPOCH);
     assert.equal(seed.swim.node('new')?.epoch, EPOCH);
   });
 
-  test('tells a newcomer that it is seen as failed, so that it can refute', () => {
+  test('tells a joining node that it is seen as failed, so that it can refute', () => {
     const seed = new EngineUnderTest().meet('a', 'new');
     seed.receive('a', { kind: 'suspect', nodeId: 'new', epoch: EPOCH, incarnation: 0, from: 'a' });
     seed.pass(4000, 'suspicion');
@@ -103,7 +103,7 @@ describe('a name that is held by a node at another address', () => {
     assert.equal(seed.swim.node('a')?.address, 'a:1');
   });
 
-  test('is refused when the older owner answers over the reliable transport', () => {
+  test('is refused when the older owner responds over the reliable transport', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const reliable = ask(seed, request).find((effect) => effect.kind === 'sendReliablePing');
     assert.ok(reliable?.kind === 'sendReliablePing' && reliable.address === 'a:1');
@@ -118,7 +118,7 @@ describe('a name that is held by a node at another address', () => {
   });
 
   for (const failsAfterMs of [0, 2000])
-    test(`goes to the newcomer if only an ack comes, which any member can forge, and the call fails after ${failsAfterMs} ms`, () => {
+    test(`goes to the joining node if only an ack comes, which any member can forge, and the call fails after ${failsAfterMs} ms`, () => {
       const seed = new EngineUnderTest().meet('a', 'b');
       const sequence = partsIn(ask(seed, request), 'ping', 'a')[0]?.sequence ?? 0;
       seed.receive('a', { kind: 'ack', sequence });
@@ -128,13 +128,13 @@ describe('a name that is held by a node at another address', () => {
       accepted(seed.effects);
     });
 
-  test('goes to the newcomer at once if the epoch is its own, because that address may lead to the newcomer itself', () => {
+  test('goes to the joining node at once if the epoch is its own, because that address may lead to the joining node itself', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const reply = accepted(ask(seed, { ...request, self: { ...request.self, epoch: EPOCH } }));
     assert.equal(reply.epochFloor, EPOCH, 'a new life replaces the address on record');
   });
 
-  test('goes to the newcomer if there is no answer within the probe timeout', () => {
+  test('goes to the joining node if there is no response within the probe timeout', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const reliable = ask(seed, request).find((effect) => effect.kind === 'sendReliablePing');
     seed.take(
@@ -151,7 +151,7 @@ describe('a name that is held by a node at another address', () => {
   });
 });
 
-describe('a newcomer', () => {
+describe('a joining node', () => {
   test('asks the seeds at the start and, while it is alone, again and again', () => {
     const engine = new EngineUnderTest({ hasSeeds: true });
     engine.pass(30_000, 'seeds');
@@ -170,7 +170,7 @@ describe('a newcomer', () => {
     assert.ok(attempts >= 7 && attempts <= 14, `${attempts} attempts in 10 min`);
   });
 
-  test('knows all members after the answer, and introduces itself to each of them', () => {
+  test('knows all members after the response, and introduces itself to each of them', () => {
     const engine = new EngineUnderTest();
     const effects = answer(engine, replyOf({ members: [recordOf('a'), recordOf('b')] }));
     assert.deepEqual(
@@ -186,13 +186,13 @@ describe('a newcomer', () => {
     assertAbove(EPOCH + 99, engine.swim.node('me')?.epoch);
   });
 
-  test('goes above the floor of an earlier life that began in the same millisecond', () => {
+  test('goes above the floor of an earlier instance that began in the same millisecond', () => {
     const engine = new EngineUnderTest();
     answer(engine, replyOf({ epochFloor: EPOCH }));
     assertAbove(EPOCH, engine.swim.node('me')?.epoch);
   });
 
-  test('does not begin the life that another one of it began above the same floor', () => {
+  test('does not begin the instance that another one of it began above the same floor', () => {
     const epochs = [1, 2, 3].map((seed) => {
       const engine = new EngineUnderTest({ random: seededRandom(seed) });
       answer(engine, replyOf({ epochFloor: EPOCH + 99 }));
@@ -201,7 +201,7 @@ describe('a newcomer', () => {
     assert.equal(new Set(epochs).size, epochs.length, epochs.join());
   });
 
-  test('that objected to a suspicion while its request was under way goes on in the same life', () => {
+  test('that objected to a suspicion while its request was under way goes on in the same instance', () => {
     const seed = new EngineUnderTest({ nodeId: 'seed', ...addressesOf('seed') }).meet('me');
     const engine = new EngineUnderTest().meet('seed');
     const request = engine.swim.createJoinRequest();
@@ -218,7 +218,7 @@ describe('a newcomer', () => {
     );
   });
 
-  test('is told apart from an earlier life of the same epoch when it has changed its tags since it asked', () => {
+  test('is told apart from an earlier instance of the same epoch when it has changed its tags since it asked', () => {
     const seed = new EngineUnderTest({ nodeId: 'seed', ...addressesOf('seed') }).meet('me');
     seed.receive('me', aliveOf('me', { incarnation: 1, tags: { life: 'first' } }));
     const engine = new EngineUnderTest();
@@ -229,7 +229,7 @@ describe('a newcomer', () => {
     assert.deepEqual(seed.swim.node('me')?.tags, { life: 'second' });
   });
 
-  test('goes above the floor once, whichever of two seeds answers first', () => {
+  test('goes above the floor once, whichever of two seeds responds first', () => {
     const engine = new EngineUnderTest();
     const request = engine.swim.createJoinRequest();
     answer(engine, replyOf({ epochFloor: EPOCH + 99 }), request);
@@ -270,7 +270,7 @@ describe('in a large cluster', () => {
     assert.equal(reply.hasMore, true);
   });
 
-  test('a seed tells a newcomer that it is seen as failed, whatever else it leaves out', () => {
+  test('a seed tells a joining node that it is seen as failed, whatever else it leaves out', () => {
     const seed = crowded(300);
     seed.receive('a', aliveOf('new'));
     seed.receive('a', { kind: 'suspect', nodeId: 'new', epoch: EPOCH, incarnation: 0, from: 'a' });
@@ -279,14 +279,14 @@ describe('in a large cluster', () => {
     assert.equal(reply.members.length, 64);
   });
 
-  test('a newcomer announces itself to a few members only', () => {
+  test('a joining node announces itself to a few members only', () => {
     const engine = new EngineUnderTest();
     answer(engine, replyOf({ members: crowd }));
     engine.pass(900, 'greeting');
     assert.equal(sentIn(engine.effects).length, DIRECT_GREETINGS);
   });
 
-  test('a newcomer learns the rest from one member, whichever seeds answer', () => {
+  test('a joining node learns the rest from one member, whichever seeds respond', () => {
     const engine = new EngineUnderTest();
     for (const nodeId of ['seed', 'seed-2', 'seed-3']) {
       answer(engine, replyOf({ sender: recordOf(nodeId), members: crowd.slice(0, 64), hasMore: true }));
@@ -294,7 +294,7 @@ describe('in a large cluster', () => {
     assert.equal(engine.effects.filter((effect) => effect.kind === 'requestSync').length, 1);
   });
 
-  test('a newcomer asks a second time, in case the member that it asked for the rest is gone', () => {
+  test('a joining node asks a second time, in case the member that it asked for the rest is gone', () => {
     const engine = new EngineUnderTest();
     answer(engine, replyOf({ members: crowd.slice(0, 64), hasMore: true }));
     engine.pass(30_000, 'greeting');
@@ -302,7 +302,7 @@ describe('in a large cluster', () => {
     assert.equal(asked.length, 2);
   });
 
-  test('a newcomer exchanges views while it goes on learning of others, and then no more', () => {
+  test('a joining node exchanges views while it goes on learning of others, and then no more', () => {
     const engine = new EngineUnderTest();
     answer(engine, replyOf({ members: crowd }));
     const syncs = (): number =>
@@ -318,7 +318,7 @@ describe('in a large cluster', () => {
     assert.equal(engine.untilTimer('greeting', 0), undefined);
   });
 
-  test('a newcomer does not pass on what it learns from an exchange', () => {
+  test('a joining node does not pass on what it learns from an exchange', () => {
     const engine = new EngineUnderTest();
     answer(engine, replyOf());
     engine.take(

@@ -107,7 +107,7 @@ for (const bytes of [0, MAX_INLINE_TAG_BYTES, MAX_TAG_BYTES + 4]) {
   });
 }
 
-test('questions for tags and their answers come back as they were', () => {
+test('requests for tags and their responses come back as they were', () => {
   const requests: fc.Arbitrary<TagsRequest> = plain({
     clusterName: fc.string(),
     wanted: fc.array(plain({ nodeId: nodeIds, hash: hashes }), { maxLength: 5 }),

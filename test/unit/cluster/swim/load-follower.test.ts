@@ -45,7 +45,7 @@ describe('loads that are followed', () => {
     assert.deepEqual(reports, ['a 3', 'a 3', 'b 3']);
   });
 
-  it('cost at most 50 pings a second, however many there are, and all get their turn', () => {
+  it('cost at most 50 pings a second, however many there are, and reach all of them', () => {
     const engine = following(300);
     engine.pass(10_000, 'loads');
     assert.equal(engine.swim.stats().counters.loadPingsSent, 500);
@@ -53,7 +53,7 @@ describe('loads that are followed', () => {
     assert.equal(asked.size, MAX_FOLLOWED);
   });
 
-  it('are answered without being taken for strangers, and are not asked of nodes that are gone', () => {
+  it('are answered without being taken for unknown nodes, and are not asked of nodes that are gone', () => {
     const engine = following(2);
     engine.receive('w1', { kind: 'left', nodeId: 'w1', epoch: EPOCH, incarnation: 0 });
     engine.pass(100, 'loads');

@@ -38,7 +38,7 @@ describe('two live processes with one name', () => {
     assert.equal(owner.stateOf('me'), 'alive');
   });
 
-  test('are reported by the owner that the rival asks to join, and once by the rival', () => {
+  test('are reported by the owner that the duplicate node asks to join, and once by the duplicate node', () => {
     const owner = new EngineUnderTest();
     const request = { clusterName: 'default', minVersion: 1, maxVersion: 1, self: { ...newcomer, nodeId: 'me' } };
     const effects = owner.take(owner.swim.handleJoinRequest(request, 7, 0));
@@ -91,7 +91,7 @@ describe('two live processes with one name', () => {
       assert.equal(effects.filter(({ kind }) => kind === 'leaveFinished').length, 1);
     });
 
-  test('are asked for once, however many wait for the answer, and all of them get it', () => {
+  test('are asked for once, however many wait for the response, and all of them get it', () => {
     const seed = new EngineUnderTest().meet('a', 'b');
     const [ping] = partsIn(ask(seed), 'ping', 'a');
     const again = ask(seed);
@@ -119,7 +119,7 @@ describe('two live processes with one name', () => {
     assert.equal(reliablePingsIn(engine.receive('b', claim(10_000))).length, 1);
   });
 
-  test('are not reported if an earlier life of this very node is only heard late', () => {
+  test('are not reported if an earlier instance of this very node is only heard late', () => {
     const engine = new EngineUnderTest({ epoch: EPOCH + 7 }).meet('b');
     const header = { nodeId: 'me', epoch: EPOCH, load: 0 };
     const late = { kind: 'ping', sequence: 1, targetId: 'me', targetEpoch: EPOCH } as const;

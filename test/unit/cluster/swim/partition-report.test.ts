@@ -30,7 +30,7 @@ describe('a reported partition', () => {
     );
   });
 
-  test('is over when enough of those that failed say goodbye', () => {
+  test('is over when enough of those that failed leave gracefully', () => {
     const engine = apart({});
     for (const nodeId of LOST.slice(1)) engine.receive('a', { kind: 'left', nodeId, epoch: EPOCH, incarnation: 0 });
     assert.deepEqual(partitionKinds(engine), ['partitionSuspected', 'partitionDetected', 'partitionHealed']);
@@ -59,7 +59,7 @@ describe('an accepted size', () => {
     assert.deepEqual(accept(engine), []);
   });
 
-  test('is passed on as goodbyes, and ends the partition of others', () => {
+  test('is passed on as leave messages, and ends the partition of others', () => {
     const engine = apart({});
     accept(engine);
     engine.effects.length = 0;
@@ -68,7 +68,7 @@ describe('an accepted size', () => {
     assert.deepEqual([...passedOn].sort(), LOST);
   });
 
-  test('does not keep out a node that lives after all', () => {
+  test('does not keep out a node that is alive after all', () => {
     const engine = apart({});
     accept(engine);
     engine.receive('b', aliveOf('b', { incarnation: 1 }));

@@ -5,7 +5,7 @@ import { ProbeList } from '../../../../src/cluster/swim/prober.ts';
 import { seededRandom } from '../../../../src/testing/fake-clock.ts';
 import { recordOf } from './engine-under-test.ts';
 
-test('every member has one turn in each round', () => {
+test('every member is probed once in each round', () => {
   const { list, add } = listOf(50);
   for (let i = 0; i < 50; i++) add(`late-${i}`);
   for (let round = 0; round < 3; round++) {
@@ -14,7 +14,7 @@ test('every member has one turn in each round', () => {
   }
 });
 
-test('a member that goes and comes back again and again has no second turn in the round', () => {
+test('a member that goes and comes back again and again is not probed twice in the round', () => {
   const { list } = listOf(20);
   const seen: (string | undefined)[] = [];
   for (let i = 0; i < 20; i++) {
@@ -33,7 +33,7 @@ test('names that came and went do not pile up in a round', (t) => {
   assert.ok(lookup.mock.callCount() < 1_100, `${lookup.mock.callCount()} names were kept`);
 });
 
-test('a newcomer may come at any place of what is left of the round', () => {
+test('a joining node may come at any place of what is left of the round', () => {
   const places = new Set<number>();
   for (let seed = 1; seed <= 200; seed++) {
     const { list, add } = listOf(4, seed);

@@ -75,7 +75,7 @@ describe('a probe', () => {
     });
   }
 
-  test('is not saved by a node that was not asked, by another life, or by a failure report', () => {
+  test('is not saved by a node that was not asked, by another instance, or by a failure report', () => {
     const { engine, ping, target } = probing('a', 'b', 'c', 'd', 'e', 'f');
     engine.pass(700, 'probeDirect');
     const bystander = ['a', 'b', 'c', 'd', 'e', 'f'].find(
@@ -184,7 +184,7 @@ describe('the local health', () => {
 describe('a relay', () => {
   const request = { kind: 'pingRequest', sequence: 77, targetId: 'b', targetEpoch: EPOCH, timeoutMs: 500 } as const;
 
-  test('pings the target at the address it knows, and passes the answer on', () => {
+  test('pings the target at the address it knows, and passes the response on', () => {
     const engine = new EngineUnderTest().meet('a', 'b');
     const [ping] = partsIn(engine.receive('a', request), 'ping', 'b');
     assert.ok(ping !== undefined && ping.targetId === 'b');
@@ -193,7 +193,7 @@ describe('a relay', () => {
     ]);
   });
 
-  test('says at 80 % of the time that there is no answer, and still passes a late one on', () => {
+  test('says at 80 % of the time that there is no response, and still passes a late one on', () => {
     const engine = new EngineUnderTest().meet('a', 'b');
     const [ping] = partsIn(engine.receive('a', request), 'ping', 'b');
     engine.pass(399, 'relay');

@@ -98,11 +98,11 @@ const REFUSED: readonly (readonly [options: object, message: string])[] = [
   ],
   [
     { failedRetentionMs: 50_000, reconnectIntervalMs: 0 },
-    'Expected failedRetentionMs to be at least 54000 (the longest suspicion plus syncIntervalMs), so that late news does not bring the node back: raise it, got 50000',
+    'Expected failedRetentionMs to be at least 54000 (the longest suspicion plus syncIntervalMs), so that a late update does not bring the node back: raise it, got 50000',
   ],
   [
     { leftRetentionMs: 53_999 },
-    'Expected leftRetentionMs to be at least 54000 (the longest suspicion plus syncIntervalMs), so that late news does not bring the node back: raise it, got 53999',
+    'Expected leftRetentionMs to be at least 54000 (the longest suspicion plus syncIntervalMs), so that a late update does not bring the node back: raise it, got 53999',
   ],
   [
     { seedRejoinIntervalMs: 2000 },
@@ -110,7 +110,7 @@ const REFUSED: readonly (readonly [options: object, message: string])[] = [
   ],
   [
     { leaveLingerMs: 150 },
-    'Expected leaveLingerMs to be 0 or at least gossipIntervalMs (200), so that the goodbye is passed on once: raise it, got 150',
+    'Expected leaveLingerMs to be 0 or at least gossipIntervalMs (200), so that the leave message is passed on once: raise it, got 150',
   ],
 ];
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { aliveOf, EngineUnderTest, EPOCH, recordOf } from './engine-under-test.ts';
 
-test('what the last message of an exchange has no room for is sent with the next exchange', () => {
+test('what the last message of an exchange has no space for is sent with the next exchange', () => {
   const full = new EngineUnderTest({ nodeId: 'full', address: 'full:1', gossipAddress: 'full:2' }).meet('peer');
   for (let i = 0; i < 300; i++) full.receive('peer', aliveOf(`member-${i}`, { tags: { text: 'x'.repeat(480) } }));
   const empty = new EngineUnderTest({ nodeId: 'empty', address: 'empty:1', gossipAddress: 'empty:2' });

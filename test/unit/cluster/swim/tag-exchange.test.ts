@@ -97,7 +97,7 @@ describe('a node that announces large tags', () => {
     assert.deepEqual(engine.swim.node('b')?.tags, large('b'));
   });
 
-  it('restarts at once without the tags of its former life, which may be wrong', () => {
+  it('restarts at once without the tags of its former instance, which may be wrong', () => {
     const engine = new EngineUnderTest().meet('b');
     engine.receive('b', aliveOf('b', { incarnation: 1, tags: { role: 'worker' } }));
     engine.receive('b', aliveWith('b', large('b'), { epoch: EPOCH + 1 }));
@@ -172,7 +172,7 @@ describe('fetching large tags', () => {
     assert.ok(asked.slice(2).filter((nodeId) => nodeId === 'b').length >= 5);
   });
 
-  it('comes to an end however often the answer fails at first', () => {
+  it('comes to an end however often the response fails at first', () => {
     const engine = new EngineUnderTest().meet('a');
     engine.receive('a', aliveWith('b', large('b')));
     for (let i = 0; i < 6; i++) {
@@ -207,7 +207,7 @@ describe('fetching large tags', () => {
     assert.deepEqual(engine.swim.node('b')?.tags, large('b'));
   });
 
-  it('ignores an answer that comes twice, or for tags that have changed since', () => {
+  it('ignores a response that comes twice, or for tags that have changed since', () => {
     const engine = new EngineUnderTest().meet('a', 'b');
     engine.receive('b', aliveWith('b', large('old'), { incarnation: 1 }));
     engine.pass(20, 'tags');
@@ -221,7 +221,7 @@ describe('fetching large tags', () => {
     assert.deepEqual(engine.swim.node('b')?.tags, large('new'));
   });
 
-  it('takes only what it asked for from an answer', () => {
+  it('takes only what it asked for from a response', () => {
     const engine = new EngineUnderTest().meet('a', 'c');
     engine.receive('a', aliveWith('b', large('b')));
     engine.pass(20, 'tags');
@@ -316,7 +316,7 @@ describe('made-up nodes with large tags', () => {
     assert.deepEqual(held().slice(2_096), ['real']);
   });
 
-  it('get 128 MiB if they can answer under their names, and lose it to others when they are gone', () => {
+  it('get 128 MiB if they can respond under their names, and lose it to others when they are gone', () => {
     const { engine, serve, held } = flooded(4_200, () => true);
     serve(20);
     const first = held();
@@ -328,7 +328,7 @@ describe('made-up nodes with large tags', () => {
     assert.equal(held().length, 4_100);
   });
 
-  it('that never answer do not keep the turns from a real node', () => {
+  it('that never respond do not keep the fetches of a real node waiting', () => {
     const { engine, tagsReference } = flooded(100, () => false);
     engine.receive('liar', { ...aliveOf('unheard'), tagsReference });
     engine.receive('heard', { ...aliveOf('heard'), tagsReference });
