@@ -1,6 +1,7 @@
 /**
- * Adds methods and getters to a prototype as `class` does: not enumerable. It has a file of its own
- * because the adapters of `rpcnet` must not load those of the cluster.
+ * Adds methods and getters to a prototype as non-enumerable properties, as `class` does. This
+ * function has a file of its own, so that the adapters for the `rpcnet` entry point can use it
+ * without loading the adapters for the cluster.
  */
 export function addMembers<T extends object>(prototype: T, members: object & ThisType<T>): void {
   for (const [name, member] of Object.entries(Object.getOwnPropertyDescriptors(members)))

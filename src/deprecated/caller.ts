@@ -2,8 +2,8 @@ import type { CallOptions, Channel } from '../rpc/channel.ts';
 import type { AnyMethod, MethodDescriptor } from '../rpc/wire/method.ts';
 
 /**
- * Makes calls, with a method for each kind of call. @deprecated Use `Channel`, and generate the
- * clients again.
+ * An object that makes calls, with one method for each kind of call.
+ * @deprecated Use `Channel`, and generate the clients again.
  */
 export interface Caller extends CallerMethods {
   unary<TRequest, TResponse>(
@@ -13,7 +13,7 @@ export interface Caller extends CallerMethods {
   ): Promise<TResponse>;
 }
 
-/** What a `Caller` has and a `Channel` lacks. @deprecated Use `Channel`. */
+/** The methods that a `Caller` has and a `Channel` lacks. @deprecated Use `Channel`. */
 export interface CallerMethods {
   /** @deprecated Use `stream`. */
   serverStreaming<TRequest, TResponse>(
@@ -35,7 +35,10 @@ export interface CallerMethods {
   ): AsyncIterableIterator<TResponse>;
 }
 
-/** They make a `Caller` of the channel that is their `this`. @internal */
+/**
+ * Methods that give a `Channel` the deprecated `Caller` interface when they are added to it.
+ * @internal
+ */
 export const CALLER_METHODS: CallerMethods & ThisType<Channel> = {
   serverStreaming(method, request, options) {
     return this.stream(method, request, options);
@@ -49,7 +52,8 @@ export const CALLER_METHODS: CallerMethods & ThisType<Channel> = {
 };
 
 /**
- * Returns a channel for a `Caller` that a program wrote itself, and anything else as it is.
+ * Wraps an application's own implementation of `Caller` in a `Channel`. Any other value is returned
+ * unchanged.
  * @internal
  */
 export function toChannel(given: Channel | Caller): Channel {

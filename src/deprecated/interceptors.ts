@@ -12,7 +12,8 @@ import type { AnyMethod } from '../rpc/wire/method.ts';
 import { CALLER_METHODS, type Caller, toChannel } from './caller.ts';
 
 /**
- * Surrounds the calls of a client: `unary` those with one response, `stream` the others.
+ * Wraps the calls of a client. `unary` wraps calls with one response, and `stream` wraps calls with
+ * a stream of responses.
  * @deprecated Use `Interceptor`.
  */
 export interface ClientInterceptor {
@@ -21,7 +22,8 @@ export interface ClientInterceptor {
 }
 
 /**
- * Surrounds the handlers of a server: `unary` those with one response, `stream` the others.
+ * Wraps the handlers of a server. `unary` wraps handlers with one response, and `stream` wraps
+ * handlers with a stream of responses.
  * @deprecated Use `Interceptor`.
  */
 export interface ServerInterceptor {
@@ -45,15 +47,17 @@ export type ReceivedCall = { readonly method: AnyMethod; readonly context: CallC
 );
 
 /**
- * Returns the call with more metadata. @deprecated In an `Interceptor`, use `next({ ...call,
- * metadata: { ...call.metadata, ...more } })`.
+ * Returns a copy of the call with additional metadata.
+ * @deprecated In an `Interceptor`, use `next({ ...call, metadata: { ...call.metadata, ...more }
+ * })`.
  */
 export function withMetadata<TCall extends OutgoingCall>(call: TCall, metadata: Metadata): TCall {
   return { ...call, options: { ...call.options, metadata: { ...call.options.metadata, ...metadata } } };
 }
 
 /**
- * A channel whose calls pass through interceptors. The given channel stays as it is.
+ * Returns a new channel whose calls pass through the interceptors. The given channel is not
+ * modified.
  *
  * @example
  * const compute = new ComputeClient(intercept(workers.channel('role=worker'), [logging, retry]));
@@ -74,12 +78,14 @@ export function intercept(
   );
 }
 
-// The bundler renames it, because the core has the same name.
+// Restore the function's name. The bundler renames this function, because `rpc/interceptors.ts`
+// also declares one named `intercept`.
 Object.defineProperty(intercept, 'name', { value: 'intercept' });
 
 /**
- * Turns the objects of a list into functions. Everything else is left for the core to accept or
- * refuse. @internal
+ * Converts the deprecated interceptor objects in a list to `Interceptor` functions. Other values
+ * are left unchanged, and are validated by the code that receives the list.
+ * @internal
  */
 export function toInterceptors<TCall>(list: readonly unknown[], side: Side<TCall>): readonly Interceptor[] {
   if (!Array.isArray(list)) return list as readonly Interceptor[];
@@ -100,19 +106,22 @@ function toInterceptor<TCall>(object: InterceptorObject<TCall>, side: Side<TCall
     const { kind } = call.method;
     const hasOneResponse = kind === 'unary' || kind === 'clientStreaming';
     if (!(hasOneResponse ? object.unary : object.stream)) return next(call);
-    const shown = side.show(call);
-    const pass = async (passed: TCall): Promise<unknown> => next(side.passOn(call, passed));
-    return hasOneResponse ? object.unary?.(shown, pass) : object.stream?.(shown, (passed) => itemsOf(pass(passed)));
+    const deprecatedCall = side.toDeprecatedCall(call);
+    const pass = async (passed: TCall): Promise<unknown> => next(side.applyChanges(call, passed));
+    return hasOneResponse
+      ? object.unary?.(deprecatedCall, pass)
+      : object.stream?.(deprecatedCall, (passed) => itemsOf(pass(passed)));
   };
 }
 
 /**
- * The items of a stream that has yet to open. Errors stay as they are: a server decides later what
- * its client may see of them.
+ * Returns an iterator over the items of a stream whose promise has not resolved yet. Errors pass
+ * through unchanged, because the server decides later which details its client may see.
  */
 function itemsOf(response: Promise<unknown>): AsyncIterableIterator<unknown> {
   const opening = response.then((items) => (items as AsyncIterable<unknown>)[Symbol.asyncIterator]());
-  // The error is thrown where the items are read.
+  // Prevent an unhandled rejection. If the stream fails to open, `next` throws the error to the
+  // reader.
   const opened = opening.catch(() => undefined);
   return {
     next: async () => (await opening).next(),
@@ -123,18 +132,24 @@ function itemsOf(response: Promise<unknown>): AsyncIterableIterator<unknown> {
   };
 }
 
-/** How the calls of clients, or of servers, look to an interceptor object. @internal */
+/**
+ * Converts between an `InterceptedCall` and the form of a call that deprecated interceptor objects
+ * expect. Clients and servers use different forms. @internal
+ */
 export interface Side<TCall> {
-  show(call: InterceptedCall): TCall;
-  /** Returns `call` with what the interceptor has changed. */
-  passOn(call: InterceptedCall, passed: TCall): InterceptedCall;
+  toDeprecatedCall(call: InterceptedCall): TCall;
+  /**
+   * Returns `call` with the changes that the interceptor has made in `passed`, the call that it
+   * gave to `next`.
+   */
+  applyChanges(call: InterceptedCall, passed: TCall): InterceptedCall;
 }
 
 /** @internal */
 export const CLIENT_SIDE: Side<OutgoingCall> = {
-  show: ({ method, request, metadata, signal, options }) =>
+  toDeprecatedCall: ({ method, request, metadata, signal, options }) =>
     ({ ...inputOf(method, request), options: { ...options, metadata, ...(signal && { signal }) } }) as OutgoingCall,
-  passOn(call, passed) {
+  applyChanges(call, passed) {
     const { metadata = {}, signal, ...options } = passed.options;
     return { ...call, method: passed.method, request: requestOf(passed), metadata, signal, options };
   },
@@ -142,8 +157,8 @@ export const CLIENT_SIDE: Side<OutgoingCall> = {
 
 /** @internal */
 export const SERVER_SIDE: Side<ReceivedCall> = {
-  show: ({ method, request, context }) => ({ ...inputOf(method, request), context }) as ReceivedCall,
-  passOn: (call, passed) => ({ ...call, request: requestOf(passed), context: passed.context }),
+  toDeprecatedCall: ({ method, request, context }) => ({ ...inputOf(method, request), context }) as ReceivedCall,
+  applyChanges: (call, passed) => ({ ...call, request: requestOf(passed), context: passed.context }),
 };
 
 function inputOf(method: AnyMethod, request: unknown): object {

@@ -1,7 +1,8 @@
 /**
- * The deprecated members of classes and options. The sources are compiled without this file, so the
- * core cannot use what only the adapters provide; `scripts/declarations.mjs` adds it to the
- * published types. Some members are internal ones of the core that an earlier release made public.
+ * Declares the deprecated members of classes and options. The sources are compiled without this
+ * file, so that the rest of the library cannot use what only the adapters provide.
+ * `scripts/declarations.mjs` adds the file to the published types. Some of the members still exist
+ * as internal members, and are declared here because an earlier release made them public.
  */
 
 import type { DatagramNetwork } from '../base/interfaces/environment.ts';
@@ -220,7 +221,7 @@ declare module '../cluster/pool/routing/node-source.ts' {
 
 declare module '../cluster/pool/routing/strategies.ts' {
   interface Candidate {
-    /** A number. @deprecated Use `callsInFlight`. */
+    /** The number of calls in flight. @deprecated Use `callsInFlight`. */
     // biome-ignore lint/suspicious/noExplicitAny: programs must be able to read it as a number, and to write a candidate without it
     readonly activeConnections?: any;
   }
@@ -234,8 +235,8 @@ declare module '../cluster/pool/routing/strategies.ts' {
 declare module '../transports/memory/memory-network.ts' {
   interface MemoryNames {
     /**
-     * How many lookups there were. @deprecated Count the calls of `addresses` and `services` with a
-     * mock.
+     * The number of lookups so far.
+     * @deprecated Count the calls of `addresses` and `services` with a mock.
      */
     questions: number;
   }

@@ -4,9 +4,10 @@ import type { ClusterOptions } from '../cluster/options.ts';
 import { parseCertificates } from '../transports/certs/pem.ts';
 
 /**
- * `rpcnet certs` of commit 4b71be8 wrote one certificate for all nodes, which names none. A node
- * that has it takes the holders of that very certificate for any node. All others are checked by
- * their names.
+ * Keeps clusters working whose certificate was created by `rpcnet certs` of commit 4b71be8. That
+ * command wrote a single certificate for all nodes, which names no node id. If the local node has
+ * such a certificate, the returned options accept any node id from peers that present exactly the
+ * same certificate. Any other peer's certificate must name its node id.
  * @internal
  */
 export function withSharedCertificate(options: ClusterOptions, cert: Pem): ClusterOptions {
@@ -25,10 +26,14 @@ function findFirstReleaseCertificate(cert: Pem): Buffer | undefined {
     const [{ issuer, raw }] = parseCertificates(cert, 'cert');
     return issuer.startsWith('CN=RpcNet development CA ') && raw.includes(COMMON_NAME) ? raw : undefined;
   } catch {
-    // Certificates of the memory network are not real ones.
+    // The certificate cannot be parsed. This is expected on the in-memory network, which accepts
+    // any text.
     return undefined;
   }
 }
 
-/** `CN=localhost` as a PrintableString. Later releases write a UTF8String. */
+/**
+ * The DER encoding of `CN=localhost` as a PrintableString, which identifies certificates of the
+ * first release. Later releases write a UTF8String.
+ */
 const COMMON_NAME = Buffer.from('\x06\x03\x55\x04\x03\x13\x09localhost', 'latin1');

@@ -1,6 +1,6 @@
 /**
- * Earlier spellings of options. Where a program gives both spellings, the current one counts. The
- * core checks the values.
+ * Translates deprecated option names into the current ones. If a program gives both names, the
+ * current one takes precedence. The values are validated later, by the code that uses the options.
  */
 
 import { expectNames, invalidArgument } from '../base/errors/expect.ts';
@@ -26,7 +26,7 @@ export interface SwimSettingsOptions extends Partial<SwimSettings> {
   readonly profile?: Profile;
 }
 
-/** @deprecated Use the options that each member names. */
+/** @deprecated Use the replacement that is documented on each property. */
 export interface GossipOptions {
   /** @deprecated Use `gossipAddress`. */
   readonly bind?: string;
@@ -40,7 +40,7 @@ export interface GossipOptions {
   readonly rotateEveryMs?: number;
 }
 
-/** @deprecated Use the options that each member names. */
+/** @deprecated Use the replacement that is documented on each property. */
 export interface PartitionOptions {
   /** @deprecated Use `tuning.partitionThreshold`. */
   readonly threshold?: number;
@@ -52,33 +52,35 @@ export interface PartitionOptions {
 
 /** @internal */
 export function toClientOptions(options: ClientOptions): ClientOptions {
-  return withInterceptors(respell(options, CLIENT_SPELLINGS), CLIENT_SIDE);
+  return withInterceptors(translateOptions(options, CLIENT_SPELLINGS), CLIENT_SIDE);
 }
 
 /** @internal */
 export function toServerOptions(options: ServerOptions): ServerOptions {
-  return withInterceptors(respell(options, SERVER_SPELLINGS), SERVER_SIDE);
+  return withInterceptors(translateOptions(options, SERVER_SPELLINGS), SERVER_SIDE);
 }
 
 /** @internal */
 export function toClusterOptions(options: ClusterOptions): ClusterOptions {
-  const current = respell(options, CLUSTER_SPELLINGS);
+  const current = translateOptions(options, CLUSTER_SPELLINGS);
   const tuning = current?.tuning && toSwimSettings(current.tuning);
   return tuning === current?.tuning ? current : ({ ...current, tuning } as ClusterOptions);
 }
 
 /** @internal */
 export function toSwimSettings<T extends object>(settings: T): T {
-  return respell(settings, { isReliablePingOn: (reliablePing) => ({ reliablePing }) });
+  return translateOptions(settings, { isReliablePingOn: (reliablePing) => ({ reliablePing }) });
 }
 
-/** For each earlier name, a function that returns the current options for its value. */
+/**
+ * Maps each deprecated option name to a function that translates its value into current options.
+ */
 type Spellings = Readonly<
   Record<string, (value: never) => { readonly tuning?: object; readonly [name: string]: unknown }>
 >;
 
-/** Returns the same object if it has none of the earlier names. */
-function respell<T>(options: T, spellings: Spellings): T {
+/** Translates the deprecated options in an object. Returns the same object if it contains none. */
+function translateOptions<T>(options: T, spellings: Spellings): T {
   if (!isObject(options) || !Object.keys(spellings).some((name) => Object.hasOwn(options, name))) return options;
   const result = { ...options } as Record<string, unknown>;
   for (const [name, toCurrent] of Object.entries(spellings)) {
@@ -127,9 +129,9 @@ const CONNECTION_SPELLINGS = underTuning(
 const CLIENT_SPELLINGS: Spellings = {
   ...CONNECTION_SPELLINGS,
   ...underTuning('maxWaitingCalls'),
-  // It limits the calls that are served, and a client serves none.
+  // This option is ignored: it limits the calls that are served, and a client serves none.
   maxCalls: () => ({}),
-  // Each client has a connection of its own.
+  // This option is ignored, because each client has a connection of its own.
   shareConnection: () => ({}),
 };
 

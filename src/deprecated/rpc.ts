@@ -1,9 +1,9 @@
 /**
- * This folder keeps programs for earlier releases working: it translates their names into the
- * current ones, and has no behaviour of its own. Only the entry points import it. `members.d.ts`
- * declares what is added to classes and options.
+ * This folder keeps programs that were written for earlier releases working. It translates
+ * deprecated names into the current ones, and adds no behaviour of its own. Only the entry points
+ * import it. `members.d.ts` declares the members that it adds to classes and options.
  *
- * This file adapts clients and servers. It must not load the cluster.
+ * This file adapts `Client` and `Server`. It must not load the cluster's code.
  */
 
 import type { ListenerIdentity } from '../base/interfaces/transport.ts';
@@ -30,7 +30,8 @@ addMembers(Server.prototype, {
       this,
       withSharedCertificate(toClusterOptions(options), (this as Server).settings.cert),
     );
-    // A program can have a cluster without importing `rpcnet/cluster`.
+    // Add the deprecated methods here too, because a program can enable a cluster without importing
+    // `rpcnet/cluster`, which would otherwise add them.
     if (!('acceptSize' in cluster)) addMembers(Object.getPrototypeOf(cluster), MEMBERSHIP_METHODS);
     return cluster;
   },
@@ -38,13 +39,14 @@ addMembers(Server.prototype, {
   updateCertificate(update: ListenerIdentity & { readonly graceMs?: number }): Promise<void> {
     if (typeof update !== 'object' || update === null || !('graceMs' in update))
       return updateCertificate.call(this, update);
-    // Open connections outlive a change of the certificate, so there is nothing to wait for.
+    // Drop the deprecated `graceMs`. Open connections stay open when the certificate changes, so
+    // there is nothing to wait for.
     const { graceMs: _, ...identity } = update;
     return updateCertificate.call(this, identity);
   },
 });
 
-/** What a `ClusterMembership` gets. @internal */
+/** The deprecated methods that are added to `ClusterMembership`. @internal */
 export const MEMBERSHIP_METHODS: object = {
   acceptSize(this: ClusterMembership): readonly string[] {
     return this.forgetMissingNodes();

@@ -1,6 +1,6 @@
 /**
- * What `rpcnet/testing` exports beside `TestNetwork`: the network in memory by itself, and the
- * simulator of the membership.
+ * The deprecated exports of `rpcnet/testing`, mainly the standalone in-memory network and the
+ * membership simulator.
  */
 import type * as environment from '../base/interfaces/environment.ts';
 import type * as transport from '../base/interfaces/transport.ts';
@@ -16,8 +16,8 @@ import { addMembers } from './add-members.ts';
 import { toSwimSettings } from './options.ts';
 
 /**
- * The membership of a whole cluster, on virtual time. @deprecated Use `TestNetwork`, which runs
- * real nodes.
+ * Simulates the membership of a whole cluster on virtual time.
+ * @deprecated Use `TestNetwork`, which runs real nodes.
  */
 export class AdaptedSimulation extends simulation.ClusterSimulation {
   constructor(options: ClusterSimulationOptions) {
@@ -26,25 +26,26 @@ export class AdaptedSimulation extends simulation.ClusterSimulation {
   }
 }
 
-// It is exported under this name. No two classes of the bundle may be declared with the same one.
+// Give the class the name under which it is exported. It cannot be declared with that name, because
+// the bundler requires unique class names and the base class already has it.
 Object.defineProperty(AdaptedSimulation, 'name', { value: 'ClusterSimulation' });
 
 addMembers(SimulatedNode.prototype, { acceptSize: SimulatedNode.prototype.forgetMissingNodes });
 
 /**
- * A checker of `ClusterSimulation` found a broken rule. @deprecated Use `TestNetwork` and
- * assertions of your own.
+ * Thrown when a `ClusterSimulation` violates an invariant.
+ * @deprecated Use `TestNetwork` and assertions of your own.
  */
 export const InvariantError: typeof checker.InvariantError = checker.InvariantError;
 /** @deprecated Use `TestNetwork` and assertions of your own. */
 export type InvariantError = checker.InvariantError;
 
-/** Creates a network in memory. @deprecated Use `TestNetwork`. */
+/** Creates an in-memory network. @deprecated Use `TestNetwork`. */
 export const createMemoryNetwork: typeof memory.createMemoryNetwork = memory.createMemoryNetwork;
 
 /**
- * The same seed gives the same numbers. @deprecated Use the option `seed` of `TestNetwork`, and
- * `random` of its hosts.
+ * Returns a random number generator that produces the same numbers for the same seed.
+ * @deprecated Use the option `seed` of `TestNetwork`, and `random` of its hosts.
  */
 export const seededRandom: typeof clock.seededRandom = clock.seededRandom;
 

@@ -3,21 +3,23 @@ import type { AllowUndefined } from '../base/util/allow-undefined.ts';
 import { partitionPoint } from '../base/util/lists.ts';
 
 export interface FakeClockOptions {
-  /** What {@link FakeClock.now} starts with. Default 0. */
+  /** The initial value of {@link FakeClock.now}, in milliseconds. Default 0. */
   readonly nowMs?: number;
   /**
-   * What {@link FakeClock.wallNow} starts with, in milliseconds since 1970. Default:
+   * The initial value of {@link FakeClock.wallNow}, in milliseconds since 1970. Default:
    * 2026-01-01T00:00:00Z.
    */
   readonly wallMs?: number;
 }
 
 /**
- * A clock that moves only when told to, for tests without waiting.
+ * A virtual clock that moves only when {@link advance} is called, so that tests need not wait for
+ * real time to pass.
  *
- * Timers run in the order of their time, and in the order in which they were set at equal times.
- * After the timers of one instant come the `afterInput` tasks, as in a turn of the event loop;
- * timers they set for the same instant follow in the next turn.
+ * Timers run in the order of their due times. Timers with the same due time run in the order in
+ * which they were set. As in an iteration of the Node.js event loop, the `afterInput` tasks run
+ * after the timers of each instant. If those tasks set timers for the same instant, the timers run
+ * in the next iteration.
  *
  * @example
  * const clock = new FakeClock();
@@ -26,8 +28,8 @@ export interface FakeClockOptions {
  */
 export class FakeClock implements Clock {
   /**
-   * The next one last, where changes are cheap. Of equal times, the one that was set first runs
-   * first.
+   * The pending timers in reverse order of execution. The next timer is the last element, where
+   * removing it is cheap.
    */
   readonly #timers: FakeTimer[] = [];
   #afterInput: (() => void)[] = [];
@@ -41,17 +43,20 @@ export class FakeClock implements Clock {
     this.#wallOffset = (options.wallMs ?? DEFAULT_WALL_MS) - this.#now;
   }
 
-  /** How many timers and `afterInput` tasks wait. */
+  /** The number of timers and `afterInput` tasks that have not run yet. */
   get pending(): number {
     return this.#timers.length + this.#afterInput.length;
   }
 
-  /** How many of those would keep a process alive: all but the timers set with `unref`. */
+  /**
+   * The number of pending timers and tasks that would keep a real process alive, which excludes the
+   * timers that were set with `unref`.
+   */
   get pendingReferenced(): number {
     return this.#timers.filter((timer) => !timer.unref).length + this.#afterInput.length;
   }
 
-  /** When the next task is due; undefined when none waits. */
+  /** The time at which the next timer or task is due, or undefined if none is pending. */
   get nextDueAt(): number | undefined {
     return this.#afterInput.length > 0 ? this.#now : this.#timers.at(-1)?.dueAt;
   }
@@ -64,7 +69,7 @@ export class FakeClock implements Clock {
     return this.#now + this.#wallOffset;
   }
 
-  /** Sets the machine's clock, forwards or back; timers and {@link now} do not notice. */
+  /** Sets the wall clock forwards or backwards. Timers and {@link now} are not affected. */
   setWall(wallMs: number): void {
     this.#wallOffset = wallMs - this.#now;
   }
@@ -76,7 +81,7 @@ export class FakeClock implements Clock {
       unref: options?.unref === true,
       onCancel: (cancelled) => this.#remove(cancelled),
     });
-    this.#timers.splice(this.#placeOf(timer), 0, timer);
+    this.#timers.splice(this.#indexOf(timer), 0, timer);
     return timer;
   }
 
@@ -85,10 +90,11 @@ export class FakeClock implements Clock {
   }
 
   /**
-   * Moves time on by `ms` and runs everything that becomes due on the way, also what is set
-   * meanwhile. `advance(0)` runs what is due now.
+   * Advances the time by `ms` milliseconds, and runs every task that becomes due, including those
+   * that are scheduled during the call. `advance(0)` runs the tasks that are due now.
    *
-   * A task that throws stops it there: the error comes out and the rest still waits.
+   * If a task throws, the clock stops at that task's time and the error is rethrown. The remaining
+   * tasks stay pending.
    */
   advance(ms: number): void {
     if (!(ms >= 0 && ms < Number.POSITIVE_INFINITY))
@@ -97,10 +103,10 @@ export class FakeClock implements Clock {
     const target = this.#now + ms;
     this.#advancing = true;
     try {
-      let turnsAtOnce = 0;
-      for (let before = this.#now; this.#runTurn(target); before = this.#now) {
-        turnsAtOnce = this.#now === before ? turnsAtOnce + 1 : 0;
-        if (turnsAtOnce > MAX_TURNS_AT_ONCE)
+      let iterationsAtSameTime = 0;
+      for (let before = this.#now; this.#runIteration(target); before = this.#now) {
+        iterationsAtSameTime = this.#now === before ? iterationsAtSameTime + 1 : 0;
+        if (iterationsAtSameTime > MAX_ITERATIONS_AT_SAME_TIME)
           throw new Error(`Time stands still at ${this.#now} ms: a task sets itself again without delay`);
       }
     } finally {
@@ -110,10 +116,10 @@ export class FakeClock implements Clock {
   }
 
   /**
-   * One turn of the event loop: the timers of the next instant, then the tasks after input. False
-   * when nothing is left up to `target`.
+   * Simulates one iteration of the event loop: runs the timers of the next instant, and then the
+   * `afterInput` tasks. Returns false if nothing is due up to the time `target`.
    */
-  #runTurn(target: number): boolean {
+  #runIteration(target: number): boolean {
     const next = this.#timers.at(-1);
     const hasTimer = next !== undefined && next.dueAt <= target;
     if (!hasTimer && this.#afterInput.length === 0) return false;
@@ -125,10 +131,10 @@ export class FakeClock implements Clock {
 
   #runTimers(now: number): void {
     this.#now = now;
-    const firstOfNextTurn = this.#nextSequence;
+    const firstOfNextIteration = this.#nextSequence;
     for (;;) {
       const timer = this.#timers.at(-1);
-      if (timer === undefined || timer.dueAt > now || timer.sequence >= firstOfNextTurn) return;
+      if (timer === undefined || timer.dueAt > now || timer.sequence >= firstOfNextIteration) return;
       this.#timers.pop();
       timer.task();
     }
@@ -148,12 +154,12 @@ export class FakeClock implements Clock {
   }
 
   #remove(timer: FakeTimer): void {
-    const index = this.#placeOf(timer);
+    const index = this.#indexOf(timer);
     if (this.#timers[index] === timer) this.#timers.splice(index, 1);
   }
 
-  /** Where a timer is or belongs, by binary search. */
-  #placeOf(timer: FakeTimer): number {
+  /** Returns the index at which a timer is stored or should be inserted, found by binary search. */
+  #indexOf(timer: FakeTimer): number {
     return partitionPoint(this.#timers, (other) => timer.comesBefore(other));
   }
 }
@@ -188,12 +194,15 @@ class FakeTimer implements ScheduledTask {
 
 const DEFAULT_WALL_MS = Date.UTC(2026, 0, 1);
 
-/** Far above what a simulation needs at one instant. */
-const MAX_TURNS_AT_ONCE = 100_000;
+/**
+ * After this many event-loop iterations without any time passing, `advance` assumes an endless loop
+ * and throws. The limit is far above what a simulation needs.
+ */
+const MAX_ITERATIONS_AT_SAME_TIME = 100_000;
 
 /**
- * A reproducible random source (mulberry32): the same seed gives the same numbers, in every
- * process.
+ * Returns a seeded pseudo-random number generator (mulberry32). The same seed produces the same
+ * numbers in every process.
  */
 export function seededRandom(seed: number): Random {
   let state = seed >>> 0;

@@ -14,15 +14,15 @@ import { nextTick } from '../transports/next-tick.ts';
 import { FakeClock, seededRandom } from './fake-clock.ts';
 
 export interface TestNetworkOptions extends MemoryConditions {
-  /** The same seed gives the same run. Default 1. */
+  /** The seed of the network's random numbers. The same seed reproduces the same run. Default 1. */
   readonly seed?: number;
 }
 
 /**
- * Runs servers, clients and whole clusters in one process: on a network in memory and a clock that
- * moves only when the test says so.
+ * Runs servers, clients and whole clusters in one process, on an in-memory network and a virtual
+ * clock that moves only when the test advances it.
  *
- * Nothing has to be closed when a test ends: no socket and no timer of the process is used.
+ * Nothing has to be closed when a test ends, because no real sockets or timers are used.
  *
  * @example
  * const network = new TestNetwork();
@@ -32,19 +32,21 @@ export interface TestNetworkOptions extends MemoryConditions {
  * const answer = await network.run(client.callRaw('Echo.bytes', Buffer.from('hello')));
  */
 export class TestNetwork {
-  /** The time on all hosts. {@link advance} and {@link run} move it. */
+  /** The virtual clock that all hosts share. {@link advance} and {@link run} move it forward. */
   readonly clock: FakeClock = new FakeClock();
   /**
-   * What servers, clients and nodes logged, from the level `info` up, oldest first. Each line
-   * begins with its host.
+   * The lines that servers, clients and nodes have logged at the level `info` or above, oldest
+   * first. Each line begins with the name of its host.
    */
   readonly logs: string[] = [];
   readonly #random: Random;
   readonly #memory: MemoryNetwork;
-  /** The processes of every host that was ever started. */
+  /**
+   * The running processes of each host, by host name. A host keeps its entry after it was killed.
+   */
   readonly #running = new Map<string, TestHost[]>();
 
-  /** @throws RpcError `INVALID_ARGUMENT` for conditions out of range. */
+  /** @throws RpcError `INVALID_ARGUMENT` if one of the network conditions is out of range. */
   constructor(options: AllowUndefined<TestNetworkOptions> = {}) {
     const { seed = 1, ...conditions } = withoutUndefined(options);
     this.#random = seededRandom(seed);
@@ -52,19 +54,20 @@ export class TestNetwork {
   }
 
   /**
-   * What host names and services stand for, for the seeds of clusters. A host name that is not set
-   * stands for itself.
+   * The network's simulated DNS records for host names and services, which are used to resolve the
+   * seeds of a cluster. A host name without a record resolves to itself.
    */
   get names(): MemoryNames {
     return this.#memory.names;
   }
 
   /**
-   * Starts a process on a host of this name, which is also its address: pass it as `runtime` to the
-   * servers and clients that run there.
+   * Starts a simulated process on the host `name`, which is also the host's address. Pass the
+   * result as the `runtime` option to the servers and clients that should run in that process.
    *
-   * `certificate` is what it shows to servers and clients. Default: one with the host's name as
-   * common name, for any `nodeId`. The options `cert`, `key` and `ca` can be any text.
+   * `certificate` is the certificate that the process presents to its peers. Default: one that has
+   * the host's name as its common name, and is accepted for any `nodeId`. The options `cert`, `key`
+   * and `ca` of the servers and clients can be any text.
    */
   host(
     name: string,
@@ -84,9 +87,9 @@ export class TestNetwork {
   }
 
   /**
-   * Lets time pass until the promise settles, and returns its result.
-   * @throws what the promise rejects with, or an Error when it is still pending after `limitMs`.
-   * Default 60,000.
+   * Advances the virtual clock until the promise settles, and returns the promise's result.
+   * @throws the promise's rejection, or an Error if the promise is still pending after `limitMs` of
+   * virtual time. Default 60,000.
    */
   async run<T>(promise: Promise<T>, limitMs = 60_000): Promise<T> {
     let isSettled = false;
@@ -103,20 +106,27 @@ export class TestNetwork {
     return promise;
   }
 
-  /** Lets `ms` milliseconds pass on all hosts. */
+  /**
+   * Advances the virtual clock by `ms` milliseconds, and runs everything that becomes due on any
+   * host.
+   */
   async advance(ms: number): Promise<void> {
     const end = this.clock.now() + ms;
     for (await settle(); this.clock.now() < end; await settle()) this.#step(end);
   }
 
-  /** Changes some of the conditions, for everything that is sent from now on. */
+  /**
+   * Changes the given network conditions, such as the latency, for everything that is sent from now
+   * on.
+   */
   setConditions(conditions: AllowUndefined<MemoryConditions>): void {
     this.#memory.setConditions(withoutUndefined(conditions));
   }
 
   /**
-   * Cuts the hosts on the left off from those on the right, until {@link heal}. Datagrams are lost,
-   * and connections stall. Further calls add cuts.
+   * Cuts the network between the hosts in `left` and those in `right`, until {@link heal} is
+   * called. Datagrams between them are lost, and their connections stall. Each further call adds
+   * another cut.
    */
   partition(left: readonly string[], right: readonly string[]): void {
     this.#memory.partition(left, right);
@@ -128,9 +138,9 @@ export class TestNetwork {
   }
 
   /**
-   * Makes a host vanish, as in a power cut: the others notice only its silence. Its timers never
-   * fire and its promises never settle, so do not wait for them. Call {@link host} again to restart
-   * it.
+   * Makes a host vanish, as in a power cut: other hosts notice only that it no longer responds. The
+   * host's timers never fire and its promises never settle, so do not await them. Call {@link host}
+   * again to restart the host.
    */
   crash(name: string): void {
     for (const host of this.#running.get(name)?.splice(0) ?? []) host.kill();
@@ -138,8 +148,9 @@ export class TestNetwork {
   }
 
   /**
-   * Kills the processes on a host, like `kill -9`. Unlike after {@link crash}, the machine is still
-   * there: it resets their connections and refuses new ones. Call {@link host} again to restart it.
+   * Kills the processes on a host, like `kill -9`. In contrast to {@link crash}, the machine stays
+   * up, so it resets the open connections and refuses new ones. Call {@link host} again to start a
+   * new process.
    * @throws RangeError for a host that was never started.
    */
   kill(name: string): void {
@@ -148,8 +159,8 @@ export class TestNetwork {
   }
 
   /**
-   * Freezes a host, like SIGSTOP or a blocked event loop: its timers and input wait for
-   * {@link thaw}. A kill or a crash also ends the freeze.
+   * Freezes a host, like SIGSTOP or a blocked event loop. The host's timers and incoming messages
+   * are held until {@link thaw} is called. Killing or crashing the host also ends the freeze.
    * @throws RangeError for a host that was never started.
    */
   freeze(name: string): void {
@@ -157,8 +168,8 @@ export class TestNetwork {
   }
 
   /**
-   * Lets a frozen host continue, first with its overdue timers and then with its input. Does
-   * nothing if it is not frozen.
+   * Resumes a frozen host, which first runs its overdue timers and then handles its held messages.
+   * Does nothing if the host is not frozen.
    * @throws RangeError for a host that was never started.
    */
   thaw(name: string): void {
@@ -172,7 +183,7 @@ export class TestNetwork {
     throw new RangeError(`Expected a host of this network (${known}), got ${JSON.stringify(name)}`);
   }
 
-  /** To the next timer on any host, or to `end`. */
+  /** Advances the clock to the next timer on any host, but not beyond the time `end`. */
   #step(end: number): void {
     const now = this.clock.now();
     this.clock.advance(Math.max(0, Math.min(this.clock.nextDueAt ?? end, end) - now));
@@ -189,8 +200,8 @@ interface HostParts {
 }
 
 /**
- * What a process on a host of a {@link TestNetwork} runs on: the `runtime` of its servers and
- * clients.
+ * A simulated process on a host of a {@link TestNetwork}. Pass it as the `runtime` option of the
+ * servers and clients that should run in that process.
  */
 export class TestHost implements Runtime {
   /** @internal */
@@ -232,13 +243,13 @@ export class TestHost implements Runtime {
     this.transport = {
       ...transport,
       listen: (options) =>
-        this.#orNever(() => transport.listen({ ...options, address: onHost(host, options.address) })),
+        this.#hangIfKilled(() => transport.listen({ ...options, address: onHost(host, options.address) })),
       connect: (address, options, signal) =>
-        this.#orNever(() => transport.connect(onHost(host, address), options, signal)),
+        this.#hangIfKilled(() => transport.connect(onHost(host, address), options, signal)),
     };
     this.datagrams = {
       ...datagrams,
-      bind: (address, onMessage) => this.#orNever(() => datagrams.bind(onHost(host, address), onMessage)),
+      bind: (address, onMessage) => this.#hangIfKilled(() => datagrams.bind(onHost(host, address), onMessage)),
     };
   }
 
@@ -248,7 +259,8 @@ export class TestHost implements Runtime {
   }
 
   #schedule(delayMs: number, task: () => void, options: Parameters<Clock['schedule']>[2]): ScheduledTask {
-    // A timer that became due during a freeze has left the clock, but can still be cancelled.
+    // A timer that becomes due while the host is frozen has already fired on the shared clock, and
+    // its task is held until the thaw. This flag lets `cancel` still prevent the task from running.
     let isCancelled = false;
     const run = this.#whileAlive(() => isCancelled || task());
     const timer = this.#parts.clock.schedule(delayMs, run, options);
@@ -264,24 +276,27 @@ export class TestHost implements Runtime {
     return () => this.#parts.whenAwake(() => this.#isKilled || task());
   }
 
-  #orNever<T>(begin: () => Promise<T>): Promise<T> {
+  #hangIfKilled<T>(begin: () => Promise<T>): Promise<T> {
     return this.#isKilled ? new Promise(() => undefined) : begin();
   }
 }
 
 const NO_TASK: ScheduledTask = { cancel: () => undefined };
 
-/** Each host has a loopback interface and wildcard addresses of its own. */
+/**
+ * Replaces a loopback or wildcard address with the host's name, because each simulated host has a
+ * loopback interface of its own.
+ */
 function onHost(host: string, address: string): string {
   return address.replace(/^(?:0\.0\.0\.0|127\.0\.0\.1|localhost|\[::1?\])(?=:\d+$)/, host);
 }
 
 /**
- * Lets promise chains of several links run, and what they put off to the next turn of the event
- * loop.
+ * Waits for three iterations of the real event loop, so that pending promise chains can finish,
+ * along with any work that they defer to the next iteration.
  */
 function settle(): Promise<void> {
-  // One promise for three iterations: this runs at every step of the clock, and node:test tracks
-  // each promise.
+  // Use a single promise for all three iterations. This function runs at every step of the clock,
+  // and each promise is costly because node:test tracks it.
   return new Promise((resolve) => setImmediate(() => setImmediate(() => setImmediate(resolve))));
 }

@@ -1,37 +1,42 @@
 import type { NodeState } from '../../cluster/swim/node-info.ts';
 import type { SwimStats } from '../../cluster/swim/swim.ts';
 
-/** What a node holds, to be compared with what it may hold. */
+/**
+ * The sizes of a simulated node's data structures, which {@link BoundsChecker} compares with
+ * limits.
+ */
 export interface HeldAmounts {
   readonly stats: SwimStats;
-  /** Timers that its driver waits for. */
+  /** The number of the node's pending timers. */
   readonly timers: number;
-  /** Joins through it that wait for their answer. */
+  /** The number of join requests to which the node has not replied yet. */
   readonly joins: number;
 }
 
-/** What one cluster may hold. */
+/** The properties of the simulated cluster from which the limits are derived. */
 interface ClusterBounds {
   readonly maxTombstones: number;
-  /** Names that ever took part. */
+  /** The number of distinct node ids that have ever appeared in the simulation. */
   readonly names: number;
 }
 
 /**
- * `bounded`: whatever the churn, a node holds a bounded amount.
+ * Checks the invariant `bounded` for one node: its memory use stays bounded, however many nodes
+ * come and go. The limits are:
  *
- * - Members: at most all names there ever were.
- * - Tombstones: `maxTombstones` or twice the nodes that take part, whatever is more. Those of the
- *   last {@link SLACK_MS} do not count, because the engine cleans up every 10 seconds.
- * - News: of each member one piece, or a suspicion with its confirmations.
- * - Timers: a few of the engine, and a few for each member and question in flight.
+ * - Members: the number of node ids that have ever existed.
+ * - Tombstones (failed and left members): `maxTombstones` or twice the number of active members,
+ *   whichever is more. Tombstones younger than {@link SLACK_MS} do not count, because the engine
+ *   cleans up only every 10 seconds.
+ * - Queued membership updates: one for each member, or a suspicion with its confirmations.
+ * - Timers: a fixed number for the engine and its relayed pings, and a few for each member.
  */
 export class BoundsChecker {
-  /** Since when this observer holds a node for down. */
+  /** For each node that the checked node sees as failed or left, the time at which that began. */
   readonly #downSince = new Map<string, number>();
 
-  /** A node's state at this observer. */
-  note(nodeId: string, state: NodeState, nowMs: number): void {
+  /** Records the state in which the checked node now sees the node `nodeId`. */
+  recordState(nodeId: string, state: NodeState, nowMs: number): void {
     if (state === 'alive' || state === 'suspect') this.#downSince.delete(nodeId);
     else if (!this.#downSince.has(nodeId)) this.#downSince.set(nodeId, nowMs);
   }
@@ -40,16 +45,20 @@ export class BoundsChecker {
     this.#downSince.delete(nodeId);
   }
 
-  /** @throws InvariantError when this observer holds more than it may. */
+  /** @throws InvariantError if one of the node's data structures exceeds its limit. */
   check(observer: string, held: HeldAmounts, bounds: ClusterBounds & { readonly nowMs: number }): void {
     const { stats, timers, joins } = held;
     expectAtMost(observer, { what: 'members', found: stats.remembered, most: bounds.names });
     expectAtMost(observer, {
-      what: 'pieces of news',
+      what: 'queued updates',
       found: stats.newsWaiting,
-      most: NEWS_OF_EACH * (stats.remembered + 1),
+      most: UPDATES_PER_MEMBER * (stats.remembered + 1),
     });
-    expectAtMost(observer, { what: 'timers', found: timers, most: FIXED_TIMERS + TIMERS_OF_EACH * stats.remembered });
+    expectAtMost(observer, {
+      what: 'timers',
+      found: timers,
+      most: FIXED_TIMERS + TIMERS_PER_MEMBER * stats.remembered,
+    });
     expectAtMost(observer, { what: 'joins', found: joins, most: MAX_JOINS });
     this.#checkTombstones(observer, stats, bounds);
   }
@@ -73,18 +82,20 @@ function expectAtMost(
 }
 
 const SLACK_MS = 60_000;
-/** A suspicion, and two more that confirm it. */
-const NEWS_OF_EACH = 3;
-/** One of each kind, and those of relayed questions, of which the engine takes 256 at once. */
+/** The most updates that can be queued about one member: a suspicion and two confirmations. */
+const UPDATES_PER_MEMBER = 3;
+/** Allows for one timer of each kind, and for the timers of up to 256 concurrent relayed pings. */
 const FIXED_TIMERS = 300;
-/** Suspicion, phi, and the steps of a probe. */
-const TIMERS_OF_EACH = 4;
+/** Allows for a member's suspicion timer, its phi check, and the two deadlines of a probe. */
+const TIMERS_PER_MEMBER = 4;
 const MAX_JOINS = 4096;
 
-/** A rule of the simulation's checkers was broken: the engine has a defect. */
+/**
+ * Thrown when a simulation violates an invariant, which indicates a bug in the membership engine.
+ */
 export class InvariantError extends Error {
   override readonly name = 'InvariantError';
-  /** Which rule. */
+  /** The name of the invariant that was violated. */
   readonly rule: string;
 
   constructor(rule: string, message: string) {

@@ -4,7 +4,7 @@ import { hasSameTags } from '../../cluster/swim/tags.ts';
 import { BoundsChecker, InvariantError } from './bounds-checker.ts';
 import type { SimulatedNode } from './simulated-node.ts';
 
-/** What one node accepted about another, or about itself. */
+/** A version and state that one node has accepted for another node, or for itself. */
 export interface ObservedChange {
   readonly nodeId: string;
   readonly epoch: number;
@@ -13,70 +13,78 @@ export interface ObservedChange {
 }
 
 /**
- * The rules that hold at every step of every run, whatever the network does. One checker watches
- * all nodes.
+ * Checks the invariants that must hold at every step of a simulation, whatever the network does.
+ * One checker covers all nodes. The node whose view is being checked is called the *observer*.
  *
- * - `noResurrection`: a node that an observer sees failed or left becomes active only with a higher
- *   epoch or incarnation.
- * - `monotoneVersion`: the version an observer holds of a subject never goes back, and at equal
- *   versions no weaker state follows a stronger one.
- * - `illegalPair`: no node goes from alive to failed without a suspicion, or from left or failed to
- *   suspect without being alive in between.
- * - `onlyTheOwnerRaises`: no observer holds a version that its owner never announced, or sees a
- *   node left that neither said goodbye in that life nor was given up.
- * - `oneLife`: a running node begins a new epoch only above that of another life, never above its
- *   own.
- * - `selfIsAlive`: a running node never sees itself suspect or failed, or left before it leaves.
- * - `oneMeaning`: one version of a node has one address and one set of tags, everywhere.
- * - `nothingUnreported`: a node shows what it last reported as accepted.
+ * - `noResurrection`: a node that an observer sees as failed or left becomes active again only with
+ *   a higher epoch or incarnation.
+ * - `monotoneVersion`: the version that an observer stores for a node never decreases, and at equal
+ *   versions a state never replaces one of higher precedence.
+ * - `illegalPair`: no node goes from alive to failed without being suspect, or from left or failed
+ *   to suspect without being alive in between.
+ * - `onlyTheOwnerRaises`: no observer stores a version that the node itself never announced. No
+ *   observer sees a node as left, unless that instance sent a leave message or an operator declared
+ *   it gone.
+ * - `oneLife`: a running node changes its epoch only to exceed that of another instance, and never
+ *   to exceed its own.
+ * - `selfIsAlive`: a running node never sees itself as suspect or failed, or as left before it has
+ *   begun to leave.
+ * - `oneMeaning`: all observers have the same addresses and tags for the same version of a node.
+ * - `nothingUnreported`: an observer's `nodes()` matches the changes that it has reported.
  */
 export class InvariantChecker {
-  readonly #lives = new Map<string, Life>();
-  readonly #meanings = new Map<string, string>();
+  readonly #instances = new Map<string, TrackedInstance>();
+  readonly #detailsByVersion = new Map<string, string>();
   readonly #announced = new Map<string, Announced>();
-  /** Changes whose meaning was compared already: it cannot change without another one. */
+  /**
+   * The changes whose addresses and tags have already been checked. They need no second check,
+   * because the addresses and tags cannot change without a new change being reported.
+   */
   readonly #inspected = new WeakSet<ObservedChange>();
 
   /**
-   * An observer begins a life: it knows nothing. `nodeId` is its name, when it is observed under
-   * another.
+   * Starts tracking a new node instance, whose view is empty. `observer` is the instance's name in
+   * the simulated network, which differs from `nodeId` only if two processes share a node id.
    */
   begin(observer: string, nodeId: string = observer): void {
-    this.#lives.set(observer, { id: Symbol(nodeId), nodeId, held: new Map() });
+    this.#instances.set(observer, { id: Symbol(nodeId), nodeId, view: new Map() });
   }
 
-  /** An observer's life is over, and what it held with it. */
+  /** Stops tracking a node instance that has ended, and discards its view. */
   end(observer: string): void {
-    this.#lives.delete(observer);
-  }
-
-  /** An observer accepted evidence. @throws InvariantError when it should not have. */
-  observe(observer: string, change: ObservedChange, isLeaving = false): void {
-    const life = this.#lifeOf(observer);
-    const { nodeId, held } = life;
-    const before = held.get(change.nodeId);
-    if (change.nodeId === nodeId) {
-      checkSelf(change, isLeaving);
-      this.#noteAnnounced(change, life);
-      if (before !== undefined && before.epoch < change.epoch) this.#checkLife(change, life);
-    } else this.#checkAnnounced(observer, change);
-    if (before !== undefined) checkStep(observer, before, change);
-    held.set(change.nodeId, { ...change });
-  }
-
-  /** An observer dropped what it remembered of a node. */
-  forget(observer: string, nodeId: string): void {
-    this.#lifeOf(observer).held.delete(nodeId);
+    this.#instances.delete(observer);
   }
 
   /**
-   * Looks at all that an observer shows. @throws InvariantError when it does not fit what was
-   * observed.
+   * Checks and records a change that an observer has accepted.
+   * @throws InvariantError if the observer should not have accepted the change.
+   */
+  observe(observer: string, change: ObservedChange, isLeaving = false): void {
+    const instance = this.#instanceOf(observer);
+    const { nodeId, view } = instance;
+    const before = view.get(change.nodeId);
+    if (change.nodeId === nodeId) {
+      checkSelf(change, isLeaving);
+      this.#recordAnnounced(change, instance);
+      if (before !== undefined && before.epoch < change.epoch) this.#checkEpochChange(change, instance);
+    } else this.#checkAnnounced(observer, change);
+    if (before !== undefined) checkStep(observer, before, change);
+    view.set(change.nodeId, { ...change });
+  }
+
+  /** Records that an observer has removed a node from its member table. */
+  forget(observer: string, nodeId: string): void {
+    this.#instanceOf(observer).view.delete(nodeId);
+  }
+
+  /**
+   * Checks an observer's whole list of nodes against the changes that the observer has reported.
+   * @throws InvariantError if the list differs from those changes, or contradicts another observer.
    */
   inspect(observer: string, nodes: readonly NodeInfo[]): void {
-    const { held } = this.#lifeOf(observer);
+    const { view } = this.#instanceOf(observer);
     for (const node of nodes) {
-      const last = held.get(node.nodeId);
+      const last = view.get(node.nodeId);
       if (
         last === undefined ||
         last.epoch !== node.epoch ||
@@ -89,44 +97,51 @@ export class InvariantChecker {
         );
       }
       if (node.state !== 'alive' || !node.hasCurrentTags || this.#inspected.has(last)) continue;
-      this.#checkMeaning(observer, node);
+      this.#checkDetails(observer, node);
       this.#inspected.add(last);
     }
   }
 
-  /** An operator declared a missed node gone. */
+  /**
+   * Records that an operator has declared a missing node gone, so that observers may see the node
+   * as left although it sent no leave message.
+   */
   giveUp(change: ObservedChange): void {
-    if (change.state === 'left') this.#announced.get(change.nodeId)?.goodbyes.add(change.epoch);
+    if (change.state === 'left') this.#announced.get(change.nodeId)?.leftEpochs.add(change.epoch);
   }
 
-  /** A bad member says this in a node's name. */
+  /**
+   * Records an update that a malicious member has forged, so that observers may accept the update
+   * without violating an invariant.
+   */
   lie(change: ObservedChange): void {
-    this.#noteAnnounced(change, { id: LIAR });
+    this.#recordAnnounced(change, { id: LIAR });
   }
 
-  #noteAnnounced(change: ObservedChange, life: Pick<Life, 'id'>): void {
+  #recordAnnounced(change: ObservedChange, instance: Pick<TrackedInstance, 'id'>): void {
     let announced = this.#announced.get(change.nodeId);
     if (announced === undefined) {
-      announced = { versions: new Set(), goodbyes: new Set(), epochs: new Map() };
+      announced = { versions: new Set(), leftEpochs: new Set(), epochs: new Map() };
       this.#announced.set(change.nodeId, announced);
     }
-    if (!announced.epochs.has(change.epoch)) announced.epochs.set(change.epoch, life.id);
+    if (!announced.epochs.has(change.epoch)) announced.epochs.set(change.epoch, instance.id);
     announced.versions.add(versionText(change));
-    if (change.state === 'left') announced.goodbyes.add(change.epoch);
+    if (change.state === 'left') announced.leftEpochs.add(change.epoch);
   }
 
-  #checkLife(change: ObservedChange, life: Life): void {
+  #checkEpochChange(change: ObservedChange, instance: TrackedInstance): void {
     let highest = Number.NEGATIVE_INFINITY;
     const epochs = this.#announced.get(change.nodeId)?.epochs;
     for (const epoch of epochs?.keys() ?? []) if (epoch < change.epoch && epoch > highest) highest = epoch;
-    if (epochs?.get(highest) === life.id)
+    if (epochs?.get(highest) === instance.id)
       throw new InvariantError('oneLife', `${change.nodeId} runs and went above its own epoch, to ${describe(change)}`);
   }
 
   #checkAnnounced(observer: string, change: ObservedChange): void {
     const announced = this.#announced.get(change.nodeId);
     const isKnown =
-      announced?.versions.has(versionText(change)) && (change.state !== 'left' || announced.goodbyes.has(change.epoch));
+      announced?.versions.has(versionText(change)) &&
+      (change.state !== 'left' || announced.leftEpochs.has(change.epoch));
     if (!isKnown)
       throw new InvariantError(
         'onlyTheOwnerRaises',
@@ -134,36 +149,36 @@ export class InvariantChecker {
       );
   }
 
-  #checkMeaning(observer: string, node: NodeInfo): void {
+  #checkDetails(observer: string, node: NodeInfo): void {
     const version = `${node.nodeId} ${versionText(node)}`;
-    const meaning = JSON.stringify([node.address, node.gossipAddress, Object.entries(node.tags).sort()]);
-    const known = this.#meanings.get(version);
-    if (known === undefined) this.#meanings.set(version, meaning);
-    else if (known !== meaning)
-      throw new InvariantError('oneMeaning', `${observer} shows ${version} as ${meaning}, others as ${known}`);
+    const details = JSON.stringify([node.address, node.gossipAddress, Object.entries(node.tags).sort()]);
+    const known = this.#detailsByVersion.get(version);
+    if (known === undefined) this.#detailsByVersion.set(version, details);
+    else if (known !== details)
+      throw new InvariantError('oneMeaning', `${observer} shows ${version} as ${details}, others as ${known}`);
   }
 
-  #lifeOf(observer: string): Life {
-    const life = this.#lives.get(observer);
-    if (life === undefined) throw new Error(`Expected an observer that has begun, got ${JSON.stringify(observer)}`);
-    return life;
+  #instanceOf(observer: string): TrackedInstance {
+    const instance = this.#instances.get(observer);
+    if (instance === undefined) throw new Error(`Expected an observer that has begun, got ${JSON.stringify(observer)}`);
+    return instance;
   }
 }
 
 /**
- * What the lives of a node announced: versions, the epochs in which they said goodbye, and which
- * life had each epoch first.
+ * Everything that the instances of one node id have announced: the versions, the epochs in which a
+ * leave message was sent, and the instance that first used each epoch.
  */
 interface Announced {
   readonly versions: Set<string>;
-  readonly goodbyes: Set<number>;
+  readonly leftEpochs: Set<number>;
   readonly epochs: Map<number, symbol>;
 }
 
-interface Life {
+interface TrackedInstance {
   readonly id: symbol;
   readonly nodeId: string;
-  readonly held: Map<string, ObservedChange>;
+  readonly view: Map<string, ObservedChange>;
 }
 
 const LIAR = Symbol('liar');
@@ -184,7 +199,10 @@ function checkStep(observer: string, before: ObservedChange, after: ObservedChan
   if (ILLEGAL_PAIRS.has(`${before.state} ${after.state}`)) throw new InvariantError('illegalPair', text);
 }
 
-/** A restart or a return first shows as alive. */
+/**
+ * The forbidden state transitions. A member must be suspect before it fails, and a member that
+ * restarts or comes back must be alive before it becomes suspect.
+ */
 const ILLEGAL_PAIRS: ReadonlySet<string> = new Set(['alive failed', 'failed suspect', 'left suspect']);
 
 function versionText(version: { readonly epoch: number; readonly incarnation: number }): string {
@@ -196,11 +214,13 @@ function describe(change: ObservedChange): string {
 }
 
 /**
- * Runs the checkers over a simulation: over every effect before it is carried out, and over what a
- * node holds after each of its steps that reports a change, and each {@link UNCHANGED_STEPS}th of
- * the others. In a cluster of more than {@link SMALL_CLUSTER} names what a node holds is looked at
- * in turns, {@link INSPECTED_AT_ONCE} nodes every virtual second; what its steps report is checked
- * at once at any size.
+ * Runs all checkers on a simulation. Every effect is checked before it is carried out. In addition,
+ * a node's whole state is inspected after each step that reports a change, and after every
+ * {@link UNCHANGED_STEPS} steps that do not. A step is one call of the node's engine.
+ *
+ * In a cluster of more than {@link SMALL_CLUSTER} node ids, that many inspections would be too
+ * slow. There, {@link INSPECTED_AT_ONCE} nodes are inspected every virtual second, in round-robin
+ * order.
  */
 export class SimulationWatch {
   readonly #trace: SimulationTrace | undefined;
@@ -209,35 +229,35 @@ export class SimulationWatch {
   readonly #observers = new Map<SimulatedNode, Observer>();
   readonly #names = new Set<string>();
   #inspections = 0;
-  #nextTurnMs = TURN_MS;
+  #nextInspectionMs = INSPECTION_INTERVAL_MS;
 
   constructor(options: { readonly trace: SimulationTrace | undefined; readonly maxTombstones: number }) {
     this.#trace = options.trace;
     this.#maxTombstones = options.maxTombstones;
   }
 
-  /** A node begins a life. */
+  /** Starts checking a new node instance. */
   begin(node: SimulatedNode): void {
     this.#names.add(node.nodeId);
     this.#checker.begin(node.networkName, node.nodeId);
     this.#observers.set(node, { events: new EventOrder(), bounds: new BoundsChecker(), stepsLeft: 0 });
   }
 
-  /** A node's life is over, and another one may begin under its name. */
+  /** Stops checking a node instance that has ended, so that another instance can use its name. */
   end(node: SimulatedNode): void {
     this.#observers.delete(node);
     this.#checker.end(node.networkName);
   }
 
-  /** A bad member says this in a node's name, so others may believe it. */
+  /** Records an update that a malicious member has forged, so that other nodes may accept it. */
   lie(change: ObservedChange): void {
     this.#names.add(change.nodeId);
     this.#checker.lie(change);
   }
 
   /**
-   * An effect is about to be carried out. @throws InvariantError when the engine should not have
-   * asked for it.
+   * Traces and checks an effect before the node carries it out.
+   * @throws InvariantError if the effect violates an invariant.
    */
   effect(node: SimulatedNode, effect: SwimEffect, nowMs: number): void {
     this.#trace?.add(nowMs, node.networkName, effect);
@@ -246,7 +266,7 @@ export class SimulationWatch {
       if (observer !== undefined) observer.stepsLeft = 0;
       if (node.isGivingUp) this.#checker.giveUp(effect);
       this.#checker.observe(node.networkName, effect, node.phase === 'leaving');
-      if (effect.nodeId !== node.nodeId) observer?.bounds.note(effect.nodeId, effect.state, nowMs);
+      if (effect.nodeId !== node.nodeId) observer?.bounds.recordState(effect.nodeId, effect.state, nowMs);
     } else if (effect.kind === 'memberForgotten') {
       this.#checker.forget(node.networkName, effect.nodeId);
       observer?.bounds.forget(effect.nodeId);
@@ -254,8 +274,11 @@ export class SimulationWatch {
     } else if (effect.kind === 'emit') observer?.events.hear(node.networkName, effect.event);
   }
 
-  /** A node's step is over. @throws InvariantError when it holds what it should not. */
-  stepped(node: SimulatedNode, nowMs: number): void {
+  /**
+   * Inspects a node of a small cluster after it has finished a step, if an inspection is due.
+   * @throws InvariantError if the node's state violates an invariant.
+   */
+  afterStep(node: SimulatedNode, nowMs: number): void {
     const observer = this.#observers.get(node);
     if (this.#names.size > SMALL_CLUSTER || !node.isRunning || observer === undefined || observer.stepsLeft-- > 0)
       return;
@@ -264,12 +287,12 @@ export class SimulationWatch {
   }
 
   /**
-   * Time has moved on; some nodes of a large cluster may be looked at. `running` is asked only
-   * then.
+   * Inspects the next few nodes, once every virtual second. `running` returns the running nodes,
+   * and is called only if an inspection is due.
    */
-  passed(nowMs: number, running: () => readonly SimulatedNode[]): void {
-    if (nowMs < this.#nextTurnMs) return;
-    this.#nextTurnMs = nowMs + TURN_MS;
+  inspectPeriodically(nowMs: number, running: () => readonly SimulatedNode[]): void {
+    if (nowMs < this.#nextInspectionMs) return;
+    this.#nextInspectionMs = nowMs + INSPECTION_INTERVAL_MS;
     const nodes = running();
     for (let i = 0; i < Math.min(nodes.length, INSPECTED_AT_ONCE); i++) {
       const node = nodes[this.#inspections++ % nodes.length];
@@ -287,50 +310,59 @@ export class SimulationWatch {
 interface Observer {
   readonly events: EventOrder;
   readonly bounds: BoundsChecker;
-  /** How many steps it may take before it is looked at again. */
+  /** How many more steps the node may take before its state is inspected again. */
   stepsLeft: number;
 }
 
-/** Looking after every step would take most of the time of a simulation. */
+/**
+ * The number of steps without a change between two inspections of a node. Inspecting after every
+ * step would take most of a simulation's time.
+ */
 const UNCHANGED_STEPS = 16;
-/** Up to this many names, nodes are inspected after their steps. */
+/** In a cluster of up to this many node ids, nodes are inspected after their own steps. */
 const SMALL_CLUSTER = 24;
-const TURN_MS = 1000;
+const INSPECTION_INTERVAL_MS = 1000;
 const INSPECTED_AT_ONCE = 10;
 
 /**
- * Tells whether all running nodes have the same view. Fast enough to ask again and again: it
- * compares an observer's view with the truth only if one of the two has changed, and starts with
- * the observer that disagreed last.
+ * Checks whether the views of all running nodes have converged. The check is cheap enough to poll:
+ * a node's view is compared with the true state only if one of the two has changed, and the node
+ * that disagreed last time is compared first.
  */
 export class OneView {
   #truthKey = '';
   #truth: ReadonlyMap<string, NodeInfo> = new Map();
-  /** Observers that agreed with the present truth, and the revision of their view then. */
+  /**
+   * The nodes whose view has matched the current true state, each with its view's revision at that
+   * time.
+   */
   readonly #agreed = new Map<SimulatedNode, number>();
-  #dissenter: SimulatedNode | undefined;
+  #lastDisagreeing: SimulatedNode | undefined;
 
   /**
-   * True when every one of these nodes sees all of them alive, in their present lives with their
-   * present tags, and no others alive or suspect.
+   * Whether each of the running nodes sees all of them as alive, with their current versions and
+   * tags, and sees no other node as alive or suspect.
    */
   isReached(running: readonly SimulatedNode[]): boolean {
-    this.#learnTruth(running);
-    const dissenter = this.#dissenter;
-    if (dissenter !== undefined && running.includes(dissenter) && !this.#agrees(dissenter)) return false;
-    this.#dissenter = running.find((observer) => !this.#agrees(observer));
-    return this.#dissenter === undefined;
+    this.#refreshTruth(running);
+    const disagreeing = this.#lastDisagreeing;
+    if (disagreeing !== undefined && running.includes(disagreeing) && !this.#agrees(disagreeing)) return false;
+    this.#lastDisagreeing = running.find((observer) => !this.#agrees(observer));
+    return this.#lastDisagreeing === undefined;
   }
 
-  /** Lives begin, end and announce themselves anew; each of it makes another key. */
-  #learnTruth(running: readonly SimulatedNode[]): void {
+  /**
+   * Rebuilds the true state from each running node's own record. A cheap fingerprint, which changes
+   * whenever an instance starts, ends or announces itself, avoids needless rebuilds.
+   */
+  #refreshTruth(running: readonly SimulatedNode[]): void {
     let announcements = 0;
-    let youngest = 0;
+    let newestInstance = 0;
     for (const node of running) {
       announcements += node.announcements;
-      youngest = Math.max(youngest, node.life);
+      newestInstance = Math.max(newestInstance, node.life);
     }
-    const key = `${running.length} ${youngest} ${announcements}`;
+    const key = `${running.length} ${newestInstance} ${announcements}`;
     if (key === this.#truthKey) return;
     this.#truthKey = key;
     this.#truth = new Map(running.map(({ nodeId, swim }) => [nodeId, swim.node(nodeId) as NodeInfo]));
@@ -339,12 +371,12 @@ export class OneView {
 
   #agrees(observer: SimulatedNode): boolean {
     if (this.#agreed.get(observer) === observer.viewRevision) return true;
-    const isAgreeing = this.#sees(observer.nodes());
+    const isAgreeing = this.#matchesTruth(observer.nodes());
     if (isAgreeing) this.#agreed.set(observer, observer.viewRevision);
     return isAgreeing;
   }
 
-  #sees(nodes: readonly NodeInfo[]): boolean {
+  #matchesTruth(nodes: readonly NodeInfo[]): boolean {
     let alive = 0;
     for (const node of nodes) {
       if (node.state === 'suspect') return false;
@@ -368,42 +400,47 @@ function isSame(a: NodeInfo, b: NodeInfo): boolean {
 }
 
 /**
- * `eventOrder`: the events of one node about another come in an order that makes sense.
+ * Checks the invariant `eventOrder`: one observer's events about a node come in a valid order. The
+ * table lists the events that may follow in each state.
  *
  * ```
- * unknown, left -> nodeJoined                       failed  -> nodeJoined, nodeRecovered, nodeRestarted
+ * unknown, left -> nodeJoined
+ * failed        -> nodeJoined, nodeRecovered, nodeRestarted
  * alive         -> nodeSuspect, nodeLeft, nodeRestarted, nodeTagsUpdated
  * suspect       -> nodeRecovered, nodeFailed, nodeLeft, nodeRestarted, nodeTagsUpdated
  * ```
  */
 export class EventOrder {
-  readonly #told = new Map<string, TellingKind>();
+  readonly #lastEventKinds = new Map<string, OrderedEventKind>();
 
-  /** @throws InvariantError if this event may not follow the last one about that node. */
+  /** @throws InvariantError if this event may not follow the previous event about the same node. */
   hear(observer: string, event: MembershipEvent): void {
-    if (!('node' in event) || !isTelling(event.kind)) return;
+    if (!('node' in event) || !isOrderedEvent(event.kind)) return;
     const { nodeId } = event.node;
-    const before = this.#told.get(nodeId);
+    const before = this.#lastEventKinds.get(nodeId);
     if (!MAY_FOLLOW[event.kind].includes(before)) {
       throw new InvariantError(
         'eventOrder',
         `${observer} told ${event.kind} of ${nodeId} after ${before ?? 'nothing'}`,
       );
     }
-    if (event.kind !== 'nodeTagsUpdated') this.#told.set(nodeId, event.kind);
+    if (event.kind !== 'nodeTagsUpdated') this.#lastEventKinds.set(nodeId, event.kind);
   }
 
-  /** The node is no longer remembered, so it may join as if it were new. */
+  /** Records that the observer has forgotten a node, so that the next event may be `nodeJoined`. */
   forget(nodeId: string): void {
-    this.#told.delete(nodeId);
+    this.#lastEventKinds.delete(nodeId);
   }
 }
 
-type TellingKind = keyof typeof MAY_FOLLOW;
+type OrderedEventKind = keyof typeof MAY_FOLLOW;
 
 const ALIVE = ['nodeJoined', 'nodeRecovered', 'nodeRestarted'] as const;
 
-/** `undefined` stands for a node of which nothing was told. */
+/**
+ * For each kind of event, the kinds that may precede it. `undefined` means that there was no
+ * earlier event about the node.
+ */
 const MAY_FOLLOW = {
   nodeJoined: [undefined, 'nodeLeft', 'nodeFailed'] as readonly (string | undefined)[],
   nodeSuspect: ALIVE as readonly (string | undefined)[],
@@ -414,28 +451,28 @@ const MAY_FOLLOW = {
   nodeTagsUpdated: [...ALIVE, 'nodeSuspect'] as readonly (string | undefined)[],
 };
 
-function isTelling(kind: string): kind is TellingKind {
+function isOrderedEvent(kind: string): kind is OrderedEventKind {
   return Object.hasOwn(MAY_FOLLOW, kind);
 }
 
 /**
- * What happened in a simulation, a line for each effect: two runs from one seed can be compared
- * byte for byte.
+ * A log of a simulation with one line for each effect, so that two runs with the same seed can be
+ * compared byte for byte.
  */
 export class SimulationTrace {
   readonly lines: string[] = [];
 
   add(atMs: number, nodeId: string, effect: SwimEffect): void {
-    this.note(atMs, nodeId, `${effect.kind} ${details(effect)}`);
+    this.addText(atMs, nodeId, `${effect.kind} ${describeEffect(effect)}`);
   }
 
-  /** A line of another kind. */
-  note(atMs: number, nodeId: string, what: string): void {
+  /** Adds a line of free text, for example about an injected fault. */
+  addText(atMs: number, nodeId: string, what: string): void {
     this.lines.push(`${atMs.toFixed(3)} ${nodeId} ${what}`);
   }
 }
 
-function details(effect: SwimEffect): string {
+function describeEffect(effect: SwimEffect): string {
   if (effect.kind === 'sendDatagram') return `${effect.to} ${Buffer.from(effect.bytes).toString('base64')}`;
   const { kind: _, ...rest } = effect;
   return JSON.stringify(rest);

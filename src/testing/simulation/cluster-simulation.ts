@@ -22,31 +22,24 @@ import {
 import { SimulatedNode } from './simulated-node.ts';
 import { SimulatedTransport } from './simulated-transport.ts';
 
-/** How a simulation is set up. */
+/** The options of a {@link ClusterSimulation}. */
 export interface ClusterSimulationOptions {
-  /**
-   * Everything that is left to chance follows from it: the same seed and the same calls give the
-   * same run.
-   */
+  /** The seed of all random choices. The same seed and the same calls reproduce the same run. */
   readonly seed: number;
   readonly settings?: SwimSettingsOptions;
   readonly phi?: PhiOptions;
   readonly partition?: Partial<PartitionSettings>;
   readonly network?: Partial<NetworkConditions>;
-  /**
-   * Parts of Lifeguard that every node does without, to show what they are good for. Default none.
-   */
+  /** The features of Lifeguard to turn off on every node, to show their benefit. Default none. */
   readonly without?: readonly LifeguardPart[];
-  /**
-   * Whether to keep a line for every effect; see {@link ClusterSimulation.trace}. Default false.
-   */
+  /** Whether to log a line for every effect in {@link ClusterSimulation.trace}. Default false. */
   readonly isTraced?: boolean;
 }
 
-/** How a node is added. */
+/** The options for adding a node to a simulation. */
 export interface AddNodeOptions {
   /**
-   * Node ids of the nodes to join through; their addresses are looked up at every attempt. Default:
+   * The ids of the nodes to join through. Their addresses are looked up at every attempt. Default:
    * the first node that was added.
    */
   readonly seeds?: readonly string[];
@@ -54,18 +47,22 @@ export interface AddNodeOptions {
   readonly clusterName?: string;
 }
 
-/** How a node comes back. */
+/** The options for restarting a simulated node. */
 export interface RestartOptions {
-  /** Whether the new life has other addresses. Default false. */
+  /** Whether the restarted node gets new addresses. Default false. */
   readonly hasNewAddress?: boolean;
-  /** By how much its wall clock was set back while it was down, in milliseconds. Default 0. */
+  /** How far the node's wall clock was set back while it was down, in milliseconds. Default 0. */
   readonly clockBackMs?: number;
 }
 
 /**
- * A cluster in one process under virtual time: as many membership engines as wanted, a network that
- * loses, delays, doubles and reorders, partitions, crashes, restarts, stalled and slow nodes, all
- * from one seed. After every step the checkers run; `InvariantError` says which rule was broken.
+ * A deterministic simulation of a cluster's membership, in one process and on virtual time. It runs
+ * any number of membership engines on a network that can lose, delay, duplicate and reorder
+ * messages. It can also inject partitions, crashes, restarts, stalls and slow nodes. All random
+ * choices derive from one seed.
+ *
+ * Invariants are checked throughout the run, and an `InvariantError` names the one that was
+ * violated.
  *
  * @example
  * const simulation = new ClusterSimulation({ seed: 42 });
@@ -87,7 +84,7 @@ export class ClusterSimulation {
   readonly #transport: SimulatedTransport;
   readonly #addOptions = new Map<string, AddNodeOptions>();
   readonly #oneView = new OneView();
-  #lives = 0;
+  #instanceCount = 0;
 
   constructor(options: ClusterSimulationOptions) {
     this.seed = options.seed;
@@ -104,27 +101,27 @@ export class ClusterSimulation {
     return this.#queue.nowMs;
   }
 
-  /** A line for every effect of every node; empty unless traced. */
+  /** One line for every effect of every node. Empty unless the option `isTraced` is set. */
   get trace(): readonly string[] {
     return this.#trace?.lines ?? [];
   }
 
   /**
-   * How often each kind of fault happened so far: a test that counts on a fault can see that it
-   * struck.
+   * Returns how often each kind of fault has occurred so far. A test that depends on a fault can
+   * use this to verify that the fault really occurred.
    */
   faults(): SimulatedFaults {
     return { ...this.#faults, ...this.network.counters };
   }
 
-  /** The present or last life of a node. */
+  /** Returns the latest instance of a node, even if that instance is no longer running. */
   node(nodeId: string): SimulatedNode {
     const node = this.#nodes.get(nodeId);
     if (node === undefined) throw new Error(`Expected the id of a node that was added, got ${JSON.stringify(nodeId)}`);
     return node;
   }
 
-  /** The nodes that run now. */
+  /** Returns the nodes that are currently running. */
   running(): SimulatedNode[] {
     return [...this.#nodes.values()].filter((node) => node.isRunning);
   }
@@ -132,11 +129,12 @@ export class ClusterSimulation {
   /** Starts a node. */
   addNode(nodeId: string, options: AddNodeOptions = {}): SimulatedNode {
     this.#addOptions.set(nodeId, options);
-    return this.#startLife(nodeId, { host: this.#lives + 1, clockBackMs: 0 });
+    return this.#startInstance(nodeId, { host: this.#instanceCount + 1, clockBackMs: 0 });
   }
 
   /**
-   * Starts `node-1` to `node-<count>`, one every `everyMs`, and returns when the last has started.
+   * Starts the nodes `node-1` to `node-<count>`, one every `everyMs` milliseconds, and returns when
+   * the last one has started.
    */
   addNodes(count: number, options: AddNodeOptions & { readonly everyMs?: number } = {}): void {
     for (let i = 1; i <= count; i++) {
@@ -146,16 +144,16 @@ export class ClusterSimulation {
   }
 
   /**
-   * Starts a second process under the name of a node that was added, without ending the first.
-   * {@link node} and the views mean the first one still; rules of the network know it as
-   * `networkName`.
+   * Starts a duplicate node: a second process with the id of an existing node, which keeps running.
+   * {@link node} and {@link seenBy} still use the first process for that id. Network rules refer to
+   * the second process by `networkName`.
    */
   addNamesake(nodeId: string, options: AddNodeOptions & { readonly networkName?: string } = {}): SimulatedNode {
     const first = this.node(nodeId);
     const added = this.#addOptions.get(nodeId) ?? {};
     this.#addOptions.set(nodeId, { ...added, ...options });
-    const second = this.#startLife(nodeId, {
-      host: this.#lives + NEW_HOSTS,
+    const second = this.#startInstance(nodeId, {
+      host: this.#instanceCount + NEW_HOST_OFFSET,
       clockBackMs: 0,
       networkName: options.networkName ?? `${nodeId}-twin`,
     });
@@ -164,30 +162,33 @@ export class ClusterSimulation {
     return second;
   }
 
-  /** Kills a node without a goodbye. */
+  /** Kills a node, which therefore sends no leave message. */
   crash(nodeId: string): void {
-    this.#note(nodeId, 'crash');
+    this.#addToTrace(nodeId, 'crash');
     this.#faults.crashes += 1;
     this.node(nodeId).crash();
   }
 
-  /** Starts a node again under its name, with an empty memory. */
+  /**
+   * Starts a new instance of a node, with the same id and an empty view. A running instance is
+   * killed first.
+   */
   restart(nodeId: string, options: RestartOptions = {}): SimulatedNode {
     const previous = this.node(nodeId);
     previous.crash();
     this.#transport.remove(previous);
     this.#watch.end(previous);
-    this.#note(nodeId, 'restart');
+    this.#addToTrace(nodeId, 'restart');
     this.#faults.restarts += 1;
     if (options.hasNewAddress) this.#faults.addressChanges += 1;
     if ((options.clockBackMs ?? 0) > 0) this.#faults.clocksSetBack += 1;
-    const host = options.hasNewAddress ? this.#lives + NEW_HOSTS : hostOfAddress(previous.address);
-    return this.#startLife(nodeId, { host, clockBackMs: options.clockBackMs ?? 0 });
+    const host = options.hasNewAddress ? this.#instanceCount + NEW_HOST_OFFSET : hostOfAddress(previous.address);
+    return this.#startInstance(nodeId, { host, clockBackMs: options.clockBackMs ?? 0 });
   }
 
   /**
-   * Drops all that is kept of a node that is gone: it can be neither asked nor restarted any more.
-   * For runs with very many of them.
+   * Releases the memory of a node that is no longer running. The node cannot be queried or
+   * restarted afterwards. Use this in simulations in which very many nodes come and go.
    */
   discard(nodeId: string): void {
     const node = this.node(nodeId);
@@ -198,48 +199,52 @@ export class ClusterSimulation {
     this.#addOptions.delete(nodeId);
   }
 
-  /** Lets a node say goodbye and go. */
+  /** Makes a node leave the cluster gracefully. */
   leave(nodeId: string): void {
-    this.#note(nodeId, 'leave');
+    this.#addToTrace(nodeId, 'leave');
     this.#faults.leaves += 1;
     this.node(nodeId).leave();
   }
 
   /**
-   * Stops a node's event loop for a while, inside a callback of this kind: what comes first
-   * afterwards depends on it. Default `timer`.
+   * Blocks a node's event loop for `forMs` milliseconds. `place` is the kind of callback that
+   * blocks the loop, which determines the order in which delayed input is handled afterwards.
+   * Default `timer`.
    */
   pause(nodeId: string, forMs: number, place: StallPlace = 'timer'): void {
     const node = this.node(nodeId);
-    this.#note(nodeId, `pause ${forMs} ${place}`);
+    this.#addToTrace(nodeId, `pause ${forMs} ${place}`);
     if (!node.pause()) return;
     this.#faults.stalls[place] += 1;
     this.#queue.after(forMs, () => node.resume(place));
   }
 
-  /** Makes a node slow, again and again, until the rule is removed or its life ends. */
+  /**
+   * Stalls a node repeatedly, until the returned rule is removed or the node's current instance
+   * ends.
+   */
   slow(nodeId: string, options: SlowOptions): ActiveRule {
-    this.#note(nodeId, `slow ${JSON.stringify(options)}`);
+    this.#addToTrace(nodeId, `slow ${JSON.stringify(options)}`);
     this.#faults.slowNodes += 1;
-    return beSlow(this.node(nodeId), { ...options, queue: this.#queue });
+    return stallRepeatedly(this.node(nodeId), { ...options, queue: this.#queue });
   }
 
   /**
-   * Sends a node a datagram with this news in the name of `liar`. The checkers then allow that
-   * nodes believe it.
+   * Sends the node `to` a datagram with forged membership updates from the member `liar`. The
+   * invariant checkers then allow nodes to accept these updates.
    */
-  lie(liar: string, to: string, news: readonly NewsPart[]): void {
+  lie(liar: string, to: string, updates: readonly NewsPart[]): void {
     const from = this.node(liar);
     const writer = new ByteWriter();
     writeHeader(writer, from.swim.node(liar) as NodeInfo);
-    for (const part of news) {
+    for (const part of updates) {
       this.#watch.lie({ ...part, state: part.kind });
       writePart(writer, part);
     }
     this.#transport.sendDatagram(from, this.node(to).gossipAddress, writer.take());
   }
 
-  /** Lets virtual time pass. */
+  /** Runs the simulation for `forMs` milliseconds of virtual time. */
   run(forMs: number): void {
     const endMs = this.#queue.nowMs + forMs;
     this.#runTo(endMs);
@@ -247,8 +252,9 @@ export class ClusterSimulation {
   }
 
   /**
-   * Lets time pass until `isReached`, asked every `everyMs`, and returns how long that took.
-   * @throws Error naming the seed when it is not reached within `withinMs`.
+   * Runs the simulation until `isReached` returns true, and returns the virtual time that this
+   * took. The condition is polled every `everyMs` milliseconds.
+   * @throws Error naming the seed if the condition is not reached within `withinMs`.
    */
   runUntil(
     isReached: () => boolean,
@@ -266,20 +272,23 @@ export class ClusterSimulation {
     return this.#queue.nowMs - startMs;
   }
 
-  /** The state in which `observer` sees `subject`; undefined when it does not know it. */
+  /**
+   * Returns the state in which the node `observer` sees the node `subject`, or undefined if the
+   * observer does not know the subject.
+   */
   seenBy(observer: string, subject: string): NodeState | undefined {
     return this.node(observer).swim.node(subject)?.state;
   }
 
   /**
-   * True when every running node sees all running nodes alive, in their present lives with their
-   * present tags, and no others alive or suspect.
+   * Whether every running node sees all running nodes as alive, with their current versions and
+   * tags, and sees no other node as alive or suspect.
    */
   isConverged(): boolean {
     return this.#oneView.isReached(this.running());
   }
 
-  /** Events of one kind that a node's present life told, in order. */
+  /** Returns the events of one kind that the latest instance of a node has emitted, in order. */
   eventsOf<K extends MembershipEvent['kind']>(
     observer: string,
     kind: K,
@@ -289,11 +298,11 @@ export class ClusterSimulation {
       .filter((event): event is Extract<MembershipEvent, { readonly kind: K }> => event.kind === kind);
   }
 
-  #startLife(
+  #startInstance(
     nodeId: string,
-    life: { readonly host: number; readonly clockBackMs: number; readonly networkName?: string },
+    instance: { readonly host: number; readonly clockBackMs: number; readonly networkName?: string },
   ): SimulatedNode {
-    this.#lives += 1;
+    this.#instanceCount += 1;
     const { seeds, tags = {}, clusterName = 'simulation' } = this.#addOptions.get(nodeId) ?? {};
     const first = this.#nodes.keys().next().value;
     const seedIds = (seeds ?? (first === undefined ? [] : [first])).filter(
@@ -302,10 +311,10 @@ export class ClusterSimulation {
     const node = new SimulatedNode(
       {
         nodeId,
-        networkName: life.networkName ?? nodeId,
-        life: this.#lives,
-        epoch: FIRST_EPOCH + Math.floor(this.#queue.nowMs) - life.clockBackMs,
-        ...addressesOfHost(life.host),
+        networkName: instance.networkName ?? nodeId,
+        life: this.#instanceCount,
+        epoch: FIRST_EPOCH + Math.floor(this.#queue.nowMs) - instance.clockBackMs,
+        ...addressesOfHost(instance.host),
         seeds: seedIds,
         clusterName,
         tags,
@@ -313,7 +322,7 @@ export class ClusterSimulation {
         phi: this.#options.phi ?? {},
         partition: this.#options.partition ?? {},
         without: this.#options.without ?? [],
-        random: seededRandom(Math.imul(this.seed, 0x9e3779b1) + this.#lives * 0x85ebca6b),
+        random: seededRandom(Math.imul(this.seed, 0x9e3779b1) + this.#instanceCount * 0x85ebca6b),
       },
       {
         queue: this.#queue,
@@ -321,8 +330,8 @@ export class ClusterSimulation {
         call: (from, request) => this.#transport.call(from, request),
         resolve: (seed) => this.#nodes.get(seed)?.address,
         watch: (watched, effect) => this.#watch.effect(watched, effect, this.#queue.nowMs),
-        stepped: (stepped) => this.#watch.stepped(stepped, this.#queue.nowMs),
-        noteOverflow: () => this.#noteOverflow(),
+        stepped: (stepped) => this.#watch.afterStep(stepped, this.#queue.nowMs),
+        recordOverflow: () => this.#recordOverflow(),
       },
     );
     this.#nodes.set(nodeId, node);
@@ -335,36 +344,39 @@ export class ClusterSimulation {
   #runTo(endMs: number): void {
     const running = (): readonly SimulatedNode[] => this.running();
     try {
-      while (this.#queue.step(endMs)) this.#watch.passed(this.#queue.nowMs, running);
+      while (this.#queue.step(endMs)) this.#watch.inspectPeriodically(this.#queue.nowMs, running);
     } catch (error) {
       throw new Error(`Seed ${this.seed}, at ${this.#queue.nowMs.toFixed(3)} ms: ${String(error)}`, { cause: error });
     }
   }
 
-  #noteOverflow(): void {
+  #recordOverflow(): void {
     this.#faults.overflows += 1;
   }
 
-  #note(nodeId: string, what: string): void {
-    this.#trace?.note(this.#queue.nowMs, nodeId, what);
+  #addToTrace(nodeId: string, what: string): void {
+    this.#trace?.addText(this.#queue.nowMs, nodeId, what);
   }
 }
 
-/** How a node is slow. */
+/** The options for stalling a simulated node repeatedly. */
 export interface SlowOptions {
-  /** How long it is blocked each time, in milliseconds. */
+  /** The duration of each stall, in milliseconds. */
   readonly stallMs: number;
-  /** From one block to the next, in milliseconds. The first begins at once. */
+  /**
+   * The time from the start of one stall to the start of the next, in milliseconds. The first stall
+   * begins immediately.
+   */
   readonly everyMs: number;
   /**
-   * `loop` blocks the whole event loop, which the process can notice. `messages` only keeps it from
-   * reading, as in a process whose socket is starved. Default `loop`.
+   * What is stalled. `loop` blocks the whole event loop, which the process can detect. `messages`
+   * only keeps the node from reading its sockets, while its timers keep running. Default `loop`.
    */
   readonly what?: 'loop' | 'messages';
 }
 
-/** Blocks one life of a node again and again, until the rule is removed or the life ends. */
-function beSlow(node: SimulatedNode, options: SlowOptions & { readonly queue: EventQueue }): ActiveRule {
+/** Stalls a node instance repeatedly, until the returned rule is removed or the instance ends. */
+function stallRepeatedly(node: SimulatedNode, options: SlowOptions & { readonly queue: EventQueue }): ActiveRule {
   const { stallMs, everyMs, what = 'loop', queue } = options;
   let isOver = false;
   const stall = (): void => {
@@ -383,6 +395,9 @@ function beSlow(node: SimulatedNode, options: SlowOptions & { readonly queue: Ev
   };
 }
 
-/** Far from the numbers of the hosts that nodes begin on. */
-const NEW_HOSTS = 1_000_000;
+/**
+ * The offset of the host numbers for duplicate nodes and for restarts at a new address. It keeps
+ * them apart from the numbers of the hosts on which nodes first start.
+ */
+const NEW_HOST_OFFSET = 1_000_000;
 const FIRST_EPOCH = 1_700_000_000_000;

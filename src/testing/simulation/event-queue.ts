@@ -1,6 +1,7 @@
 /**
- * Virtual time: actions in the order of their moments, and of their scheduling when the moments are
- * equal. Nothing happens between two actions, so a quiet hour costs nothing.
+ * The event queue of a discrete-event simulation, implemented as a binary heap. Actions run in the
+ * order of their due times, and actions with equal times in the order in which they were scheduled.
+ * Virtual time jumps from one action to the next, so idle time costs nothing.
  */
 export class EventQueue {
   readonly #heap: ScheduledAction[] = [];
@@ -11,21 +12,24 @@ export class EventQueue {
     return this.#nowMs;
   }
 
-  /** Actions that wait, cancelled ones included. */
+  /** The number of queued actions, including cancelled ones that have not been removed yet. */
   get size(): number {
     return this.#heap.length;
   }
 
-  /** Runs `action` after `delayMs`. */
+  /** Schedules `action` to run after `delayMs` milliseconds of virtual time. */
   after(delayMs: number, action: () => void): ScheduledAction {
     this.#order += 1;
     const entry = new ScheduledAction(this.#nowMs + Math.max(0, delayMs), this.#order, action);
     this.#heap.push(entry);
-    this.#up(this.#heap.length - 1);
+    this.#siftUp(this.#heap.length - 1);
     return entry;
   }
 
-  /** Runs the next action if it is due until `limitMs`; false when there is none. */
+  /**
+   * Runs the next action if it is due at or before `limitMs`. Returns false if there is no such
+   * action.
+   */
   step(limitMs: number): boolean {
     for (;;) {
       const next = this.#heap[0];
@@ -39,7 +43,10 @@ export class EventQueue {
     }
   }
 
-  /** Lets the clock stand at `atMs`, when nothing is due before. */
+  /**
+   * Moves the clock forward to `atMs` without running anything. No action may be due before that
+   * time.
+   */
   advanceTo(atMs: number): void {
     this.#nowMs = Math.max(this.#nowMs, atMs);
   }
@@ -48,10 +55,10 @@ export class EventQueue {
     const last = this.#heap.pop() as ScheduledAction;
     if (this.#heap.length === 0) return;
     this.#heap[0] = last;
-    this.#down(0);
+    this.#siftDown(0);
   }
 
-  #up(start: number): void {
+  #siftUp(start: number): void {
     const heap = this.#heap;
     let index = start;
     const entry = heap[index] as ScheduledAction;
@@ -64,7 +71,7 @@ export class EventQueue {
     heap[index] = entry;
   }
 
-  #down(start: number): void {
+  #siftDown(start: number): void {
     const heap = this.#heap;
     let index = start;
     const entry = heap[index] as ScheduledAction;
@@ -81,12 +88,12 @@ export class EventQueue {
   }
 }
 
-/** An action that waits. */
+/** An action in the {@link EventQueue}, which can be cancelled until it runs. */
 export class ScheduledAction {
   readonly atMs: number;
-  /** The order of scheduling, which decides between actions at the same time. */
+  /** A sequence number, which orders the actions that are due at the same time. */
   readonly order: number;
-  /** Undefined when cancelled. */
+  /** The function to run, or undefined if the action was cancelled. */
   action: (() => void) | undefined;
 
   constructor(atMs: number, order: number, action: () => void) {
@@ -95,7 +102,7 @@ export class ScheduledAction {
     this.action = action;
   }
 
-  /** Harmless when it ran or was cancelled before. */
+  /** Prevents the action from running. Does nothing if it has already run or was cancelled. */
   cancel(): void {
     this.action = undefined;
   }
@@ -106,27 +113,30 @@ function isBefore(a: ScheduledAction, b: ScheduledAction): boolean {
 }
 
 /**
- * Where the event loop of a process is blocked, which decides what comes first afterwards.
+ * The kind of callback in which a process's event loop is blocked. It determines the order in which
+ * the delayed input is handled afterwards.
  *
- * | place | what the loop does next |
+ * | place | what the event loop handles next |
  * |---|---|
- * | `timer` | the timers that are due, then what waits in the sockets |
- * | `immediate` | the same |
- * | `io` | the rest of what it reads at once, then the timers that are due, then what waits in the sockets |
+ * | `timer` | the timers that are due, then the data in the sockets |
+ * | `immediate` | the same as for `timer` |
+ * | `io` | the rest of the current batch of reads, then due timers, then the data in the sockets |
  */
 export type StallPlace = 'timer' | 'immediate' | 'io';
 
-/** Input that came while a node was blocked. */
+/** A timer or message that was delayed because a node's event loop was blocked. */
 export interface WaitingInput {
   readonly kind: 'timer' | 'datagram' | 'call';
   readonly action: () => void;
 }
 
 /**
- * The order in which a Node.js process handles what waited while its loop was blocked. A turn runs
- * the timers that are due, reads at most {@link READ_AT_ONCE} datagrams and everything from
- * connections, and then runs the immediates; the engine hears of a timer in an immediate, as
- * `cluster/swim-driver.ts` does it.
+ * Sorts delayed input into the order in which it would reach the engine of a real Node.js process
+ * after a stall.
+ *
+ * One iteration of the event loop runs the due timers, reads at most {@link READ_AT_ONCE} datagrams
+ * and all data from connections, and then runs the immediates. `cluster/swim-driver.ts` passes
+ * timers to the engine in an immediate, so the engine sees them after that first batch of input.
  */
 export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPlace): readonly WaitingInput[] {
   const timers = waiting.filter(({ kind }) => kind === 'timer');
@@ -143,16 +153,16 @@ export function orderAfterStall(waiting: readonly WaitingInput[], place: StallPl
 }
 
 /**
- * How much of a block a process notices with a watch that ticks every 100 ms, as in
- * `cluster/swim-driver.ts`: 0 if it looks like a timer that is a little late. `sinceStartMs`: when
- * in the life of the process it began.
+ * Returns how much of a stall a real node would measure. `cluster/swim-driver.ts` detects stalls
+ * with a timer that ticks every 100 ms, so the result depends on `sinceStartMs`, the time from the
+ * node's start to the beginning of the stall. Returns 0 if the tick is only slightly late.
  */
 export function noticedStallMs(stallMs: number, sinceStartMs: number): number {
   const lateMs = stallMs + (sinceStartMs % TICK_MS) - TICK_MS;
   return lateMs < TOLERANCE_MS ? 0 : lateMs;
 }
 
-/** Datagrams that libuv reads from one socket before it goes on. */
+/** The number of datagrams that libuv reads from one socket in one iteration of the event loop. */
 export const READ_AT_ONCE = 32;
 
 const TICK_MS = 100;

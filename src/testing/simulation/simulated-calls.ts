@@ -13,90 +13,95 @@ import {
 import type { ReliablePingResult } from '../../cluster/swim/prober.ts';
 import type { TagsFetchResult } from '../../cluster/swim/tag-exchange.ts';
 import type { Codec } from '../../rpc/wire/method.ts';
-import type { NodeSurroundings, SimulatedNode } from './simulated-node.ts';
+import type { NodeEnvironment, SimulatedNode } from './simulated-node.ts';
 
 /**
- * Makes and serves the calls of one simulated node over the reliable transport: pings, joins,
- * exchanges of views, and large tags.
+ * Makes and serves one simulated node's calls over the reliable transport: pings, joins, syncs of
+ * membership views, and fetches of large tags.
  */
 export class SimulatedCalls {
-  /** Requests for tags from other nodes. */
+  /** The number of requests for tags that this node has received. */
   tagRequests = 0;
-  /** Reliable pings that it sent. */
+  /** The number of reliable pings that this node has sent. */
   pingsSent = 0;
   readonly #node: SimulatedNode;
-  readonly #surroundings: NodeSurroundings;
+  readonly #environment: NodeEnvironment;
   readonly #apply: (effects: readonly SwimEffect[]) => void;
   readonly #writer = new ByteWriter();
-  readonly #joinAnswers = new Map<number, (bytes: Uint8Array) => void>();
+  readonly #joinResponders = new Map<number, (bytes: Uint8Array) => void>();
   #nextToken = 1;
 
-  /** `apply` carries out the effects of the node's engine. */
-  constructor(node: SimulatedNode, surroundings: NodeSurroundings, apply: (effects: readonly SwimEffect[]) => void) {
+  /** @param apply carries out the effects that the node's engine returns */
+  constructor(node: SimulatedNode, environment: NodeEnvironment, apply: (effects: readonly SwimEffect[]) => void) {
     this.#node = node;
-    this.#surroundings = surroundings;
+    this.#environment = environment;
     this.#apply = apply;
   }
 
-  /** Newcomers that still wait for a response. */
+  /** The number of join requests to which this node has not replied yet. */
   get joinsUnderWay(): number {
-    return this.#joinAnswers.size;
+    return this.#joinResponders.size;
   }
 
-  /** Asks the node at an address who it is. */
+  /**
+   * Carries out a `sendReliablePing` effect, which asks the node at an address for its identity.
+   */
   ping({ token, address, timeoutMs }: Extract<SwimEffect, { readonly kind: 'sendReliablePing' }>): void {
     this.pingsSent += 1;
     const report = (result: ReliablePingResult): void =>
       this.#apply(this.#node.swim.handleReliablePingResult(token, result, this.#now));
-    this.#surroundings.call(this.#node, {
+    this.#environment.call(this.#node, {
       address,
       timeoutMs,
-      handle: (server, answer) => {
-        answer(this.#encode(joinRequestCodec, server.swim.createJoinRequest()));
+      handle: (server, respond) => {
+        respond(this.#encode(joinRequestCodec, server.swim.createJoinRequest()));
       },
-      onAnswer: (bytes) => report({ kind: 'answered', ...joinRequestCodec.decode(new ByteReader(bytes)).self }),
+      onResponse: (bytes) => report({ kind: 'answered', ...joinRequestCodec.decode(new ByteReader(bytes)).self }),
       onFailure: () => report({ kind: 'failed' }),
     });
   }
 
-  /** Joins through some of the seeds. A periodic join leaves out those that the node sees alive. */
+  /**
+   * Sends join requests to up to three seeds. A periodic join skips the seeds that are seen as
+   * alive.
+   */
   joinSeeds(reason: 'start' | 'alone' | 'periodic'): void {
     const { swim, seeds, address: own } = this.#node;
     const alive = new Set(
       reason === 'periodic' ? swim.nodes().flatMap((node) => (node.state === 'alive' ? [node.address] : [])) : [],
     );
     const addresses = seeds
-      .map((nodeId) => this.#surroundings.resolve(nodeId))
+      .map((nodeId) => this.#environment.resolve(nodeId))
       .filter((address) => address !== undefined);
     const targets = addresses.filter((address) => address !== own && !alive.has(address));
     for (const address of targets.slice(0, SEEDS_AT_ONCE)) {
       const request = swim.createJoinRequest();
       const sent = this.#encode(joinRequestCodec, request);
-      this.#surroundings.call(this.#node, {
+      this.#environment.call(this.#node, {
         address,
         timeoutMs: CALL_TIMEOUT_MS,
-        handle: (server, answer) => server.calls.#answerJoin(sent, answer),
-        onAnswer: (bytes) =>
+        handle: (server, respond) => server.calls.#serveJoin(sent, respond),
+        onResponse: (bytes) =>
           this.#apply(swim.handleJoinReply(joinReplyCodec.decode(new ByteReader(bytes)), request, this.#now)),
         onFailure: () => {},
       });
     }
   }
 
-  /** Answers a newcomer. */
+  /** Sends the engine's reply to the joining node whose request had this token. */
   replyJoin({ token, reply }: Extract<SwimEffect, { readonly kind: 'replyJoin' }>): void {
-    this.#joinAnswers.get(token)?.(this.#encode(joinReplyCodec, reply));
-    this.#joinAnswers.delete(token);
+    this.#joinResponders.get(token)?.(this.#encode(joinReplyCodec, reply));
+    this.#joinResponders.delete(token);
   }
 
-  /** Exchanges views with the node at an address. */
+  /** Exchanges membership views with the node at an address. */
   sync(address: string, request: SyncRequest = this.#node.swim.createSyncRequest()): void {
     const sent = this.#encode(syncRequestCodec, request);
-    this.#surroundings.call(this.#node, {
+    this.#environment.call(this.#node, {
       address,
       timeoutMs: CALL_TIMEOUT_MS,
-      handle: (server, answer) => server.calls.#answerSync(sent, answer),
-      onAnswer: (bytes) => {
+      handle: (server, respond) => server.calls.#serveSync(sent, respond),
+      onResponse: (bytes) => {
         const { followUp, effects } = this.#node.swim.handleSyncReply(
           syncReplyCodec.decode(new ByteReader(bytes)),
           this.#now,
@@ -108,39 +113,42 @@ export class SimulatedCalls {
     });
   }
 
-  /** Asks another node for large tags. */
+  /**
+   * Carries out a `fetchTags` effect, which asks another node for tags that are too large for
+   * gossip.
+   */
   fetchTags({ token, address, request, timeoutMs }: Extract<SwimEffect, { readonly kind: 'fetchTags' }>): void {
     const report = (result: TagsFetchResult): void =>
       this.#apply(this.#node.swim.handleTagsResult(token, result, this.#now));
     const sent = this.#encode(tagsRequestCodec, request);
-    this.#surroundings.call(this.#node, {
+    this.#environment.call(this.#node, {
       address,
       timeoutMs,
-      handle: (server, answer) => server.calls.#answerTags(sent, answer),
-      onAnswer: (bytes) => report({ kind: 'answered', reply: tagsReplyCodec.decode(new ByteReader(bytes)) }),
+      handle: (server, respond) => server.calls.#serveTags(sent, respond),
+      onResponse: (bytes) => report({ kind: 'answered', reply: tagsReplyCodec.decode(new ByteReader(bytes)) }),
       onFailure: () => report({ kind: 'failed' }),
     });
   }
 
-  #answerJoin(request: Uint8Array, answer: (bytes: Uint8Array) => void): void {
+  #serveJoin(request: Uint8Array, respond: (bytes: Uint8Array) => void): void {
     const token = this.#nextToken++;
-    this.#joinAnswers.set(token, answer);
+    this.#joinResponders.set(token, respond);
     this.#apply(this.#node.swim.handleJoinRequest(joinRequestCodec.decode(new ByteReader(request)), token, this.#now));
   }
 
-  #answerSync(request: Uint8Array, answer: (bytes: Uint8Array) => void): void {
+  #serveSync(request: Uint8Array, respond: (bytes: Uint8Array) => void): void {
     const { reply, effects } = this.#node.swim.handleSyncRequest(
       syncRequestCodec.decode(new ByteReader(request)),
       this.#now,
     );
     this.#apply(effects);
-    if (reply !== undefined) answer(this.#encode(syncReplyCodec, reply));
+    if (reply !== undefined) respond(this.#encode(syncReplyCodec, reply));
   }
 
-  #answerTags(request: Uint8Array, answer: (bytes: Uint8Array) => void): void {
+  #serveTags(request: Uint8Array, respond: (bytes: Uint8Array) => void): void {
     this.tagRequests += 1;
     const reply = this.#node.swim.handleTagsRequest(tagsRequestCodec.decode(new ByteReader(request)));
-    if (reply !== undefined) answer(this.#encode(tagsReplyCodec, reply));
+    if (reply !== undefined) respond(this.#encode(tagsReplyCodec, reply));
   }
 
   #encode<T>(codec: Codec<T>, value: T): Uint8Array {
@@ -151,7 +159,7 @@ export class SimulatedCalls {
   }
 
   get #now(): number {
-    return this.#surroundings.queue.nowMs;
+    return this.#environment.queue.nowMs;
   }
 }
 

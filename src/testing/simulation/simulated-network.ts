@@ -1,48 +1,61 @@
 import type { Random } from '../../base/interfaces/environment.ts';
 import type { StallPlace } from './event-queue.ts';
 
-/** How the network treats everything that no {@link LinkRule} changes. */
+/**
+ * The conditions that apply to all links of the simulated network. A {@link LinkRule} adds to them.
+ */
 export interface NetworkConditions {
   /**
-   * Shortest and longest way of a message in milliseconds, drawn evenly for each. Default 1 to 5.
+   * The minimum and maximum one-way delay in milliseconds. Each message gets a uniformly random
+   * delay in this range. Default 1 to 5.
    */
   readonly delayMs: readonly [number, number];
-  /** Share of datagrams that are lost. Calls are slower for it instead. Default 0. */
+  /**
+   * The fraction of datagrams that are lost. For calls, loss causes retransmission delays instead.
+   * Default 0.
+   */
   readonly loss: number;
-  /** Share of datagrams that arrive twice. Default 0. */
+  /** The fraction of datagrams that arrive twice. Default 0. */
   readonly duplicates: number;
   /**
-   * Share of datagrams that are held back for up to `reorderMs`, so that later ones overtake them.
-   * Default 0.
+   * The fraction of datagrams that are held back for up to `reorderMs`, so that later ones overtake
+   * them. Default 0.
    */
   readonly reordered: number;
   /**
-   * For how long at most a datagram is held back, here and by rules, in milliseconds. Default 200.
+   * The maximum extra delay of a reordered datagram in milliseconds, which also applies to
+   * reordering by link rules. Default 200.
    */
   readonly reorderMs: number;
 }
 
-/** What a network did to its messages, to prove that disturbances did disturb. */
+/**
+ * Counts what the simulated network did to messages, so that a test can verify that its faults
+ * occurred.
+ */
 export interface NetworkCounters {
-  /** Datagrams that were sent. */
+  /** The number of datagrams that were sent. */
   sent: number;
-  /** Of those, lost by chance or on a cut link. */
+  /** The number of datagrams that were lost, either at random or on a cut link. */
   lost: number;
-  /** Of those, on a cut link. */
+  /** The number of lost datagrams that were sent on a cut link. */
   cut: number;
   duplicated: number;
   reordered: number;
-  /** Datagrams and calls that a rule made slower. */
+  /** How often a link rule has added a delay to a datagram or a call. */
   delayed: number;
-  /** Calls, or answers to calls, that did not get through. */
+  /** The number of requests and responses on the reliable transport that never arrived. */
   callsLost: number;
-  /** Partitions of two groups or more that were begun, those in one direction included. */
+  /** The number of partitions that were created, including one-way partitions. */
   partitions: number;
-  /** Of those, in one direction only. */
+  /** The number of partitions that cut only one direction. */
   oneWayCuts: number;
 }
 
-/** Loss, delay, duplication, reordering and cut links, drawn from one seeded source. */
+/**
+ * Decides which messages are lost, delayed, duplicated or reordered, and which links are cut. All
+ * decisions come from one seeded random source.
+ */
 export class SimulatedNetwork {
   readonly #random: Random;
   #conditions: NetworkConditions;
@@ -64,12 +77,14 @@ export class SimulatedNetwork {
     this.#conditions = { ...DEFAULTS, ...conditions };
   }
 
-  /** Changes the conditions from now on. */
+  /** Changes the given conditions for all messages that are sent from now on. */
   setConditions(conditions: Partial<NetworkConditions>): void {
     this.#conditions = { ...this.#conditions, ...conditions };
   }
 
-  /** Disturbs some links until the rule is removed. */
+  /**
+   * Applies extra loss, delay, duplication or reordering to some links, until the rule is removed.
+   */
   addRule(rule: LinkRule): ActiveRule {
     return this.#add(compileRule(rule));
   }
@@ -92,20 +107,23 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Cuts all links between nodes that have no group in common: a partition of any shape. A node in
-   * two groups is a bridge between them, one in none keeps all its links.
+   * Creates a partition of any shape, by cutting all links between nodes that have no group in
+   * common. A node in two groups can reach both of them. A node in no group keeps all its links.
    */
   split(groups: readonly (readonly string[])[]): ActiveRule {
     this.counters.partitions += 1;
     return this.#add(compileSplit(groups));
   }
 
-  /** Ends all rules. */
+  /** Removes all link rules and partitions. */
   heal(): void {
     this.#rules = [];
   }
 
-  /** When the copies of one datagram arrive, in milliseconds from now: none when it is lost. */
+  /**
+   * Decides the fate of one datagram. Returns the delay of each copy that arrives, in milliseconds.
+   * The list is empty if the datagram is lost.
+   */
   carryDatagram(from: string, to: string): readonly number[] {
     this.counters.sent += 1;
     const rules = this.#rulesFor(from, to, 'datagrams');
@@ -122,8 +140,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * How long one direction of a call takes, with what is lost sent again; undefined when it does
-   * not get through.
+   * Returns the one-way delay of a request or a response on the reliable transport, including the
+   * retransmissions after losses. Returns undefined if every attempt is lost.
    */
   carryCall(from: string, to: string): number | undefined {
     const rules = this.#rulesFor(from, to, 'all');
@@ -176,7 +194,9 @@ export class SimulatedNetwork {
     return shortest + this.#random.next() * (longest - shortest);
   }
 
-  /** Asks chance only when both answers are possible. */
+  /**
+   * Returns true with the probability `share`. No random number is consumed if the probability is 0.
+   */
   #happens(share: number): boolean {
     return share > 0 && this.#random.next() < share;
   }
@@ -189,36 +209,44 @@ const MAX_CALL_TRIES = 8;
 const RESEND_AFTER_MS = 50;
 
 /**
- * A disturbance of some links, as long as it is in force. It comes on top of the conditions of the
- * whole network.
+ * A fault that affects some links of the simulated network. It applies in addition to the
+ * conditions of the whole network.
  */
 export interface LinkRule {
-  /** Node ids on the sending side; all when left out. */
+  /**
+   * The ids of the sending nodes to which the rule applies. If omitted, it applies to all senders.
+   */
   readonly from?: readonly string[];
-  /** Node ids on the receiving side; all when left out. */
+  /**
+   * The ids of the receiving nodes to which the rule applies. If omitted, it applies to all
+   * receivers.
+   */
   readonly to?: readonly string[];
-  /** Share that is lost; 1 cuts the link. Default 0. */
+  /** The fraction of messages that are lost. 1 cuts the link. Default 0. */
   readonly loss?: number;
-  /** Share of datagrams that arrive twice. Default 0. */
+  /** The fraction of datagrams that arrive twice. Default 0. */
   readonly duplicates?: number;
-  /** Share of datagrams that are held back, so that later ones overtake them. Default 0. */
+  /** The fraction of datagrams that are held back, so that later ones overtake them. Default 0. */
   readonly reordered?: number;
-  /** Shortest and longest extra delay of every message in milliseconds. Default 0 to 0. */
+  /** The minimum and maximum extra delay of every message, in milliseconds. Default 0 to 0. */
   readonly delayMs?: readonly [number, number];
   /**
-   * What it concerns: `datagrams`, or `all` with calls (joins, syncs, reliable pings). Default
-   * `all`.
+   * The traffic to which the rule applies: only `datagrams`, or `all`, which includes calls (joins,
+   * syncs and reliable pings). Default `all`.
    */
   readonly scope?: 'datagrams' | 'all';
 }
 
-/** A rule in force. */
+/** A handle for a simulated fault that is currently in effect. */
 export interface ActiveRule {
-  /** Ends it. */
+  /** Ends the fault. */
   remove(): void;
 }
 
-/** A {@link LinkRule} in the form in which it is asked for each message. */
+/**
+ * A {@link LinkRule} with its defaults filled in, and with a fast test of whether it applies to a
+ * link.
+ */
 interface CompiledRule {
   readonly scope: 'datagrams' | 'all';
   readonly loss: number;
@@ -228,7 +256,6 @@ interface CompiledRule {
   concerns(from: string, to: string): boolean;
 }
 
-/** Prepares a rule. */
 function compileRule(rule: LinkRule): CompiledRule {
   const from = rule.from && new Set(rule.from);
   const to = rule.to && new Set(rule.to);
@@ -238,7 +265,10 @@ function compileRule(rule: LinkRule): CompiledRule {
   return { scope, loss, duplicates, reordered, delayMs, concerns };
 }
 
-/** Cuts every link between two nodes that are both in some group and have none in common. */
+/**
+ * Returns a rule that cuts the link between two nodes if each is in some group, but they share no
+ * group.
+ */
 function compileSplit(groups: readonly (readonly string[])[]): CompiledRule {
   const groupsOf = new Map<string, Set<number>>();
   groups.forEach((group, index) => {
@@ -251,28 +281,28 @@ function compileSplit(groups: readonly (readonly string[])[]): CompiledRule {
   return { scope: 'all', loss: 1, duplicates: 0, reordered: 0, delayMs: undefined, concerns };
 }
 
-/** How often nodes of a simulation were disturbed. */
+/** Counts the faults that were injected into the nodes of a simulation. */
 export interface FaultCounters {
   crashes: number;
   restarts: number;
-  /** Restarts at another address. */
+  /** The number of restarts at another address. */
   addressChanges: number;
-  /** Restarts with a wall clock that was set back. */
+  /** The number of restarts with a wall clock that was set back. */
   clocksSetBack: number;
-  /** Nodes that said goodbye. */
+  /** The number of graceful leaves. */
   leaves: number;
   /** How often an event loop was blocked, by the kind of callback that blocked it. */
   readonly stalls: Record<StallPlace, number>;
-  /** Nodes that were made slow. */
+  /** The number of calls of `ClusterSimulation.slow`. */
   slowNodes: number;
-  /** Datagrams that were lost because a socket was full. */
+  /** The number of datagrams that were lost because a socket's receive buffer was full. */
   overflows: number;
 }
 
-/** All that was done to nodes and messages. */
+/** The counts of all simulated faults, both of nodes and of the network. */
 export type SimulatedFaults = Readonly<FaultCounters & NetworkCounters>;
 
-/** Nothing happened yet. */
+/** Returns fault counters that are all zero. */
 export function createFaultCounters(): FaultCounters {
   return {
     crashes: 0,
@@ -286,13 +316,16 @@ export function createFaultCounters(): FaultCounters {
   };
 }
 
-/** The two addresses of the host with this number: every simulated node has a host of its own. */
+/**
+ * Returns the RPC and gossip addresses of the host with this number. Every simulated node has a
+ * host of its own.
+ */
 export function addressesOfHost(host: number): { readonly address: string; readonly gossipAddress: string } {
   const name = `10.${(host >> 16) & 255}.${(host >> 8) & 255}.${host & 255}`;
   return { address: `${name}:${RPC_PORT}`, gossipAddress: `${name}:${GOSSIP_PORT}` };
 }
 
-/** The number of the host that has this address. */
+/** Returns the number of the host that has this address, reversing {@link addressesOfHost}. */
 export function hostOfAddress(address: string): number {
   const [high = 0, middle = 0, low = 0] = address.split(':')[0]?.split('.').slice(1).map(Number) ?? [];
   return (high << 16) | (middle << 8) | low;

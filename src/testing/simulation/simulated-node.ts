@@ -20,7 +20,10 @@ import {
 } from './event-queue.ts';
 import { SimulatedCalls } from './simulated-calls.ts';
 
-/** One life of one node: an engine, and the driver that carries its effects out in virtual time. */
+/**
+ * One simulated node instance: a membership engine, and the driver that carries out the engine's
+ * effects on virtual time.
+ */
 export class SimulatedNode {
   readonly nodeId: string;
   readonly networkName: string;
@@ -29,36 +32,41 @@ export class SimulatedNode {
   readonly gossipAddress: string;
   readonly seeds: readonly string[];
   readonly swim: Swim;
-  /** The events that its subscribers got, in order. */
+  /** The events that the node's engine has emitted, in order. */
   readonly events: SimulatedEvent[] = [];
-  /** True while it says goodbye for missed nodes. */
+  /**
+   * True during `forgetMissingNodes`. The checkers then allow nodes to be marked as left although
+   * they sent no leave message.
+   */
   isGivingUp = false;
   /**
-   * `running`, `leaving` after a call to leave, `gone` after it has left, crashed or given up its
-   * name.
+   * The node is `running` at first, and `leaving` after `leave` was called. It is `gone` after it
+   * has left, has crashed, or has lost its node id to another process.
    */
   phase: 'running' | 'leaving' | 'gone' = 'running';
-  /** Grows with every change of this node's view. */
+  /** A counter that is incremented with every change of this node's view. */
   viewRevision = 0;
-  /** How often it announced itself: at the start, with new tags, and to refute. */
+  /** How often the node has announced itself: at its start, with new tags, and to refute claims. */
   announcements = 0;
   /**
-   * Bytes of the requests and answers that it sent over the reliable transport, before encryption.
+   * The total size of the requests and responses that the node has sent over the reliable
+   * transport, in bytes before encryption.
    */
   callBytesSent = 0;
-  /** Its calls over the reliable transport. */
+  /** Makes and serves the node's calls over the reliable transport. */
   readonly calls: SimulatedCalls;
   /**
-   * Most calls of others that it served at once, each from its arrival until its answer was back.
+   * The highest number of calls that the node has served at the same time. A call counts from its
+   * arrival until the caller has the response.
    */
   peakCalls = 0;
   #callsServed = 0;
-  readonly #surroundings: NodeSurroundings;
+  readonly #environment: NodeEnvironment;
   readonly #timers = new Map<number, ScheduledAction>();
   readonly #startedMs: number;
   readonly #gate = new InputGate();
 
-  constructor(options: SimulatedNodeOptions, surroundings: NodeSurroundings) {
+  constructor(options: SimulatedNodeOptions, environment: NodeEnvironment) {
     const { nodeId, address, gossipAddress, seeds, settings } = options;
     this.nodeId = nodeId;
     this.networkName = options.networkName;
@@ -66,8 +74,8 @@ export class SimulatedNode {
     this.address = address;
     this.gossipAddress = gossipAddress;
     this.seeds = seeds;
-    this.#surroundings = surroundings;
-    this.#startedMs = surroundings.queue.nowMs;
+    this.#environment = environment;
+    this.#startedMs = environment.queue.nowMs;
     const phi = new PhiDetector(nodeId, options.phi, settings.heartbeatIntervalMs);
     this.swim = new Swim({
       ...options,
@@ -76,7 +84,7 @@ export class SimulatedNode {
       partition: new PartitionDetector(nodeId, options.partition),
       hashTags,
     });
-    this.calls = new SimulatedCalls(this, surroundings, (effects) => this.#apply(effects));
+    this.calls = new SimulatedCalls(this, environment, (effects) => this.#apply(effects));
   }
 
   get isRunning(): boolean {
@@ -87,19 +95,21 @@ export class SimulatedNode {
     this.#apply(this.swim.start(this.#now));
   }
 
-  /** A datagram arrives. */
+  /** Delivers a datagram to the node's engine, or buffers it while the node is stalled. */
   receive(bytes: Uint8Array, from: string): void {
     this.#whenAwake('datagram', () => this.#apply(this.swim.handleDatagram(bytes, from, this.#now)));
   }
 
-  /** A call arrives, or its answer comes back. */
+  /**
+   * Runs `action`, which handles an incoming call or response, as soon as the node is not stalled.
+   */
   handle(action: () => void): void {
     this.#whenAwake('call', action);
   }
 
   /**
-   * Counts the calls that it serves: up when one arrives, down when the caller has the answer or
-   * gave up.
+   * Updates the number of calls that the node is serving. `change` is 1 when a call arrives, and -1
+   * when the caller has received the response or has timed out.
    */
   countCall(change: 1 | -1): void {
     this.#callsServed += change;
@@ -110,7 +120,7 @@ export class SimulatedNode {
     this.#apply(this.swim.setTags(tags, this.#now));
   }
 
-  /** Keeps the loads of these nodes fresh. */
+  /** Makes the node keep the loads of the given nodes up to date. */
   followLoads(nodeIds: readonly string[]): void {
     this.#apply(this.swim.followLoads(nodeIds, this.#now));
   }
@@ -126,7 +136,10 @@ export class SimulatedNode {
     this.#apply(this.swim.leave(this.#now));
   }
 
-  /** The process is gone: no goodbye, no timers. */
+  /**
+   * Ends the simulated process abruptly: its timers and delayed input are dropped, and no leave
+   * message is sent.
+   */
   crash(): void {
     this.phase = 'gone';
     for (const timer of this.#timers.values()) timer.cancel();
@@ -135,8 +148,8 @@ export class SimulatedNode {
   }
 
   /**
-   * Blocks the event loop, so that input waits in the socket and timers are late. False if it is
-   * blocked already.
+   * Blocks the node's event loop, so that messages wait in the socket and timers fire late. Returns
+   * false if the event loop is already blocked.
    */
   pause(): boolean {
     if (this.#gate.isStalled) return false;
@@ -144,7 +157,10 @@ export class SimulatedNode {
     return true;
   }
 
-  /** Unblocks the event loop, which then handles its input in the order of Node.js. */
+  /**
+   * Unblocks the event loop, which then handles the delayed input in the same order as Node.js
+   * would.
+   */
   resume(place: StallPlace = 'timer'): void {
     const sinceMs = this.#gate.endStall();
     if (sinceMs === undefined || this.phase === 'gone') return;
@@ -153,36 +169,41 @@ export class SimulatedNode {
     this.#gate.release(place, () => this.isRunning);
   }
 
-  /** Stops reading messages while timers keep running, or reads again, first what waits. */
+  /**
+   * If `isDeaf` is true, the node stops reading messages while its timers keep running. If it is
+   * false, the node handles the buffered messages and reads normally again.
+   */
   setDeaf(isDeaf: boolean): void {
     this.#gate.setDeaf(isDeaf);
     if (!isDeaf) this.#gate.release('timer', () => this.isRunning);
   }
 
-  /** All nodes as this one sees them. */
+  /** Returns this node's view of the cluster. */
   nodes(): readonly NodeInfo[] {
     return this.swim.nodes();
   }
 
-  /** What its engine and its driver keep, for the checkers. */
+  /**
+   * Returns the sizes of the node's data structures, which the bounds checker compares with limits.
+   */
   heldAmounts(): HeldAmounts {
     return { stats: this.swim.stats(), timers: this.#timers.size, joins: this.calls.joinsUnderWay };
   }
 
-  /** Carries out what the engine asked for. */
+  /** Checks and carries out the effects that one call of the engine has returned. */
   #apply(effects: readonly SwimEffect[]): void {
     for (const effect of effects) {
       if (this.phase === 'gone') return;
-      this.#surroundings.watch(this, effect);
+      this.#environment.watch(this, effect);
       this.#carryOut(effect);
     }
-    this.#surroundings.stepped(this);
+    this.#environment.stepped(this);
   }
 
   #carryOut(effect: SwimEffect): void {
     switch (effect.kind) {
       case 'sendDatagram':
-        return this.#surroundings.sendDatagram(this, effect.to, effect.bytes);
+        return this.#environment.sendDatagram(this, effect.to, effect.bytes);
       case 'sendReliablePing':
         return this.calls.ping(effect);
       case 'requestSync':
@@ -223,7 +244,7 @@ export class SimulatedNode {
   }
 
   #schedule(timer: SwimTimer, afterMs: number): void {
-    const action = this.#surroundings.queue.after(afterMs, () => {
+    const action = this.#environment.queue.after(afterMs, () => {
       this.#timers.delete(timer.generation);
       this.#whenAwake('timer', () => this.#apply(this.swim.handleTimer(timer, this.#now)));
     });
@@ -231,15 +252,15 @@ export class SimulatedNode {
   }
 
   #whenAwake(kind: WaitingInput['kind'], action: () => void): void {
-    if (this.phase !== 'gone' && !this.#gate.pass(kind, action)) this.#surroundings.noteOverflow();
+    if (this.phase !== 'gone' && !this.#gate.pass(kind, action)) this.#environment.recordOverflow();
   }
 
   get #now(): number {
-    return this.#surroundings.queue.nowMs;
+    return this.#environment.queue.nowMs;
   }
 }
 
-/** As real nodes make it. */
+/** Hashes encoded tags in the same way as real nodes do, with a truncated SHA-256. */
 export function hashTags(encoded: Uint8Array): string {
   return createHash('sha256')
     .update(encoded)
@@ -248,8 +269,8 @@ export function hashTags(encoded: Uint8Array): string {
 }
 
 /**
- * Keeps the input of a simulated node while its event loop is blocked (`stalled`), or its messages
- * while it does not read them (`deaf`).
+ * Buffers the input of a simulated node. All input is held while the node's event loop is blocked
+ * ("stalled"). Only messages are held while the node does not read its sockets ("deaf").
  */
 class InputGate {
   #stalledSinceMs: number | undefined;
@@ -261,11 +282,14 @@ class InputGate {
     return this.#stalledSinceMs !== undefined;
   }
 
-  /** Runs the action, or keeps it for later. False if it is lost, because the socket is full. */
+  /**
+   * Runs the action, or buffers it if the node cannot handle it now. Returns false if the input is
+   * a datagram that is dropped because the socket's buffer is full.
+   */
   pass(kind: WaitingInput['kind'], action: () => void): boolean {
     const mustWait = this.#stalledSinceMs !== undefined || (this.#isDeaf && kind !== 'timer');
     if (!mustWait) action();
-    else if (kind === 'datagram' && this.#datagrams >= SOCKET_BUFFER) return false;
+    else if (kind === 'datagram' && this.#datagrams >= SOCKET_BUFFER_DATAGRAMS) return false;
     else {
       if (kind === 'datagram') this.#datagrams += 1;
       this.#waiting.push({ kind, action });
@@ -277,7 +301,10 @@ class InputGate {
     this.#stalledSinceMs ??= nowMs;
   }
 
-  /** Returns since when the event loop was blocked. Undefined if it was not. */
+  /**
+   * Ends the stall and returns the time at which it began, or undefined if the node was not
+   * stalled.
+   */
   endStall(): number | undefined {
     const sinceMs = this.#stalledSinceMs;
     this.#stalledSinceMs = undefined;
@@ -289,37 +316,44 @@ class InputGate {
   }
 
   /**
-   * Runs what waited while `goesOn`, in the order of Node.js after a block in this place. Does
-   * nothing while the loop is blocked.
+   * Runs the buffered input in the order in which Node.js would after a stall in `place`, for as
+   * long as `isRunning` returns true. Does nothing while the event loop is still blocked.
    */
-  release(place: StallPlace, goesOn: () => boolean): void {
+  release(place: StallPlace, isRunning: () => boolean): void {
     if (this.isStalled) return;
     const waiting = this.#waiting;
     this.clear();
-    for (const input of orderAfterStall(waiting, place)) if (goesOn()) input.action();
+    for (const input of orderAfterStall(waiting, place)) if (isRunning()) input.action();
   }
 
-  /** Forgets what waits. */
+  /** Discards the buffered input. */
   clear(): void {
     this.#waiting = [];
     this.#datagrams = 0;
   }
 }
 
-/** Small datagrams that a socket of Linux buffers by default: 208 KiB, 768 bytes for each. */
-const SOCKET_BUFFER = 277;
+/**
+ * The number of small datagrams that a Linux socket buffers by default: 208 KiB, at 768 bytes each.
+ */
+const SOCKET_BUFFER_DATAGRAMS = 277;
 
-/** How a simulated node is made. */
+/** The options of a {@link SimulatedNode}. */
 interface SimulatedNodeOptions {
   readonly nodeId: string;
-  /** Counts the lives that the simulation has begun. */
+  /**
+   * The serial number of this instance among all node instances that the simulation has started.
+   */
   readonly life: number;
-  /** Its name in the rules of the network: the node id, unless two processes share one. */
+  /**
+   * The name by which network rules refer to the node. It is the node id, unless two processes
+   * share that id.
+   */
   readonly networkName: string;
   readonly epoch: number;
   readonly address: string;
   readonly gossipAddress: string;
-  /** Node ids. */
+  /** The ids of the nodes to join through. */
   readonly seeds: readonly string[];
   readonly clusterName: string;
   readonly tags: Tags;
@@ -330,35 +364,38 @@ interface SimulatedNodeOptions {
   readonly without: readonly LifeguardPart[];
 }
 
-/** What a simulated node needs of the simulation around it. */
-export interface NodeSurroundings {
+/** The services that the simulation provides to each of its nodes. */
+export interface NodeEnvironment {
   readonly queue: EventQueue;
   sendDatagram(from: SimulatedNode, to: string, bytes: Uint8Array): void;
   /**
-   * Carries a call to the node at `address`. Calls exactly one of the two callbacks, unless this
-   * node dies first.
+   * Delivers a call to the node at `request.address`. Exactly one of `onResponse` and `onFailure`
+   * is called, unless the calling node ends first.
    */
   call(from: SimulatedNode, request: SimulatedCall): void;
-  /** The present RPC address of a node, as DNS would return it. */
+  /** Returns the current RPC address of a node, as a DNS lookup would. */
   resolve(nodeId: string): string | undefined;
-  /** Sees every effect before it is carried out. */
+  /** Called with every effect before the node carries it out. */
   watch(node: SimulatedNode, effect: SwimEffect): void;
-  /** All effects of one call of the engine were carried out. */
+  /** Called after the node has carried out all effects of one call of its engine. */
   stepped(node: SimulatedNode): void;
-  /** A datagram was lost, because the socket of a blocked node was full. */
-  noteOverflow(): void;
+  /** Records that a datagram was dropped, because the socket buffer of a stalled node was full. */
+  recordOverflow(): void;
 }
 
-/** A call over the reliable transport: the handler runs on the answering node. */
+/**
+ * A simulated call over the reliable transport. `handle` runs on the receiving node, and the other
+ * two callbacks run on the calling node.
+ */
 export interface SimulatedCall {
   readonly address: string;
   readonly timeoutMs: number;
-  readonly handle: (server: SimulatedNode, answer: (bytes: Uint8Array) => void) => void;
-  readonly onAnswer: (bytes: Uint8Array) => void;
+  readonly handle: (server: SimulatedNode, respond: (bytes: Uint8Array) => void) => void;
+  readonly onResponse: (bytes: Uint8Array) => void;
   readonly onFailure: () => void;
 }
 
-/** An event that the subscribers of a simulated node got. */
+/** An event that a simulated node has emitted, with its time. */
 interface SimulatedEvent {
   /** Virtual milliseconds since the start of the simulation. */
   readonly atMs: number;

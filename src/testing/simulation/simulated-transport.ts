@@ -2,7 +2,10 @@ import type { EventQueue } from './event-queue.ts';
 import type { SimulatedNetwork } from './simulated-network.ts';
 import type { SimulatedCall, SimulatedNode } from './simulated-node.ts';
 
-/** Carries datagrams and calls between the nodes of a simulation, when the network says so. */
+/**
+ * Delivers datagrams and calls between simulated nodes, with the delays and losses that the
+ * {@link SimulatedNetwork} decides.
+ */
 export class SimulatedTransport {
   readonly #network: SimulatedNetwork;
   readonly #queue: EventQueue;
@@ -13,21 +16,21 @@ export class SimulatedTransport {
     this.#queue = queue;
   }
 
-  /** From now on the node is reached at its addresses. */
+  /** Makes a node reachable at its RPC and gossip addresses. */
   add(node: SimulatedNode): void {
     this.#byAddress.set(node.address, node);
     this.#byAddress.set(node.gossipAddress, node);
   }
 
-  /** From now on, no node is reached at these addresses. */
+  /** Makes a node's RPC and gossip addresses unreachable. */
   remove(node: SimulatedNode): void {
     this.#byAddress.delete(node.address);
     this.#byAddress.delete(node.gossipAddress);
   }
 
   /**
-   * Carries a datagram to the node that has the address when it arrives: never, once or twice, as
-   * the network decides.
+   * Sends a datagram, which is lost, delivered once or delivered twice, as the network decides. The
+   * receiver is the node that has the address `to` at the time of arrival.
    */
   sendDatagram(from: SimulatedNode, to: string, bytes: Uint8Array): void {
     const target = this.#byAddress.get(to);
@@ -38,12 +41,12 @@ export class SimulatedTransport {
   }
 
   /**
-   * Carries a call and its answer. A node that is down refuses at once, a cut link says nothing
-   * until the caller gives up.
+   * Delivers a call and its response. If the target node is down, the call fails quickly, like a
+   * refused connection. If the link is cut, the call fails only when it times out.
    */
   call(from: SimulatedNode, call: SimulatedCall): void {
     const target = this.#byAddress.get(call.address);
-    const thereMs =
+    const requestDelayMs =
       target === undefined ? CALL_REFUSED_MS : this.#network.carryCall(from.networkName, target.networkName);
     let isOver = false;
     const timeout = this.#queue.after(call.timeoutMs, () => end(call.onFailure));
@@ -55,8 +58,8 @@ export class SimulatedTransport {
       served?.countCall(-1);
       if (from.isRunning) from.handle(action);
     };
-    if (thereMs === undefined) return;
-    this.#queue.after(thereMs, () => {
+    if (requestDelayMs === undefined) return;
+    this.#queue.after(requestDelayMs, () => {
       const server = this.#byAddress.get(call.address);
       if (server === undefined || !server.isRunning) return end(call.onFailure);
       if (isOver) return;
@@ -64,18 +67,18 @@ export class SimulatedTransport {
       server.countCall(1);
       server.handle(() =>
         call.handle(server, (bytes) =>
-          this.#carryAnswer({ server, from, bytes }, () => end(() => call.onAnswer(bytes))),
+          this.#carryResponse({ server, from, bytes }, () => end(() => call.onResponse(bytes))),
         ),
       );
     });
   }
 
-  #carryAnswer(
-    answer: { readonly server: SimulatedNode; readonly from: SimulatedNode; readonly bytes: Uint8Array },
+  #carryResponse(
+    response: { readonly server: SimulatedNode; readonly from: SimulatedNode; readonly bytes: Uint8Array },
     deliver: () => void,
   ): void {
-    const backMs = this.#network.carryCall(answer.server.networkName, answer.from.networkName);
-    if (backMs !== undefined) this.#queue.after(backMs, deliver);
+    const responseDelayMs = this.#network.carryCall(response.server.networkName, response.from.networkName);
+    if (responseDelayMs !== undefined) this.#queue.after(responseDelayMs, deliver);
   }
 }
 
