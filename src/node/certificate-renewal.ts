@@ -6,9 +6,9 @@ import { parseCertificates } from '../transports/certs/pem.ts';
 import type { Server } from './server.ts';
 
 /**
- * Has a server use certificates that were renewed: looks once a minute whether `load` returns
- * others. Those that cannot be used are logged, and the server goes on with the ones it has.
- * Returns what ends this.
+ * Keeps a server's certificate up to date. Calls `load` once a minute, and installs the result if
+ * it has changed. If a renewed certificate cannot be used, a warning is logged and the server keeps
+ * its current one. Returns a function that stops the checks.
  */
 export function followRenewals(
   server: Pick<Server, 'runtime' | 'settings' | 'cluster' | 'updateCertificate'>,
@@ -16,8 +16,9 @@ export function followRenewals(
 ): () => void {
   const { clock, logger } = server.runtime;
   const lookLater = (): ScheduledTask => clock.schedule(LOOK_EVERY_MS, () => void look(), { unref: true });
-  // Not the server's present identity: the application may have replaced that, and old files must
-  // not undo it.
+  // New files are compared with the files that were last loaded, and not with the server's current
+  // identity. The application may have replaced that identity itself, and unchanged files must not
+  // undo that.
   let loaded: Partial<ListenerIdentity> = server.settings;
   let isStopped = false;
   let problem = '';
@@ -64,7 +65,10 @@ export function expectSameTrust(former: Partial<ListenerIdentity>, renewed: Part
 
 export const RENEWAL_FAILED = 'cannot use the certificate files, so the former ones stay';
 
-/** If not, other nodes refuse the certificate, unless they have another `ca`. */
+/**
+ * Returns whether the certificate chain leads to an authority in `ca`. If it does not, other nodes
+ * that have the same `ca` refuse the certificate.
+ */
 function isIssuedByCa({ cert = '', ca = '' }: Partial<ListenerIdentity>): boolean {
   try {
     const chain = parseCertificates(cert, 'cert');
@@ -73,10 +77,10 @@ function isIssuedByCa({ cert = '', ca = '' }: Partial<ListenerIdentity>): boolea
       if (trusted.some(({ publicKey }) => link.verify(publicKey))) trusted.push(link);
     return trusted.includes(chain[0]);
   } catch {
-    // One of them is missing or not a certificate.
+    // `cert` or `ca` is missing, or is not a valid certificate.
     return false;
   }
 }
 
-/** Certificates are renewed days before they expire. */
+/** Checking once a minute is enough, because certificates are renewed days before they expire. */
 const LOOK_EVERY_MS = 60_000;

@@ -4,7 +4,7 @@ import { LogThrottle } from '../rpc/throttled-log.ts';
 import { type ChainEnd, expiryNoticeMs } from '../transports/certs/chain-end.ts';
 
 /**
- * Warns once a day while a process's own certificate, or an authority that has issued it, expires
+ * Logs a warning once a day if the process's own certificate, or an authority in its chain, expires
  * soon or has expired.
  */
 export class ExpiryWarning {
@@ -28,13 +28,14 @@ export class ExpiryWarning {
     this.#runtime.logger.warn(message, { subject: end.subject, expires: new Date(end.expiresMs).toISOString() });
   }
 
-  /** Checks now and then once a minute. Returns a function that stops this. */
+  /** Checks immediately, and then once a minute. Returns a function that stops the checks. */
   watch(read: () => ChainEnd | undefined): () => void {
     let timer: ScheduledTask | undefined;
     const check = (): void => {
       const end = read();
       this.check(end);
-      // A network in memory has no real certificates.
+      // The checks stop if there is no expiry date, as on an in-memory network, which has no real
+      // certificates.
       if (end !== undefined) timer = this.#runtime.clock.schedule(CHECK_EVERY_MS, check, { unref: true });
     };
     check();

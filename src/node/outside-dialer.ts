@@ -20,8 +20,9 @@ export interface DialerOptions {
 }
 
 /**
- * Opens an outside caller's connections: with its present certificate, and over TLS, whose sockets
- * need not keep the process alive.
+ * Opens the connections of an outside caller, which is a pool that is not a member of the cluster.
+ * The connections use the caller's current certificate. They use TLS instead of QUIC, because a TLS
+ * socket can be unreferenced so that it does not keep the process alive.
  */
 export class OutsideDialer {
   readonly transport: Transport;
@@ -41,8 +42,8 @@ export class OutsideDialer {
     const inner = runtime.transport ?? tlsTransport();
     this.#view = view;
     this.#source = runtime.identity ?? identity ?? (connection.cert === undefined ? 'certs' : {});
-    // An undefined `ca` must not replace that of the identity: the client would trust the public
-    // authorities.
+    // Undefined options are removed, so that `ca: undefined` does not replace the identity's
+    // authority. The client would otherwise trust the public certificate authorities.
     this.#connection = withoutUndefined(connection);
     this.#inner = inner;
     this.#expiry = new ExpiryWarning(runtime);
@@ -54,15 +55,18 @@ export class OutsideDialer {
   }
 
   /**
-   * Reads the identity again, and warns if it expires soon. @throws RpcError if there is no usable
-   * one.
+   * Reloads the identity, and warns if its certificate expires soon.
+   * @throws RpcError if there is no usable identity.
    */
   async prepare(): Promise<void> {
     await this.#load();
     this.#expiry.check(this.#chainEnd);
   }
 
-  /** If renewed files cannot be used, the former ones stay. */
+  /**
+   * Loads the identity. If renewed files cannot be used, logs a warning and keeps the previous
+   * identity.
+   */
   async #load(): Promise<void> {
     const former = this.#identity;
     try {
@@ -76,7 +80,8 @@ export class OutsideDialer {
       this.#loggedProblem = '';
     } catch (thrown) {
       const { message } = RpcError.from(thrown);
-      // With `INVALID_ARGUMENT`, applications would blame the input of each call.
+      // The code is changed to `FAILED_PRECONDITION`, because `INVALID_ARGUMENT` would suggest to
+      // the application that the input of its call is wrong.
       if (former === undefined) throw new RpcError('FAILED_PRECONDITION', message);
       if (message !== this.#loggedProblem) this.#view.runtime.logger.warn(RENEWAL_FAILED, { reason: message });
       this.#loggedProblem = message;
@@ -95,12 +100,14 @@ export class OutsideDialer {
   }
 
   /**
-   * Returns a client for the view of a node. A seed has no `nodeId`, and is not told the cluster's
-   * name: its view says which cluster it is in.
+   * Returns a client for fetching the membership list from a node. A seed has no `nodeId`, and the
+   * client does not send it the cluster's name, because the seed's response says which cluster it
+   * belongs to.
    */
   dial({ address, nodeId }: Destination): Client {
     const { runtime, status } = this.#view;
-    // The application's limit is for its own responses.
+    // The application's `maxMessageBytes` is meant for its own responses, and must not limit the
+    // membership list.
     const { maxMessageBytes: _, ...options } = this.#sharedOptions();
     return new Client(address, {
       connectTimeoutMs: 1_000 * FIRST_VIEW_SECONDS,
@@ -112,7 +119,10 @@ export class OutsideDialer {
     });
   }
 
-  /** Ends the attempts to connect. Unlike an open socket, they always keep the process alive. */
+  /**
+   * Aborts all connection attempts. Unlike an open socket, a pending attempt always keeps the
+   * process alive.
+   */
   abortDials(): void {
     for (const dial of this.#dials) dial.abort();
   }

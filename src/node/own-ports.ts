@@ -1,9 +1,11 @@
 /**
- * The ports and the name of a node of `joinCluster`. Other nodes and Prometheus take an address for
- * one process, so a node does not share its ports as other workers of `node:cluster` do.
+ * Acquires the ports and the node id of a node that `joinCluster` starts. Other nodes and
+ * Prometheus assume that an address belongs to one process, so a node does not share its ports, as
+ * workers of `node:cluster` normally do.
  *
- * `pm2 reload` starts a process before it stops the old one. So in such a worker, a port or name
- * that is in use may soon be free.
+ * `pm2 reload` starts the new process before it stops the old one. So in a worker of
+ * `node:cluster`, a port or node id that is in use may soon be free, and these functions wait for
+ * it.
  */
 
 import { changedError, RpcError } from '../base/errors/rpc-error.ts';
@@ -15,8 +17,8 @@ import { isClusterWorker } from '../transports/shared-port.ts';
 import type { Server } from './server.ts';
 
 /**
- * Listens on a port that no other process has, unless the program asks for `reusePort` on a fixed
- * one.
+ * Listens on a port that is not shared with other processes, unless the program sets `reusePort`
+ * together with a fixed port number.
  * @throws RpcError as `Server.listen`
  */
 export function listenOnOwnPort(server: Server, address: string): Promise<string> {
@@ -25,7 +27,10 @@ export function listenOnOwnPort(server: Server, address: string): Promise<string
   return waitWhileInUse(server, () => server.openPort(address, { exclusive }), advice);
 }
 
-/** Joins under a name that no live node has. @throws RpcError as `Server.enableCluster` */
+/**
+ * Joins the cluster under a node id that no live node is using. @throws RpcError as
+ * `Server.enableCluster`
+ */
 export function joinUnderOwnName(server: Server, options: ClusterOptions): Promise<ClusterMembership> {
   const advice =
     'cannot share a nodeId or gossipAddress: leave the option out, or give it another value in each process';
@@ -33,9 +38,10 @@ export function joinUnderOwnName(server: Server, options: ClusterOptions): Promi
 }
 
 /**
- * Opens an admin port that no other process has. If it is in use, a worker of `node:cluster` gets
- * undefined, and the port opens when it is free: calls do not depend on it, and all workers inherit
- * the same `RPCNET_ADMIN`.
+ * Opens an admin port that is not shared with other processes. If the port is in use and this
+ * process is a worker of `node:cluster`, returns undefined and keeps retrying in the background.
+ * That is not an error, because all workers inherit the same `RPCNET_ADMIN`, and calls do not
+ * depend on the admin port.
  * @throws RpcError as `Server.enableAdmin`
  */
 export async function openOwnAdminPort(server: Server, address: string): Promise<AdminPort | undefined> {
@@ -53,7 +59,8 @@ export async function openOwnAdminPort(server: Server, address: string): Promise
   );
   const retry = (): void => {
     open().catch((error: unknown) => {
-      // Ends when the server closes, or when the program has opened an admin port itself.
+      // The retries end when the server closes, or when the program has opened an admin port
+      // itself.
       if (isInUse(error) && server.adminAddress === undefined) clock.schedule(RETRY_MS, retry, { unref: true });
     });
   };
@@ -89,13 +96,17 @@ function isInUse(error: unknown): error is RpcError {
 }
 
 /**
- * Only a process with a channel to its parent loads `node:cluster`, because tests on virtual time
- * cannot wait for an import.
+ * Returns whether this process is a worker of `node:cluster`. The module is imported only if the
+ * process has an IPC channel to its parent, because tests that run on virtual time cannot wait for
+ * an import.
  */
 async function isForkedWorker(): Promise<boolean> {
   return process.send !== undefined && (await isClusterWorker());
 }
 
-/** PM2 stops the old process after its `listen_timeout`: 3 s by default, and often 10 s. */
+/**
+ * How long to wait for the old process to release a port or node id. PM2 stops the old process
+ * after its `listen_timeout`, which is 3 s by default and is often set to 10 s.
+ */
 const WAIT_MS = 15_000;
 const RETRY_MS = 500;

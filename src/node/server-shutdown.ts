@@ -9,15 +9,21 @@ import type { Runtime } from '../rpc/runtime.ts';
 /** How a server is closed. */
 export interface CloseOptions {
   /**
-   * How long calls in flight may go on, in milliseconds. Default 10,000; 0 ends them at once with
-   * `UNAVAILABLE`.
+   * How long calls in flight may continue, in milliseconds. Default 10,000; 0 ends them at once
+   * with `UNAVAILABLE`.
    */
   readonly graceMs?: number;
 }
 
-/** What a node does when it serves no more calls, while it still follows its cluster. @internal */
+/**
+ * The additional shutdown steps of a cluster node. They run after the server has stopped serving
+ * calls, while the node still tracks the cluster's members. @internal
+ */
 export interface CloseSteps {
-  /** Awaited first, until `graceMs` is over or the program itself closes the server. */
+  /**
+   * Resolves when the program's own signal handler has finished. The shutdown waits for it until
+   * `graceMs` has passed, or until the program closes the server itself.
+   */
   readonly programDone?: Promise<void> | undefined;
   readonly afterCalls?: () => Promise<void>;
 }
@@ -25,20 +31,22 @@ export interface CloseSteps {
 /** The parts of a server that its shutdown stops. @internal */
 export interface StoppedParts {
   readonly cluster: ClusterMembership | undefined;
-  /** Must not reject. */
+  /** The admin port, if the server has one. This promise must not reject. */
   readonly admin: Promise<AdminPort | undefined> | undefined;
-  /** Lets a process that replaces this one start while this server drains. */
+  /**
+   * Gives up the listening port, so that a replacement process can start while this server drains.
+   */
   handOverPort(): void;
-  /** Takes no more calls, gives those in flight `graceMs`, and frees the port. */
+  /** Stops accepting calls, waits up to `graceMs` for the calls in flight, and frees the port. */
   drain(graceMs: number): Promise<void>;
   stopThreads(endsAt: number): Promise<void>;
-  /** Called when only the admin port is left. */
+  /** Called when everything except the admin port has been closed. */
   onClosed(): void;
 }
 
 /**
- * The order in which a server stops, and how long each step may take: see
- * `docs/internals/shutdown.md`. @internal
+ * Performs the graceful shutdown of a server. It determines the order of the steps and the time
+ * limit of each. See `docs/internals/shutdown.md`. @internal
  */
 export class ServerShutdown {
   readonly #runtime: Runtime;
@@ -61,25 +69,30 @@ export class ServerShutdown {
   }
 
   /**
-   * Has `task` run first, while the server still serves. The library names its own tasks. The log
-   * identifies a task of the program by its function's name, or else by its position among those.
+   * Adds a task that runs at the start of the shutdown, while the server still serves calls.
+   * `libraryName` is given for the library's own tasks. The log identifies a task of the program by
+   * its function's name, or else by its position among the program's tasks.
    */
   addTask(task: () => unknown, libraryName?: string): void {
     if (libraryName === undefined) this.#programTaskCount++;
     this.#tasks.push({ name: libraryName ?? (task?.name || `number ${this.#programTaskCount}`), run: task });
   }
 
-  /** The program has closed the server itself, so its signal handler is not awaited. */
+  /**
+   * Stops waiting for the program's signal handler. Called when the program has closed the server
+   * itself.
+   */
   skipProgram(): void {
     this.#released.resolve();
   }
 
-  /** To be called once. */
+  /** Runs the shutdown steps in order. Must be called only once. */
   async run(parts: StoppedParts, graceMs: number, { programDone, afterCalls }: CloseSteps): Promise<void> {
     const { clock } = this.#runtime;
     const endsAt = clock.now() + graceMs;
-    // Keys go first: their listeners may need what the tasks close, and the goodbye would give them
-    // away unsaved.
+    // The `@ownerOf` keys are released first. Their listeners may need resources that the close
+    // tasks shut down, and the leave message would pass the keys to other workers before their
+    // state is saved.
     const released = parts.cluster?.keys.release(graceMs);
     if (released !== undefined) await released;
     const leftMs = released === undefined ? graceMs : Math.max(endsAt - clock.now(), Math.min(graceMs, MIN_STEP_MS));
@@ -116,7 +129,7 @@ export class ServerShutdown {
     this.#runtime.logger.warn(TASK_DID_NOT_END, { task, graceMs });
   }
 
-  /** A task that fails must not keep the server open. */
+  /** Runs a task and logs its failure, because a task that fails must not keep the server open. */
   async #runTask(task: () => unknown): Promise<void> {
     try {
       await task();
@@ -129,16 +142,19 @@ export class ServerShutdown {
 /** @internal */
 export const DEFAULT_GRACE_MS = 10_000;
 
-/** An event stream never ends by itself, so a longer grace period would only prolong the close. */
+/**
+ * The warning for a close task that timed out. It recommends a shorter grace period for a gateway,
+ * because an event stream never ends by itself, so a longer one would only prolong the shutdown.
+ */
 const TASK_DID_NOT_END =
   'an onClose task did not end within graceMs, and has delayed the close. If the task closes an HttpGateway, open event streams keep it waiting: pass a shorter graceMs to gateway.close(). Otherwise make the task end sooner, or give the server more time';
 
-/** What a later step gets if the keys have used up `graceMs`. */
+/** The minimum time for each later shutdown step, if releasing the keys has used up `graceMs`. */
 const MIN_STEP_MS = 1_000;
 
 /**
- * Checks close options. `path` is their prefix in error messages. @throws RpcError
- * `INVALID_ARGUMENT`
+ * Validates close options. `path` is the prefix of their names in error messages.
+ * @throws RpcError `INVALID_ARGUMENT`
  */
 export function expectCloseOptions(path: string, options: AllowUndefined<CloseOptions>): void {
   expectNames(path, options, { graceMs: true });

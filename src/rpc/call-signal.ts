@@ -1,18 +1,18 @@
 /**
- * How the options of a call carry a {@link LazySignal}, so that no `AbortSignal` is created on its
- * way.
+ * Lets call options carry a {@link LazySignal} in place of an `AbortSignal`. Creating an
+ * `AbortSignal` is expensive, so the library creates one only if application code reads it.
  *
- * - Options that the library makes for its own channels have the internal option `lazySignal`.
- *   Interceptors never see it.
- * - Options that an application gets have a getter `signal`. It may copy, replace or delete that
- *   like any property.
+ * - Options that the library passes to its own channels have the internal option `lazySignal`.
+ *   Interceptors never see that option.
+ * - Options that the library hands to an application have a getter named `signal`. The application
+ *   may copy, replace or delete the getter like any other property.
  */
 import { type AnySignal, LazySignal } from '../base/util/abort.ts';
 import { type CallOptions, NO_OPTIONS } from './channel.ts';
 
 /**
- * Returns the signal that ends a call. Code on the path of every call reads it here, and not from
- * `options.signal`.
+ * Returns the signal that cancels a call. Code that runs for every call must use this function,
+ * because reading `options.signal` may create an `AbortSignal`.
  */
 export function signalOf(options: GetterOptions): AnySignal | undefined {
   if (options.lazySignal !== undefined) return options.lazySignal;
@@ -22,14 +22,16 @@ export function signalOf(options: GetterOptions): AnySignal | undefined {
 }
 
 /**
- * Returns a copy of the options with `signal` in place of their own, if they have one. Only for the
- * library's own channels.
+ * Returns a copy of the options in which `signal` replaces the original signal, if there was one.
+ * The copy may have the internal option `lazySignal`, so pass it only to the library's own
+ * channels.
  */
 export function withSignal(
   options: GetterOptions,
   signal: AnySignal | undefined,
 ): { -readonly [Name in keyof CallOptions]: CallOptions[Name] } {
-  // A literal that begins with a spread would give each call a hidden class of its own in Node.js 20.
+  // The copy starts empty because, in Node.js 20, an object literal that begins with a spread gets
+  // a new V8 hidden class each time, which makes property access slow.
   const copy: Record<string | symbol, unknown> = {};
   if (options[SOURCE] !== undefined) {
     for (const name in options) if (name !== 'signal') copy[name] = options[name as keyof CallOptions];
@@ -42,8 +44,8 @@ export function withSignal(
 }
 
 /**
- * Gives the options a `signal` that is created when it is read. It is their own property, so that
- * `{ ...options }` has it.
+ * Adds a `signal` getter that creates the `AbortSignal` when it is first read. The getter is an
+ * own, enumerable property, so that `{ ...options }` copies the signal.
  */
 export function addSignalGetter(
   options: CallOptions,
@@ -53,12 +55,18 @@ export function addSignalGetter(
   return Object.defineProperty(options, 'signal', SIGNAL_GETTER) as CallOptions & { readonly signal: AbortSignal };
 }
 
-/** Another copy of the package does not know this key, and reads the getter. */
+/**
+ * The key under which options store the `LazySignal` behind their `signal` getter. A second
+ * installed copy of this package has a different symbol, so it falls back to reading the getter.
+ */
 const SOURCE: unique symbol = Symbol('signal');
 
 type GetterOptions = CallOptions & { readonly [SOURCE]?: LazySignal };
 
-/** One pair of accessors for all options, so that they keep one hidden class. */
+/**
+ * The descriptor of the `signal` getter. All options objects share these two functions, so that V8
+ * gives the objects the same hidden class.
+ */
 const SIGNAL_GETTER: PropertyDescriptor & ThisType<GetterOptions> = {
   enumerable: true,
   configurable: true,

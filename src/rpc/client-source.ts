@@ -1,4 +1,6 @@
-/** Typed clients: what they are made from, and the channel that they call. */
+/**
+ * Creates typed clients from generated classes or defined services, and validates their channel.
+ */
 import { invalidArgument } from '../base/errors/expect.ts';
 import type { AllowUndefined } from '../base/util/allow-undefined.ts';
 import type { CallOptions, Channel, RequestOrStream, StreamOptions } from './channel.ts';
@@ -8,13 +10,16 @@ import type { MethodDescriptor } from './wire/method.ts';
 export type ClientSource<TClient> = (new (channel: Channel) => TClient) | { client(channel: Channel): TClient };
 
 /**
- * `name` is the function that the program has called. @throws RpcError `INVALID_ARGUMENT` for
- * anything but a {@link ClientSource}. @internal
+ * Creates a typed client that makes its calls through `channel`. `name` is the public function that
+ * the program called, and appears in the error message.
+ * @throws RpcError `INVALID_ARGUMENT` for anything but a {@link ClientSource}.
+ * @internal
  */
 export function createClient<TClient>(name: string, source: ClientSource<TClient>, channel: Channel): TClient {
   if (typeof source === 'object' && typeof source?.client === 'function') return source.client(channel);
   const client = isConstructor(source) ? new source(channel) : undefined;
-  // A generated `xService` can be constructed too, and returns a registration.
+  // A program may pass the generated server function `xService` by mistake. Calling that with `new`
+  // succeeds but returns a service registration, which is recognized here by its handlers.
   if (client !== undefined && Object(client).methods?.[0]?.handle === undefined) return client;
   throw invalidArgument(
     `the first argument of ${name}`,
@@ -27,15 +32,15 @@ function isConstructor<TClient>(source: ClientSource<TClient>): source is new (c
   return typeof source === 'function' && (source.prototype !== undefined || source.name.startsWith('bound '));
 }
 
-/** A {@link Channel} as typed clients call it: each of its options may be `undefined`. */
+/** A {@link Channel} that accepts an explicit `undefined` for each option, as typed clients do. */
 export interface ClientChannel extends Channel {
-  /** As {@link Channel.unary}. */
+  /** See {@link Channel.unary}. */
   unary<TRequest, TResponse>(
     method: MethodDescriptor<TRequest, TResponse>,
     request: RequestOrStream<TRequest>,
     options?: AllowUndefined<CallOptions>,
   ): Promise<TResponse>;
-  /** As {@link Channel.stream}. */
+  /** See {@link Channel.stream}. */
   stream<TRequest, TResponse>(
     method: MethodDescriptor<TRequest, TResponse>,
     request: RequestOrStream<TRequest>,
@@ -44,8 +49,9 @@ export interface ClientChannel extends Channel {
 }
 
 /**
- * Checks what a typed client was given as its channel. Tests that mock the client pass a
- * placeholder, so an unknown value fails only at a call.
+ * Validates the channel that was passed to a typed client. Common mistakes throw immediately. Any
+ * other invalid value throws only when a call is made, because tests that mock the client pass a
+ * placeholder as the channel.
  * @throws RpcError `INVALID_ARGUMENT` for a node, a pool, their `workers`, an address or a promise.
  */
 export function expectChannel(channel: Channel): ClientChannel {

@@ -1,6 +1,6 @@
 /**
- * Warnings about likely mistakes. They cannot be errors, because released versions accept these
- * values, and some may be meant.
+ * Logs warnings about option values that are probably mistakes. These cannot be errors, because
+ * released versions accept the values, and some of them may be intentional.
  */
 import { describe } from '../base/errors/expect.ts';
 import type { Logger } from '../base/interfaces/environment.ts';
@@ -8,11 +8,15 @@ import type { CallOptions } from './channel.ts';
 import type { AnyMethod } from './wire/method.ts';
 
 /**
- * `wrapped` is the program's own logger, behind the wrapper that each client or server makes of it.
+ * A logger for warnings. Each client and server wraps the program's logger, and `wrapped` is that
+ * original logger, by which repeated warnings are recognized.
  */
 type Log = Pick<Logger, 'warn'> & { readonly wrapped?: Logger };
 
-/** Logs each message once for a logger, however many clients or calls repeat the mistake. */
+/**
+ * Logs a warning only once for each logger and key, however many clients or calls repeat the
+ * mistake.
+ */
 export function warnOnce(logger: Log, message: string, key: string = message): void {
   const warned = WARNED.get(logger.wrapped ?? logger) ?? new Set();
   if (warned.has(key) || warned.size >= MAX_WARNINGS) return;
@@ -21,8 +25,8 @@ export function warnOnce(logger: Log, message: string, key: string = message): v
 }
 
 /**
- * Warns of each of these options that has a value of another type. Their keys are the names that
- * the warning shows.
+ * Logs a warning for each entry of `options` whose value is not of the expected `type`. The warning
+ * uses the entry's key as the name of the option.
  */
 export function warnOfWrongTypes(
   logger: Log,
@@ -40,7 +44,10 @@ export function warnOfWrongTypes(
   }
 }
 
-/** Checks the options of a call that nothing else checks. Allocates nothing for right ones. */
+/**
+ * Warns of wrong types in the call options that are not validated elsewhere. This runs for every
+ * call, so it allocates nothing if the options are correct.
+ */
 export function warnOfWrongCall(
   logger: Log,
   method: AnyMethod,
@@ -59,14 +66,17 @@ export function warnOfWrongCall(
   warnOfWrongMethod(logger, method);
 }
 
-/** Checks the options that `defineService` or `rawMethod` got for a method. */
+/**
+ * Warns of wrong types in the method options that were passed to `defineService` or `rawMethod`.
+ */
 export function warnOfWrongMethod(logger: Log, { name, idempotent, safe, maxAttempts, timeoutMs }: AnyMethod): void {
   warnOfWrongTypes(logger, 'boolean', { [`idempotent of ${name}`]: idempotent, [`safe of ${name}`]: safe });
   warnOfWrongTypes(logger, 'number', { [`maxAttempts of ${name}`]: maxAttempts, [`timeoutMs of ${name}`]: timeoutMs });
 }
 
 /**
- * Warns if `service` is a near miss of a `known` one. `usedIn` is the function that got the name.
+ * Warns if `service` looks like a misspelling of a `known` service name. `usedIn` names the
+ * function to which the program passed the name.
  */
 export function warnOfMisnamed(
   logger: Log,
@@ -79,8 +89,8 @@ export function warnOfMisnamed(
 }
 
 /**
- * For a name that is not `known`, returns one that differs only by case, by separators, or by the
- * suffix `Service` or `Client`.
+ * Returns a `known` name that differs from `service` only by case, by separators, or by the suffix
+ * `Service` or `Client`. Returns undefined if there is none, or if `service` itself is known.
  */
 export function findSimilarService(service: string, known: readonly string[]): string | undefined {
   const stemOf = (name: string): string => name.toLowerCase().replace(/[-_ ]|(?<=.)(?:service|client)$/gu, '');
@@ -94,5 +104,8 @@ const TYPES = {
   object: "an object, such as { name: 'value' }",
 } as const;
 const WARNED = new WeakMap<Log, Set<string>>();
-/** Names may come from a program's own callers. */
+/**
+ * Limits the warnings that are remembered for each logger. Their keys can contain names that come
+ * from the program's own callers, so their number is otherwise unbounded.
+ */
 const MAX_WARNINGS = 100;

@@ -14,36 +14,39 @@ import { traceIdOf } from './wire/metadata.ts';
 import type { AnyMethod } from './wire/method.ts';
 
 /*
- * The calls that are counted or logged. The others have no part of this, so that they pay nothing
- * for it.
+ * Subclasses of the call classes that record metrics and log each call. Calls that are neither
+ * counted nor logged use the base classes, and so have no overhead.
  */
 
-/** Whether a method is the library's own. Those are neither counted nor logged. */
+/**
+ * Returns whether a method belongs to the library itself. Calls of such methods are neither counted
+ * nor logged.
+ */
 export function isInternal({ name }: { readonly name: string }): boolean {
   return name.startsWith('rpcnet.');
 }
 
-/** Whether the logger wants a line for every call. */
+/** Returns whether the logger's level is verbose enough to log every call. */
 export function logsCalls({ level }: Logger): boolean {
   return level === 'debug' || level === 'trace';
 }
 
-/** What is done with the outcome of a call. */
+/** The meters and logs in which the outcome of a call is recorded. */
 export interface CallObserver {
   readonly clock: Clock;
-  /** Counts it. */
+  /** Records the call's duration and status code. */
   readonly meter?: MethodMeter | undefined;
-  /** Counts its items, at a server. */
+  /** Counts the items of a stream. Only on a server. */
   readonly service?: ServiceMeter;
-  /** Logs it. */
+  /** Logs one line for each call. */
   readonly logger?: Logger | undefined;
-  /** Remembers it, at a server. */
+  /** Keeps the most recent calls for an operator to inspect. Only on a server. */
   readonly tap?: CallTap;
 }
 
 /**
- * Follows one call of a client, from its beginning until the caller has its outcome, however often
- * it is made.
+ * Measures one call of a client, from its start until the caller receives the outcome. If the call
+ * is resent, all attempts count as one call.
  */
 export class CallObservation {
   readonly #observer: CallObserver;
@@ -59,7 +62,10 @@ export class CallObservation {
     observer.meter?.begin();
   }
 
-  /** Only the first time counts. `endedAt` is now by default. */
+  /**
+   * Records the outcome of the call. Later invocations are ignored. `endedAt` defaults to the
+   * current time.
+   */
   end(error: Pick<RpcError, 'code'> | undefined, fields?: LogFields, endedAt?: number): void {
     if (this.#isEnded) return;
     this.#isEnded = true;
@@ -74,10 +80,13 @@ function outcomeFields(ms: number, error: Pick<RpcError, 'code'> | undefined): P
   return { ms: Math.round(10 * ms) / 10, code: error?.code ?? 'OK' };
 }
 
-/** A server counts a call as timed out if it is cancelled after this share of its time. */
+/**
+ * A server counts a cancelled call as timed out if at least this fraction of its timeout had
+ * passed.
+ */
 const TIMEOUT_SHARE = 0.9;
 
-/** What a call is made from. */
+/** The arguments from which an outgoing call is constructed. */
 interface CallParts {
   readonly method: AnyMethod;
   readonly request: unknown;
@@ -97,8 +106,8 @@ export class ObservedUnaryCall extends UnaryCall {
   }
 
   override onSettled(error: RpcError | undefined): void {
-    // A look at the clock is most of what counting costs, and the connection knows when the
-    // response came.
+    // Reading the clock is the main cost of counting a call. So a successful call uses the time of
+    // the connection's last input, which is when the response arrived.
     this.#observation.end(
       error,
       undefined,
@@ -125,8 +134,8 @@ export class ObservedStreamingCall extends StreamingCall {
 }
 
 /**
- * A call of a server, unless it ends before its handler runs. Its time begins when the request
- * arrives.
+ * A server-side call that is counted or logged. Its duration is measured from the arrival of the
+ * request. A call that ends before the server starts to process it is not recorded.
  */
 export class ObservedHandlerCall extends HandlerCall {
   readonly #observer: CallObserver;

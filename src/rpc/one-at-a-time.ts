@@ -4,13 +4,15 @@ import type { Socket } from 'node:net';
 import { setImmediate } from 'node:timers';
 
 /**
- * Passes on the requests of each connection one after another, and closes a connection on which
- * more than 32 wait. `gateway.listener` does so by itself. Put it around the listener of a
- * framework that calls `gateway.fetch`.
+ * Wraps an HTTP request listener so that it receives the requests of each connection one after
+ * another. A connection on which more than 32 requests are waiting is closed. `gateway.listener`
+ * already does this. Use this function around the listener of a framework that calls
+ * `gateway.fetch`.
  *
- * A client may send thousands of requests without waiting for a response (pipelining). Node.js
- * hands them all out at once, and a response that still waits for the socket gets no `close` event
- * when the client leaves: what was begun for it would never end.
+ * With HTTP pipelining, a client can send thousands of requests without waiting for a response.
+ * Node.js passes all of them to the listener at once. A response that is still queued for the
+ * socket gets no `close` event when the client disconnects, so the work that was started for it
+ * would never be cancelled.
  *
  * @example
  * createServer(oneAtATime(getRequestListener(app.fetch))).listen(8080);
@@ -25,11 +27,13 @@ export function oneAtATime(
     const queue = queues.get(socket) ?? { waiting: 0 };
     queues.set(socket, queue);
     if (++queue.waiting > MAX_WAITING) return disconnect(socket);
-    // Otherwise it would run in the async context of the request before it.
+    // Captures the async context of this request. Without it, the listener would run in the context
+    // of the previous request on the connection.
     const scope = new AsyncResource('RpcHttpRequest');
     response.once('socket', () => {
       queue.waiting--;
-      // Node.js is still handing over the socket, and other clients go first.
+      // The listener is deferred because Node.js is still assigning the socket to the response, and
+      // so that other clients are served in between.
       setImmediate(() => {
         if (!socket.destroyed) scope.runInAsyncScope(() => listener(request, response));
       });
@@ -38,8 +42,9 @@ export function oneAtATime(
 }
 
 /**
- * When the socket closes, Node.js makes an error for each of up to thousands of requests. Their
- * stack traces would block the event loop.
+ * Destroys the socket, with stack traces turned off during its `close` event. Node.js then creates
+ * an error for each queued request, and capturing thousands of stack traces would block the event
+ * loop.
  */
 function disconnect(socket: Socket): void {
   if (socket.destroyed) return;

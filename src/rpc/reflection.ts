@@ -12,36 +12,50 @@ import { jsonCodec, jsonList, jsonProperty, jsonText } from './wire/values/json.
 
 /** A service as its server describes it. */
 export interface ServiceDescription {
-  /** What stands before the last dot of its methods' names. */
+  /** The service name, which is the part of each method name before the last dot. */
   readonly name: string;
   readonly methods: readonly MethodDescription[];
-  /** What the names in the types of its methods stand for, as TypeScript text. */
+  /**
+   * The definitions of the named types that the methods refer to, as TypeScript source text by
+   * name.
+   */
   readonly types: Readonly<Record<string, string>>;
 }
 
 /** A method as its server describes it. */
 export interface MethodDescription {
-  /** `Service.method`, to call it by. */
+  /** The full name under which the method is called: `Service.method`. */
   readonly name: string;
   readonly kind: MethodKind;
-  /** Takes and gives bytes: it has no definition, and no types. */
+  /**
+   * Whether the method takes and returns raw bytes. Such a method has no definition and no types.
+   */
   readonly isRaw: boolean;
-  /** 16 hex digits over everything that shapes its bytes; empty for raw methods. */
+  /**
+   * A hash of 16 hex digits over everything that affects the method's wire format. Empty for raw
+   * methods.
+   */
   readonly fingerprint: string;
-  /** Whether it may be called twice. */
+  /** Whether a call of the method may safely run twice. */
   readonly idempotent: boolean;
-  /** Whether it changes nothing. */
+  /** Whether the method is read-only, which means that it has no side effects. */
   readonly safe: boolean;
   /**
-   * The deadline its definition gives to calls, in milliseconds; 0 is none; absent when it gives
-   * none.
+   * The timeout that the method's definition sets, in milliseconds. 0 means no deadline. Absent if
+   * the definition sets no timeout.
    */
   readonly timeoutMs?: number;
-  /** TypeScript text; absent for raw methods and for code generated without types. */
+  /**
+   * The method's types as TypeScript source text. Absent for raw methods and for code that was
+   * generated without types.
+   */
   readonly types?: Pick<MethodTypes, 'request' | 'response' | 'error'>;
 }
 
-/** Lists the services of a server. On the wire: JSON, `{}` and `{"services":[…]}`. */
+/**
+ * The method that lists the services of a server. Its messages are JSON: `{}` and
+ * `{"services":[…]}`.
+ */
 export const reflectionMethod: MethodDescriptor<undefined, readonly ServiceDescription[]> = {
   name: 'rpcnet.reflection.services',
   kind: 'unary',
@@ -60,13 +74,14 @@ export const reflectionMethod: MethodDescriptor<undefined, readonly ServiceDescr
 };
 
 /**
- * Lets clients ask what there is to call. What the library itself serves (`rpcnet.…`) is left out.
+ * Returns the server reflection service, with which clients list a server's services and methods.
+ * The library's own methods (`rpcnet.…`) are not listed.
  */
 export function reflectionService(slots: () => readonly MethodSlot[]): ServiceRegistration {
   let described: readonly AnyMethod[] = [];
   let services: readonly ServiceDescription[] = [];
-  // Any client may ask, hundreds of times at once, so the response is made only when the methods
-  // have changed.
+  // Any client can call this method hundreds of times at once, so the response is cached, and is
+  // rebuilt only when the methods have changed.
   const handle = (): readonly ServiceDescription[] => {
     const methods = slots().map(({ method }) => method);
     if (methods.length !== described.length || methods.some((method, at) => method !== described[at]))
@@ -77,7 +92,7 @@ export function reflectionService(slots: () => readonly MethodSlot[]): ServiceRe
   return { name: 'rpcnet.reflection', methods: [{ kind: 'unary', method: reflectionMethod, handle }] };
 }
 
-/** The service that a method belongs to. */
+/** Returns the name of the service that a method belongs to. */
 export function serviceOf(methodName: string): string {
   return methodName.slice(0, Math.max(0, methodName.lastIndexOf('.')));
 }
@@ -162,8 +177,8 @@ function methodTypes(
 const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreaming', 'bidirectional'];
 
 /**
- * Asks a server what there is to call. The server must have been made with `reflection: true`:
- * otherwise calls fail with `UNIMPLEMENTED`.
+ * Lists the services and methods of a server. The server must have been created with
+ * `reflection: true`, or the calls fail with `UNIMPLEMENTED`.
  *
  * @example
  * for (const { name, methods } of await new ReflectionClient(client).services()) console.log(name, methods.map((method) => method.name));
@@ -171,14 +186,17 @@ const KINDS: readonly MethodKind[] = ['unary', 'serverStreaming', 'clientStreami
 export class ReflectionClient {
   readonly #channel: ClientChannel;
 
-  /** @param caller what makes the calls, for example a `Client`; it stays yours to close */
+  /**
+   * @param caller the channel that makes the calls, for example a `Client`. You remain responsible
+   * for closing it.
+   */
   constructor(caller: Channel | Deprecated<'caller'>) {
     this.#channel = expectChannel(adapt('channel', caller));
   }
 
   /**
-   * The services of the server in the order of their registration, without what the library itself
-   * serves.
+   * Returns the services of the server in the order of their registration. The library's own
+   * services are not included.
    */
   services(options?: AllowUndefined<CallOptions>): Promise<readonly ServiceDescription[]> {
     return this.#channel.unary(reflectionMethod, undefined, options);
@@ -186,12 +204,13 @@ export class ReflectionClient {
 }
 
 /**
- * Asks a server how a method is called, and returns its descriptor for `client.unary` and
- * `client.stream`: for gateways and tools without generated code. Every server answers, also
- * without `reflection`.
+ * Fetches the description of a method from a server, and returns a descriptor for `client.unary`
+ * and `client.stream`. This lets gateways and tools make calls without generated code. It works
+ * with every server, even without the option `reflection`.
  *
- * Requests and responses are JSON values. Bytes are base64 text, dates ISO 8601 text, bigints text,
- * a Set is a list, a Map an object or a list of pairs. A raw method takes and returns bytes.
+ * Requests and responses are JSON values. Bytes are base64 strings, dates are ISO 8601 strings, and
+ * bigints are strings. A Set is an array, and a Map is an object or an array of pairs. A raw method
+ * takes and returns bytes.
  * @throws RpcError `UNIMPLEMENTED` when the server has no such method.
  *
  * @example

@@ -5,9 +5,12 @@ import { DONE, isStream, iteratorOf, streamsResponses } from './streams/iteratio
 import type { AnyMethod } from './wire/method.ts';
 
 /**
- * Clears `notTaken` once the call was forwarded, so that callers do not retry a call that may have
- * run. An interceptor of a client may throw the refusal of another call, such as one to an audit
- * log.
+ * Wraps a client's interceptor so that the flag `notTaken` of its errors can be trusted. The flag
+ * promises that no handler received the call, so callers retry even a call that is not idempotent.
+ *
+ * An interceptor may forward the call and then throw the refusal of a different call, such as one
+ * to an audit log. The wrapper clears `notTaken` in that case, because the forwarded call may have
+ * run.
  */
 export function guardNotTaken(interceptor: Interceptor): Interceptor {
   return (next) => {
@@ -22,7 +25,10 @@ export function guardNotTaken(interceptor: Interceptor): Interceptor {
   };
 }
 
-/** A symbol, so that `{ ...call }` passes it on. */
+/**
+ * The key under which a call carries its `ForwardedCalls` through an interceptor. Symbol properties
+ * are copied by `{ ...call }`, so the value survives if the interceptor copies the call.
+ */
 const FORWARDED = Symbol('forwarded');
 type PassingCall = InterceptedCall & { readonly [FORWARDED]?: ForwardedCalls };
 
@@ -41,8 +47,8 @@ async function mapFailures({ method }: InterceptedCall, run: () => Promise<unkno
 }
 
 /**
- * The same items, but their error passes through `maps`. A stream is wrapped once, however many
- * interceptors pass it on.
+ * Wraps a stream, and passes an error of the stream through the functions in `maps`. Each further
+ * interceptor adds a function to the same wrapper, so a stream is wrapped only once.
  */
 class MappedErrors<T> implements AsyncIterableIterator<T> {
   readonly maps: MapError[] = [];
@@ -69,20 +75,23 @@ class MappedErrors<T> implements AsyncIterableIterator<T> {
   }
 }
 
-/** The times that one interceptor has called `next` for one call. */
+/** Tracks the invocations of `next` that one interceptor makes while it handles one call. */
 class ForwardedCalls {
   readonly #name: string;
-  /** Those that were not refused, or not yet. */
+  /** The invocations that have not been refused so far, and so may have reached a handler. */
   #open: { readonly number: number; readonly isOwn: boolean }[] = [];
   #count = 0;
-  /** The latest of the call's own method. */
+  /** The most recent refusal of an invocation that called the original call's method. */
   #refusal: { readonly number: number; readonly error: RpcError } | undefined;
 
   constructor({ name }: AnyMethod) {
     this.#name = name;
   }
 
-  /** Returns a function that notes the error of this pass, and returns it. */
+  /**
+   * Records an invocation of `next`. Returns a function that records the error of that invocation
+   * and returns the error unchanged.
+   */
   add({ name }: AnyMethod): MapError {
     const pass = { number: ++this.#count, isOwn: name === this.#name };
     this.#open.push(pass);
@@ -94,7 +103,10 @@ class ForwardedCalls {
     };
   }
 
-  /** Calls of other methods before the refused one, such as a login, do not count. */
+  /**
+   * Clears `notTaken` from the interceptor's error if a forwarded call may have run. Calls of other
+   * methods that were made before the refused call, such as a login, do not count.
+   */
   readonly correct: MapError = (error) => {
     if (!isRefusal(error)) return error;
     const refused = this.#refusal?.error === error ? this.#refusal.number : 0;

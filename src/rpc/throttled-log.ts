@@ -16,8 +16,9 @@ export class ThrottledLog {
   }
 
   /**
-   * `message` is fixed text, and `key` says what counts as the same. `fields` is called only when a
-   * line is written.
+   * Logs an event, unless the same event was logged within the last minute. `message` must be a
+   * constant text, and events with the same message and `key` count as repetitions. `fields` is
+   * called only if a line is written.
    */
   note(
     level: 'warn' | 'error',
@@ -33,13 +34,14 @@ export class ThrottledLog {
 }
 
 /**
- * Allows one log line for each key in an interval. Peers can cause any number of keys, so an
- * interval has at most {@link MAX_KEYS} lines, and {@link MAX_KEYS_PER_SOURCE} for one source.
+ * A rate limiter for log lines that allows one line for each key in each interval. Remote peers can
+ * produce any number of keys, so an interval also has at most {@link MAX_KEYS} lines in total, and
+ * at most {@link MAX_KEYS_PER_SOURCE} from one source.
  */
 export class LogThrottle {
   readonly #clock: Pick<Clock, 'now'>;
   readonly #intervalMs: number;
-  /** By source and key, oldest first. */
+  /** The most recent line for each combination of source and key, oldest first. */
   readonly #lines = new Map<string, Line>();
 
   constructor(clock: Pick<Clock, 'now'>, intervalMs: number = DEFAULT_INTERVAL_MS) {
@@ -47,14 +49,15 @@ export class LogThrottle {
     this.#intervalMs = intervalMs;
   }
 
-  /** Whether to write a line now. */
+  /** Returns whether a line with this key may be written now, and counts the line if so. */
   allows(key: string, source?: string): boolean {
     return this.take(key, source) !== undefined;
   }
 
   /**
-   * Returns how many lines of this key were suppressed since the last one, or undefined if this one
-   * is suppressed too.
+   * Requests permission to write a line. Returns undefined if the line must be suppressed, and
+   * otherwise the number of lines with this key that were suppressed since the last one was
+   * written.
    */
   take(key: string, source?: string): number | undefined {
     const id = `${source} ${key}`;

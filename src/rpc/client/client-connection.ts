@@ -8,23 +8,29 @@ import type { Runtime } from '../runtime.ts';
 import { ALPN } from '../wire/hello.ts';
 import type { ClientSettings } from './client-options.ts';
 
-/** The client that a connection belongs to. */
+/** The callbacks through which a `ClientConnection` reports to the client that owns it. */
 export interface ConnectionOwner {
-  /** Whether calls wait for a connection. */
+  /** Whether any calls are waiting for a connection. */
   readonly isWaiting: boolean;
-  /** A connection opens: what can go early may go. */
+  /**
+   * Called when the handshake of a connection has begun. Waiting calls that may be sent together
+   * with HELLO can be sent now.
+   */
   opening(connection: ClientCalls): void;
-  /** There is a connection: what waits may go. */
+  /** Called when a connection is ready, so that the waiting calls can be sent. */
   connected(connection: ClientCalls): void;
-  /** A call has ended, so that one which waits for a slot may go. */
+  /** Called when a call has ended, so that a call that waits for a free slot can be sent. */
   callEnded(): void;
-  /** An attempt came to nothing. */
+  /** Called when a connection attempt has failed. */
   attemptFailed(error: RpcError): void;
-  /** The state may have changed; `error` is why it became worse. */
+  /**
+   * Called when the connection's state may have changed. `error` is the failure that caused the
+   * change, if there was one.
+   */
   changed(error: RpcError | undefined): void;
 }
 
-/** What a connection is made from. */
+/** The transport, settings and runtime with which a client connects. */
 export interface ConnectionOptions {
   readonly transport: Transport;
   readonly settings: ClientSettings;
@@ -32,11 +38,11 @@ export interface ConnectionOptions {
 }
 
 /**
- * Keeps one connection to one address for a client: connects when it is needed, notices its loss,
- * and connects again with backoff while calls wait.
+ * Maintains a client's connection to one address. It connects on demand, detects a lost connection,
+ * and reconnects with exponential backoff while calls are waiting.
  *
- * A connection that drains (the server said GOAWAY) goes on with the calls it has; new calls get a
- * new connection.
+ * A connection is draining after the server has sent GOAWAY. The calls in flight continue on that
+ * connection, and new calls get a new connection.
  */
 export class ClientConnection {
   readonly address: string;
@@ -44,14 +50,19 @@ export class ClientConnection {
   readonly #owner: ConnectionOwner;
   /** The connection that new calls go to. */
   #current: ClientCalls | undefined;
-  /** The connection of the attempt that runs, from the first byte to the server's HELLO. */
+  /**
+   * The connection of the current attempt, from its first byte until the server's HELLO arrives.
+   */
   #opening: { readonly calls: ClientCalls; readonly opened: Promise<ClientCalls> } | undefined;
   /** Every connection that is not closed, draining ones included. */
   readonly #connections = new Set<ClientCalls>();
-  /** Ends the attempt that runs, if one does. */
+  /** Aborts the current connection attempt. Undefined if no attempt is running. */
   #attempt: AbortController | undefined;
   #retryTimer: ScheduledTask | undefined;
-  /** Set from the first attempt until there is a connection. */
+  /**
+   * The timer for the warning that connecting takes long. Set from the first attempt until there is
+   * a connection.
+   */
   #warning: ScheduledTask | undefined;
   #failures = 0;
   #lastError: RpcError | undefined;
@@ -70,33 +81,42 @@ export class ClientConnection {
     return this.#attempt || this.#retryTimer ? 'connecting' : 'idle';
   }
 
-  /** The connection for a new call, if there is one right now that is known to work. */
+  /** The connection for a new call, if one is open and is known to work. */
   get usable(): ClientCalls | undefined {
     const current = this.#current;
     return current?.isUsable && !current.isStale ? current : undefined;
   }
 
-  /** Like {@link usable}, but also one that must be asked first whether it still works. */
+  /**
+   * Like {@link usable}, but also returns a connection that has been silent and needs a liveness
+   * check first.
+   */
   get current(): ClientCalls | undefined {
     return this.#current;
   }
 
-  /** How many calls the connection accepts if it turns out to work; 0 once another one is tried. */
+  /**
+   * How many calls the current connection can take if it passes its liveness check. 0 once an
+   * attempt to replace the connection has begun.
+   */
   get checkedCapacity(): number {
     return this.#current?.isUsable && !this.#attempt ? (this.#current.connection.hello?.maxCalls ?? 0) : 0;
   }
 
-  /** The connection that is about to open, if there is one. It accepts calls that can go early. */
+  /**
+   * The connection whose handshake is in progress, if there is one. It accepts only calls that may
+   * be sent together with HELLO.
+   */
   get opening(): ClientCalls | undefined {
     return this.#opening?.calls;
   }
 
-  /** Why the last attempt failed, in words; for messages. */
+  /** The reason why the last connection attempt failed, for use in error messages. */
   get lastFailure(): string {
     return this.#lastError?.message ?? 'no connection yet';
   }
 
-  /** Calls in flight. */
+  /** The number of calls in flight on all connections, including draining ones. */
   get inFlight(): number {
     let sum = 0;
     for (const connection of this.#connections) sum += connection.inFlight;
@@ -104,8 +124,8 @@ export class ClientConnection {
   }
 
   /**
-   * Connects with one attempt now, also during a pause, unless an attempt runs. It may take
-   * `timeoutFactor` times `connectTimeoutMs`.
+   * Starts a connection attempt immediately, even during a backoff delay, unless an attempt is
+   * already running. The attempt may take `timeoutFactor` times `connectTimeoutMs`.
    */
   connectNow(timeoutFactor = 1): void {
     if (this.#attempt || this.#isClosed) return;
@@ -121,8 +141,9 @@ export class ClientConnection {
   }
 
   /**
-   * Once, until there is a connection. Not for calls that fail with the attempt: their caller goes
-   * elsewhere, or is told.
+   * Logs that calls are still waiting for a connection, at most once until the client connects.
+   * There is no warning with `whenDisconnected: 'fail'`, because those calls fail with the attempt,
+   * and their caller then sees the error or tries another server.
    */
   #warn(): void {
     if (this.#owner.isWaiting && this.#options.settings.whenDisconnected === 'wait') {
@@ -138,7 +159,10 @@ export class ClientConnection {
     this.#warning = undefined;
   }
 
-  /** Connects for the calls that wait, after a pause if the last attempts came to nothing. */
+  /**
+   * Starts a connection attempt for the waiting calls, after a backoff delay if the previous
+   * attempts failed.
+   */
   connectSoon(): void {
     if (this.#attempt || this.#retryTimer || this.#isClosed) return;
     if (this.#current?.isUsable) return this.#check(this.#current);
@@ -162,8 +186,8 @@ export class ClientConnection {
   }
 
   /**
-   * Asks a connection that was silent for a while whether it still works, before calls go over it.
-   * Connects anew when there is no answer soon.
+   * Pings a connection that has been silent for a while, before new calls are sent over it. Opens a
+   * new connection if no response arrives within {@link PING_TIMEOUT_MS}.
    */
   #check(connection: ClientCalls): void {
     connection.connection.liveness.ask(() => {
@@ -182,12 +206,14 @@ export class ClientConnection {
     this.#retryTimer = undefined;
   }
 
-  /** Ends the calls in flight with the error. */
+  /** Fails all calls in flight with `error`. */
   cancelCalls(error: RpcError): void {
     for (const connection of [...this.#connections]) connection.cancelAll(error);
   }
 
-  /** Ends everything; an attempt that runs fails with the error. */
+  /**
+   * Closes all connections and cancels the timers. A running connection attempt fails with `error`.
+   */
   close(error: RpcError): void {
     this.#isClosed = true;
     this.#retryTimer?.cancel();
@@ -197,8 +223,9 @@ export class ClientConnection {
   }
 
   /**
-   * A full or closing server turns a client away only after the handshake. Then the other addresses
-   * of its name are tried.
+   * Connects and exchanges HELLO. A server that is full or closing refuses a client only after the
+   * transport has connected. In that case, this method tries the other addresses to which the host
+   * name resolves.
    */
   async #open(signal: AbortSignal, connectTimeoutMs: number): Promise<ClientCalls> {
     const { clock } = this.#options.runtime;
@@ -226,7 +253,8 @@ export class ClientConnection {
         if (!isTurnedAway || address === this.address || excluded.includes(address)) throw error;
         excluded.push(address);
         this.#opening = undefined;
-        // A silent address must not delay the next attempt at this one for long.
+        // The timeout for a further address is short. Otherwise an address that does not respond
+        // would delay the next attempt at the server that has just refused the client.
         const limits = { connectTimeoutMs: Math.ceil(Math.min(remainingMs(), furtherMs)), excluded };
         connection = await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error));
       }
@@ -234,8 +262,9 @@ export class ClientConnection {
   }
 
   /**
-   * A server checks the client's certificate after the transport has connected, and QUIC refuses
-   * some that TLS accepts.
+   * Returns whether to try TLS after the server has rejected the client's certificate over QUIC.
+   * QUIC refuses some certificates that TLS accepts. The transport cannot fall back by itself,
+   * because the server checks the certificate only after the transport has connected.
    */
   #canRetryOverTls({ protocol }: Connection): boolean {
     const { transport, settings } = this.#options;
@@ -255,7 +284,8 @@ export class ClientConnection {
       ...(key === undefined ? {} : { key }),
     };
     const onEarly = (connection: Connection): void => {
-      // Its end is told again when the transport has connected.
+      // A failure of this early handshake can be ignored here, because it is reported again after
+      // the transport has connected.
       if (this.#opening === undefined) this.#handshake(connection, remainingMs()).catch(() => undefined);
     };
     return transport.connect(
@@ -275,7 +305,8 @@ export class ClientConnection {
     try {
       return await this.#handshake(connection, remainingMs());
     } catch (error) {
-      // It is still open if the server allows no lane for HELLO.
+      // The transport connection may still be open, for example if the server allowed no lane (QUIC
+      // stream) for HELLO.
       connection.close(CloseCode.NO_HELLO, 'the handshake failed');
       throw error;
     }
@@ -285,8 +316,8 @@ export class ClientConnection {
   async #handshake(connection: Connection, helloTimeoutMs: number): Promise<ClientCalls> {
     const opened = new Deferred<ClientCalls>();
     const { settings, runtime } = this.#options;
-    // Stays undefined when the connection closed before the handshake began; `onClosed` is called
-    // later all the same.
+    // `calls` stays undefined if the connection closed before the handshake began. `onClosed` is
+    // still called later in that case.
     let calls: ClientCalls | undefined;
     let noteEnd: (() => void) | undefined;
     const events: ClientConnectionEvents = {
@@ -320,7 +351,10 @@ export class ClientConnection {
     return await opened.promise;
   }
 
-  /** Calls that went early are made again on the next connection. */
+  /**
+   * Closes the connection whose handshake is in progress. Calls that were sent together with its
+   * HELLO are resent on the next connection.
+   */
   #giveUpOpening(reason: string): void {
     this.#opening?.calls.connection.close(CloseCode.NO_HELLO, reason);
     this.#opening = undefined;
@@ -331,13 +365,15 @@ export class ClientConnection {
     this.#attempt = undefined;
     this.#opening = undefined;
     this.#openedAt = this.#options.runtime.clock.now();
-    // An attempt that only led to a server on its way out does not wipe out the failures before it.
+    // If the server is already shutting down, the attempt counts as a failure, so that the backoff
+    // is not reset.
     if (!connection.isUsable) this.#noteFailure(new RpcError('UNAVAILABLE', `${this.address} is going away`));
     else {
       this.#failures = 0;
       this.#lastError = undefined;
     }
-    // One that did not answer is not needed any more, but the calls on it may still end well.
+    // A previous connection that failed its liveness check gets no new calls. It is not closed yet,
+    // because its calls in flight may still succeed.
     this.#current?.retire();
     this.#current = connection;
     this.#publish(this.#lastError);
@@ -363,8 +399,9 @@ export class ClientConnection {
   }
 
   /**
-   * A connection that drains as soon as it is open counts as a failed attempt: its server is going
-   * away, and would be asked over and over.
+   * Called when a connection has closed or has started to drain. A connection that drains right
+   * after it was opened counts as a failed attempt. Its server is shutting down, and without
+   * backoff the client would reconnect to it in a tight loop.
    */
   #dropped(connection: ClientCalls, drained?: RpcError): void {
     if (this.#current !== connection) return;
@@ -378,7 +415,10 @@ export class ClientConnection {
     this.#publish(reason);
   }
 
-  /** What became of the connection that new calls went to; undefined when there was none. */
+  /**
+   * Returns the reason why the current connection accepts no more calls. Returns undefined if the
+   * connection is usable, or if there is none.
+   */
   #whyNotUsable(): RpcError | undefined {
     if (!this.#current || this.#current.isUsable) return undefined;
     return this.#current.connection.closed ?? new RpcError('UNAVAILABLE', `${this.address} is going away`);
@@ -389,15 +429,20 @@ export class ClientConnection {
   }
 }
 
-/** How long a connection may take to answer before the next one is tried. */
+/**
+ * How long a silent connection has to respond to a ping before the client opens a new connection.
+ */
 const ANSWER_WITHIN_MS = 1_000;
 
 const FURTHER_ADDRESS_MS = 500;
 
-/** Calls that wait longer are worth a word in the log. */
+/** A warning is logged when calls have waited this long for a connection. */
 const WARN_AFTER_MS = 2_000;
 
-/** A connection that lasted this long was a good one. */
+/**
+ * A connection that drains after being open for at least this long does not count as a failed
+ * attempt.
+ */
 const STABLE_MS = 1_000;
 
 const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 2_000, jitter: 0.2 };

@@ -14,8 +14,8 @@ import { LayoutComparisons, type WaitLimit } from './layout-comparisons.ts';
 import { abortError, type CallHolder, type OutgoingCall, type Place } from './outgoing-call.ts';
 
 /**
- * The link of a client to its server: calls that wait for a connection, its state and the listeners
- * to it.
+ * Sits between a `Client` and its connection. It queues the calls that wait for a connection or for
+ * a free slot, tracks the client's state, and notifies the state listeners.
  */
 export class ClientLink implements ConnectionOwner, CallHolder {
   readonly address: string;
@@ -50,13 +50,15 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return this.#isClosed ? 'closed' : this.#connection.state;
   }
 
-  /** The connection for a new call, if there is one right now. */
+  /** The connection on which a new call can be sent right now, if there is one. */
   get usable(): ClientCalls | undefined {
     const connection = this.#connection.usable;
     return connection === undefined || this.#mustQueue(connection, this.#slotWaiters) ? undefined : connection;
   }
 
-  /** Like {@link usable}, but also one that must be asked first whether it still works. */
+  /**
+   * The current connection, even if it is full or needs a liveness check before it can take a call.
+   */
   get current(): ClientCalls | undefined {
     return this.#connection.current;
   }
@@ -66,7 +68,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return this.#waiting.size + this.#slotWaiters + this.#connection.inFlight;
   }
 
-  /** A caller that can go elsewhere chooses itself where a call is made again. */
+  /**
+   * Whether an idempotent call is resent after its connection was lost. With
+   * `whenDisconnected: 'fail'` it is not, because the caller then decides at which server to retry.
+   */
   get repeatsLostCalls(): boolean {
     return this.#settings.whenDisconnected === 'wait';
   }
@@ -75,20 +80,24 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     return this.#waiting.size > 0;
   }
 
-  /** Why the last attempt failed, in words; for messages. */
+  /** The reason why the last connection attempt failed, for use in error messages. */
   get lastFailure(): string {
     return this.#connection.lastFailure;
   }
 
-  /** Connects now, with one attempt. @throws RpcError what the attempt failed with. */
+  /**
+   * Makes one connection attempt, unless there is a connection. @throws RpcError if the attempt
+   * fails.
+   */
   async connect(timeoutFactor = 1): Promise<void> {
     this.#expectOpen();
     if (this.state !== 'open') await this.#connectNow(timeoutFactor);
   }
 
   /**
-   * The methods that the server announced when the connection was opened. Connects if there is
-   * none. @throws RpcError what the attempt failed with.
+   * Returns the methods that the server announced when the connection was opened. Connects first if
+   * necessary.
+   * @throws RpcError if the connection attempt fails.
    */
   async methods(): Promise<readonly HelloMethod[]> {
     this.#expectOpen();
@@ -109,12 +118,13 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   /**
-   * Waits for a connection that can take the call, with as many attempts as its `deadlineAt`
-   * allows, and for a slot on it. Then calls `begin`. For a stream the wait counts as a pause.
-   * @throws RpcError (not taken) `UNAVAILABLE` when attempts fail and the client is set to fail;
-   * `UNAUTHENTICATED` and the like at once; `RESOURCE_EXHAUSTED` when `maxWaitingCalls` wait
-   * already; `DEADLINE_EXCEEDED` when the time is up; `CANCELLED` when the client closes or a
-   * signal aborts.
+   * Waits for a connection that can take the call and for a free slot on it, and then calls
+   * `begin`. Connection attempts are repeated until the call's `deadlineAt`. For a stream, the wait
+   * is also limited by `itemTimeoutMs`.
+   * @throws RpcError with `notTaken`: `UNAVAILABLE` if an attempt fails and `whenDisconnected` is
+   * `fail`; `UNAUTHENTICATED` and other permanent errors immediately; `RESOURCE_EXHAUSTED` if
+   * `maxWaitingCalls` calls are already waiting; `DEADLINE_EXCEEDED` at the deadline; `CANCELLED`
+   * if the client closes or a signal aborts.
    */
   async place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AnySignal): Promise<T> {
     const { method, options, deadlineAt, itemTimeoutMs } = call;
@@ -153,16 +163,17 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   /**
-   * A call to a worker does not wait here: it fails, and goes to another worker or to the queue of
-   * its `ClusterClient`.
+   * Returns whether a call has to wait for a slot on the connection. A call to a cluster's worker
+   * never waits here. It fails instead, and its `ClusterClient` then sends it to another worker or
+   * queues it.
    */
   #mustQueue(connection: ClientCalls, ahead: number): boolean {
     return (ahead > 0 || connection.isFull) && this.#settings.clusterName === undefined;
   }
 
   /**
-   * Resolves when the call is first in line and a slot is free, or the connection takes no more
-   * calls.
+   * Resolves when the call is first in the queue, and either a slot is free or the connection no
+   * longer accepts calls.
    */
   async #waitForSlot(connection: ClientCalls, method: string, { deadlineAt, signal }: WaitLimit): Promise<void> {
     const { clock } = this.runtime;
@@ -204,7 +215,8 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   /**
-   * Ends the connection, its calls and what waits: with `reason`, or else `CANCELLED`. Idempotent.
+   * Closes the connection, and fails all running and waiting calls with `reason`, or else with
+   * `CANCELLED`. Idempotent.
    */
   close(reason?: RpcError): void {
     if (this.#isClosed) return;
@@ -264,7 +276,8 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     this.#expectOpen();
     const known = this.#connection.usable ?? this.#connection.opening;
     if (known?.accepts(call)) return known;
-    // A connection that is only being checked would take them all.
+    // While a silent connection is being checked, as many calls may wait as that connection can
+    // take, even if `maxWaitingCalls` is lower.
     const most = Math.max(this.#settings.maxWaitingCalls, this.#connection.checkedCapacity);
     if (this.#waiting.size >= most) throw this.#tooManyWaiting();
     const waiter = new Deferred<ClientCalls>();
@@ -282,7 +295,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     throw new RpcError('DEADLINE_EXCEEDED', text, { notTaken: true });
   }
 
-  /** In order, also when a listener itself changes the state. */
+  /**
+   * Delivers the queued state changes to the listeners. The queue keeps the changes in order even
+   * if a listener itself changes the state.
+   */
   #tellAll(): void {
     const log = (error: unknown): void =>
       this.runtime.logger.error('a listener to the state of a client failed', {
@@ -317,10 +333,16 @@ function noSlot(method: string, { address, inFlight }: ClientCalls): RpcError {
   return new RpcError('DEADLINE_EXCEEDED', message, { notTaken: true });
 }
 
-/** A call that no server takes is made again at once only the first time. */
+/**
+ * The backoff for a call that servers keep refusing. The first resend is immediate, and this
+ * backoff applies to the later ones.
+ */
 const RESTART_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 2_000, jitter: 0.2 };
 
-/** Errors that another attempt may not meet. A refused certificate or another protocol stays so. */
+/**
+ * Returns whether another connection attempt might succeed after this error. A rejected certificate
+ * or an incompatible protocol would only fail again.
+ */
 function isTransient(error: RpcError): boolean {
   return error.code === 'UNAVAILABLE' || error.code === 'DEADLINE_EXCEEDED' || error.code === 'RESOURCE_EXHAUSTED';
 }
@@ -331,24 +353,24 @@ function rejectAll(waiting: Set<Deferred<ClientCalls>> | Map<Deferred<ClientCall
 }
 
 /**
- * Whether calls can go.
+ * The connection state of a client.
  *
- * | state | what it means | what leaves it |
+ * | state | meaning | next state |
  * |---|---|---|
- * | `idle` | no connection, and no call needs one | a call or `connect()`: `connecting` |
- * | `connecting` | an attempt runs, or calls wait for the next one | success: `open`; a failure with no call waiting: `idle` |
- * | `open` | calls go | the connection is lost or the server drains: `idle`, or `connecting` when calls need another one at once |
- * | `closed` | `close()` was called | nothing |
+ * | `idle` | there is no connection, and no call needs one | `connecting` after a call or `connect()` |
+ * | `connecting` | an attempt is running, or calls wait for the next attempt | `open` on success; `idle` on a failure while no call waits |
+ * | `open` | calls can be sent | `idle` if the connection is lost or the server drains it; `connecting` if calls then need a new connection |
+ * | `closed` | `close()` was called | none |
  */
 export type ClientState = 'idle' | 'connecting' | 'open' | 'closed';
 
-/** A client went from one state to another. */
+/** A change of a client's connection state. */
 export interface ClientStateChange {
   readonly state: ClientState;
   readonly previous: ClientState;
   /**
-   * Why, when something failed: the connection was lost, the server is going away, an attempt came
-   * to nothing.
+   * The failure that caused the change, if there was one. For example, the connection was lost, the
+   * server is shutting down, or a connection attempt failed.
    */
   readonly error: RpcError | undefined;
 }

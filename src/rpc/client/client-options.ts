@@ -8,34 +8,42 @@ import type { Runtime, TransportChoice } from '../runtime.ts';
 import { MAX_METADATA_BYTES, MIN_CREDIT_BYTES } from '../wire/frame.ts';
 
 /**
- * The options of a client. All are optional; what few programs need to change is under `tuning`.
+ * The options of a client. All are optional. Settings that few programs need to change are under
+ * `tuning`.
  */
 export interface ClientOptions {
   /**
-   * PEM of the authority that signed the server's certificate, or of that certificate itself
-   * (pinned). Default: the system's authorities, and `cert` if it is self-signed.
+   * PEM certificate of the certificate authority that signed the server's certificate, or the
+   * server's certificate itself (pinning). Default: the system's authorities, and `cert` if it is
+   * self-signed.
    */
   readonly ca?: Pem;
-  /** This side's certificate and key (PEM), for servers that ask for one. */
+  /** The client's certificate (PEM), for servers that ask for one. Give it together with `key`. */
   readonly cert?: Pem;
+  /** The private key (PEM) of the client's certificate. */
   readonly key?: Pem;
   /**
-   * The DNS name or IP address that the server's certificate must have, unless that is self-signed.
-   * Default `localhost`.
+   * The DNS name or IP address that the server's certificate must contain, unless the certificate
+   * is self-signed. Default `localhost`.
    */
   readonly serverName?: string;
-  /** Milliseconds for connecting, handshake included. Default 5,000. */
+  /**
+   * How long a connection attempt may take, including the handshake, in milliseconds. Default
+   * 5,000.
+   */
   readonly connectTimeoutMs?: number;
   /**
-   * Milliseconds until a unary call fails, if neither the call nor its method sets a timeout; 0 is
-   * no deadline. Default 30,000.
+   * Milliseconds until a unary call fails, if neither the call nor its method sets a timeout. 0
+   * means no deadline. Default 30,000.
    */
   readonly defaultTimeoutMs?: number;
   /**
-   * What calls do without a connection: `wait` until their deadline while the client reconnects
-   * (default), or `fail` with `UNAVAILABLE` when the next attempt to connect fails, for callers
-   * that can go elsewhere. The pause between attempts doubles from 100 ms to 2 s, with 20 % jitter.
-   * A call that waits in vain fails with `DEADLINE_EXCEEDED`, and its message says why the last
+   * What calls do while there is no connection. With `wait` (default), they wait until their
+   * deadline while the client reconnects. With `fail`, they fail with `UNAVAILABLE` as soon as the
+   * next connection attempt fails, which suits callers that can try another server.
+   *
+   * The pause between attempts doubles from 100 ms to 2 s, with 20 % jitter. A call that is still
+   * waiting at its deadline fails with `DEADLINE_EXCEEDED`, and its message says why the last
    * attempt failed.
    */
   readonly whenDisconnected?: 'wait' | 'fail';
@@ -46,7 +54,9 @@ export interface ClientOptions {
    * while the process has an admin port.
    */
   readonly metrics?: boolean;
-  /** Every call passes through these; the first is the outermost. Default: none. */
+  /**
+   * The interceptors through which every call passes. The first is the outermost. Default: none.
+   */
   readonly interceptors?: readonly (Interceptor | Deprecated<'clientInterceptor'>)[];
   /** `auto` (default): QUIC, and TLS on TCP where QUIC does not get through. */
   readonly transport?: TransportChoice;
@@ -57,11 +67,11 @@ export interface ClientOptions {
   readonly logger?: Logger;
   /** Clock, randomness and network, for tests: see `rpcnet/testing`. */
   readonly runtime?: Runtime;
-  /** Limits and times that suit most programs as they are. */
+  /** Advanced limits and timeouts. The defaults suit most programs. */
   readonly tuning?: ClientTuning;
 }
 
-/** What servers and clients can tune about a connection. */
+/** The advanced connection settings that servers and clients have in common. */
 export interface ConnectionTuning
   extends Partial<
     Pick<
@@ -75,17 +85,17 @@ export interface ConnectionTuning
     >
   > {
   /**
-   * A connection without any traffic ends after this many milliseconds. Keep-alive pings prevent it
-   * while both sides are well. Default 30,000.
+   * A connection without any traffic ends after this many milliseconds. Keep-alive pings prevent
+   * that as long as both sides are responsive. Default 30,000.
    */
   readonly idleTimeoutMs?: number;
 }
 
-/** What few clients need to change. */
+/** Advanced client settings, which few programs need to change. */
 export interface ClientTuning extends ConnectionTuning {
   /**
-   * Calls that may wait for a connection at the same time; above it they fail with
-   * `RESOURCE_EXHAUSTED` at once. Default: no limit but their deadlines.
+   * How many calls may wait for a connection at the same time. Further calls fail immediately with
+   * `RESOURCE_EXHAUSTED`. Default: no limit but their deadlines.
    */
   readonly maxWaitingCalls?: number;
 }
@@ -104,8 +114,9 @@ export interface ClientSettings extends CallSettings {
 }
 
 /**
- * Fills in defaults and checks. @throws RpcError `INVALID_ARGUMENT` naming the option, what was
- * expected and what came.
+ * Validates the options of a client and fills in the defaults.
+ * @throws RpcError `INVALID_ARGUMENT` that names the option, the expected value and the actual
+ * value.
  */
 export function resolveClientOptions(options: ClientOptions): ClientSettings {
   expectNames('', options, CLIENT_OPTIONS);
@@ -134,14 +145,18 @@ export function resolveClientOptions(options: ClientOptions): ClientSettings {
 }
 
 /**
- * An option for the clients of workers only: a server of another cluster refuses their connections.
+ * The key of an internal option that names the cluster, for clients that call workers. A server
+ * that belongs to a different cluster refuses the connections of such a client.
  */
 export const CLUSTER_NAME: unique symbol = Symbol('clusterName');
 
-/** Integer options: their defaults and the least they may be. */
+/** A table of integer options, with the default and the minimum of each. */
 export type Integers<K extends string> = Readonly<Record<K, readonly [fallback: number, min: number]>>;
 
-/** @throws RpcError `INVALID_ARGUMENT` naming the option, after `prefix`. */
+/**
+ * Validates the integer options and fills in their defaults.
+ * @throws RpcError `INVALID_ARGUMENT` that names the option, preceded by `prefix`.
+ */
 export function resolveIntegers<K extends string>(
   prefix: string,
   given: Partial<Record<NoInfer<K>, number>>,
@@ -157,7 +172,7 @@ export function resolveIntegers<K extends string>(
   return settings as Record<K, number>;
 }
 
-/** The settings under `tuning`, checked. */
+/** Validates the options under `tuning` and fills in their defaults. */
 export function resolveTuning<K extends string>(
   tuning: Partial<Record<NoInfer<K | keyof ConnectionTuning>, number>>,
   integers: Integers<K | keyof ConnectionTuning>,
@@ -170,7 +185,7 @@ export function resolveTuning<K extends string>(
     throw invalidArgument('tuning.maxMetadataBytes', expected, maxMetadataBytes);
   }
   const isCallCreditFixed = (tuning as ConnectionTuning).callCreditBytes !== undefined;
-  // A ping must come well before the transport gives the connection up.
+  // Keep-alive pings must be sent well before the transport's idle timeout closes the connection.
   return { ...settings, isCallCreditFixed, keepAliveMs: Math.min(keepAliveMs, Math.ceil(idleTimeoutMs / 2)) };
 }
 

@@ -7,21 +7,24 @@ import type { AnyMethod } from '../wire/method.ts';
 import { layoutMethod, type ServedLayout } from '../wire/method-layout.ts';
 import { abortError, type CallHolder, UnaryCall } from './outgoing-call.ts';
 
-/** How long a call waits before it can be sent. */
+/** The deadline and the signal that limit how long a call may wait before it is sent. */
 export interface WaitLimit {
-  /** On the monotonic clock; Infinity is no deadline. */
+  /** The deadline on the monotonic clock. Infinity means no deadline. */
   readonly deadlineAt: number;
   readonly signal: AnySignal | undefined;
 }
 
 /**
- * Asks servers for the layout of methods whose fingerprints differ, once for each connection and
- * method however many calls wait for it. The response goes to the connection, which then lets the
- * calls through or says what differs.
+ * Fetches a method's layout (its wire schema) from the server when the client's and the server's
+ * fingerprints of that method differ. There is one request for each connection and method, however
+ * many calls are waiting for it. The layout is passed to the connection, which then either allows
+ * the calls or fails them with a description of the difference.
  */
 export class LayoutComparisons {
   readonly #clock: Clock;
-  /** The client that the questions belong to: they end with it. */
+  /**
+   * The client on whose behalf the layouts are requested. Closing the client cancels the requests.
+   */
   readonly #holder: CallHolder;
   readonly #underWay = new WeakMap<ClientCalls, Map<AnyMethod, Promise<void>>>();
 
@@ -31,9 +34,10 @@ export class LayoutComparisons {
   }
 
   /**
-   * Resolves when the connection knows whether it can call the method, or is lost.
-   * @throws RpcError (not taken) when the server does not answer, the time is up or the signal
-   * aborts.
+   * Resolves when the connection knows whether the server's definition of the method is compatible,
+   * or when the connection is lost.
+   * @throws RpcError with `notTaken` if the server does not respond, the deadline passes or the
+   * signal aborts.
    */
   async compare(connection: ClientCalls, method: AnyMethod, { deadlineAt, signal }: WaitLimit): Promise<void> {
     const clock = this.#clock;
@@ -68,12 +72,14 @@ export class LayoutComparisons {
       connection.learnLayout(method, layout as ServedLayout | undefined);
     } catch (thrown) {
       const error = RpcError.from(thrown);
-      // A server that knows no layouts: the fingerprints are all there is.
+      // This server cannot report layouts, so compatibility is decided by the fingerprints alone.
       if (error.code === 'UNIMPLEMENTED') return connection.learnLayout(method, undefined);
-      // The next connection is asked again.
+      // The connection was lost. The waiting calls will request the layout again on the next
+      // connection.
       if (error.code === 'UNAVAILABLE' && !connection.isUsable) return;
       const text = `${method.name} could not be compared with its definition at ${connection.address}: ${error.message}`;
-      // The call itself may have time left for another server.
+      // A timeout of the layout request is reported as `UNAVAILABLE`, because the waiting call may
+      // still have enough time to try another server.
       throw new RpcError(error.code === 'DEADLINE_EXCEEDED' ? 'UNAVAILABLE' : error.code, text, {
         notTaken: true,
         cause: error,
@@ -82,5 +88,8 @@ export class LayoutComparisons {
   }
 }
 
-/** A server answers at once: what it tells was made when its code was generated. */
+/**
+ * The timeout of a layout request. A healthy server responds immediately, because its layouts were
+ * computed when its code was generated.
+ */
 const ANSWER_TIMEOUT_MS = 10_000;

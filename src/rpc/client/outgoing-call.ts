@@ -16,44 +16,57 @@ import type { AnyMethod, MethodLayout } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import { findNewerRequest, mayBeNewerRequest } from './unread-request.ts';
 
-/** The client that calls belong to. */
+/** The client that owns a call, and that finds a connection for it. */
 export interface CallHolder {
   readonly state: string;
-  /** Whether idempotent calls are made again, once, when their connection was lost. */
+  /** Whether an idempotent call is resent once if its connection is lost. */
   readonly repeatsLostCalls: boolean;
   /** @internal */
   readonly runtime: CallEnvironment;
   /**
-   * Waits for a connection that can take the call, until its `deadlineAt` or until it is abandoned,
-   * and calls `begin` with it. `abandoned` also follows the signal of the call. Default: that
-   * signal.
-   * @throws RpcError when there is none.
+   * Waits for a connection that can take the call, and passes that connection to `begin`. The wait
+   * ends at the call's `deadlineAt`, or when `abandoned` aborts. `abandoned` must also abort with
+   * the call's own signal, which is the default.
+   * @throws RpcError if no connection becomes available.
    */
   place<T>(call: OutgoingCall, begin: (place: Place) => T, abandoned?: AnySignal): Promise<T>;
 }
 
-/** Where a call can be made, and how long it may take there: 0 is no deadline. */
+/**
+ * The connection on which to send a call, and the call's remaining timeout. A timeout of 0 means no
+ * deadline.
+ */
 export interface Place {
   readonly connection: ClientCalls;
   readonly timeoutMs: number;
 }
 
-/** A call of any kind, with all that is needed to make it, once or again. */
+/**
+ * The base class of a client's calls. It keeps the request and the options, so that the call can be
+ * resent.
+ */
 export abstract class OutgoingCall extends ClientCall {
   /** Set when the call has started. */
   holder: CallHolder | undefined = undefined;
   /**
-   * How often it was made before, because no handler had received it or its connection was lost.
+   * How many times the call has been resent, because no handler had received it or its connection
+   * was lost.
    */
   restarts = 0;
-  /** An iterable when the client streams. */
+  /** The request, or an iterable of requests if the client sends a stream. */
   readonly request: unknown;
   readonly options: CallOptions;
   sender: RequestSender | undefined = undefined;
-  /** Whether the worker could not read a request that the caller's definition accepts. */
+  /**
+   * Whether the worker could not decode a request that is valid under the caller's service
+   * definition. The worker probably has an older definition.
+   */
   isTooNew = false;
   #leaveSignal: (() => void) | undefined = undefined;
-  /** The caller's async context, if its schema may have to check the request. */
+  /**
+   * The caller's async context. It is captured only if the caller's schema may later have to
+   * validate the request, after a worker has rejected it.
+   */
   readonly #schemaScope: AsyncResource | undefined;
 
   constructor(method: AnyMethod, request: unknown, options: CallOptions) {
@@ -62,13 +75,13 @@ export abstract class OutgoingCall extends ClientCall {
     this.isRelayed = options.isRelaying !== undefined;
     this.isPooled = options.handle !== undefined;
     this.#schemaScope = this.isPooled && method.request.accepts ? new AsyncResource('RpcSchema') : undefined;
-    // The listener runs in the caller's async context, not the socket's, also when the call is made
-    // again with these options.
+    // The listener is bound so that it runs in the caller's async context instead of the socket's.
+    // A resent call reuses these options, and so keeps the binding.
     const listener = options.onResponseMetadata;
     this.options = listener ? { ...options, onResponseMetadata: AsyncResource.bind(listener) } : options;
   }
 
-  /** How long its caller waits for an item; 0 is for ever. */
+  /** How long the caller waits for each item of a stream. 0 means no limit. */
   get itemTimeoutMs(): number {
     return 0;
   }
@@ -96,9 +109,9 @@ export abstract class OutgoingCall extends ClientCall {
   }
 
   /**
-   * Whether a call that failed can be made again: it reached no handler, because its server is
-   * closing. A server that is overloaded would refuse it again, and not every stream of requests
-   * can be read again.
+   * Returns whether a failed call can be resent because it reached no handler on a closing server.
+   * A call that an overloaded server refused is not resent, because the server would refuse it
+   * again. Neither is a call whose stream of requests cannot be read a second time.
    */
   canStartAgain(error: RpcError): boolean {
     if (!error.notTaken || error.code !== 'UNAVAILABLE' || error.retryAfterMs !== undefined) return false;
@@ -123,7 +136,8 @@ export abstract class OutgoingCall extends ClientCall {
   }
 
   /**
-   * The caller has the result or the error: the call is not made again. For calls that are counted.
+   * Called once the caller has the final result or error, and the call will not be resent.
+   * Subclasses override this to record metrics.
    */
   onSettled(_error: RpcError | undefined): void {}
 
@@ -165,10 +179,11 @@ function metadataOf({ metadata = NO_METADATA, priority }: CallOptions): Metadata
 
 /** A call with one response: of the kind `unary` or `clientStreaming`. */
 export class UnaryCall extends OutgoingCall {
-  /** Whether the call was made before, and its connection was lost. */
+  /** Whether the call has already been resent after a lost connection. */
   #isRepeated = false;
   /**
-   * Whether the call was sent before on a connection that broke, so a handler may have received it.
+   * Whether an earlier attempt was sent on a connection that then broke, so that a handler may have
+   * received the call.
    */
   #mayHaveRun = false;
   readonly #promise: Promise<unknown>;
@@ -184,15 +199,16 @@ export class UnaryCall extends OutgoingCall {
 
   override get canGoEarly(): boolean {
     const { method, options } = this;
-    // A cluster client gives up a connection whose HELLO is late, and would send the call to a
-    // second worker while the first one has it.
+    // A cluster client's call is never sent together with HELLO. That client abandons a connection
+    // whose HELLO is late, and would then send the call to a second worker while the first worker
+    // is running it.
     if (options.handle !== undefined) return false;
     return this.restarts === 0 && method.kind === 'unary' && isIdempotentCall(method, options);
   }
 
   /**
-   * Makes the call, and again while it reaches no handler, or once more if it is idempotent and its
-   * connection was lost. Resolves with the response.
+   * Sends the call, and resolves with the response. The call is resent as long as it reaches no
+   * handler. An idempotent call is also resent once if its connection is lost.
    */
   run(holder: CallHolder, connection: ClientCalls, timeoutMs: number): Promise<unknown> {
     try {
@@ -200,14 +216,18 @@ export class UnaryCall extends OutgoingCall {
     } catch (thrown) {
       const error = RpcError.from(thrown);
       if (this.#startAgain(error)) return this.#promise;
-      // The caller is still on the stack, and may never await the call.
+      // The promise is rejected synchronously, while the caller is still on the stack. That puts
+      // the caller into the stack trace even if it never awaits the call.
       this.#reject(failedCall(error, this.method.name));
       this.onSettled(error);
     }
     return this.#promise;
   }
 
-  /** The same for a call that must wait for a connection first. Its `deadlineAt` is set. */
+  /**
+   * Like {@link run}, for a call that first has to wait for a connection. `deadlineAt` must already
+   * be set.
+   */
   async runLater(holder: CallHolder): Promise<unknown> {
     let isPlaced = false;
     try {
@@ -222,7 +242,7 @@ export class UnaryCall extends OutgoingCall {
     }
   }
 
-  /** The same call, to be made once more. */
+  /** Returns a new call with the same method, request and options, for resending. */
   again(): UnaryCall {
     return new UnaryCall(this.method, this.request, this.options);
   }
@@ -268,7 +288,10 @@ export class UnaryCall extends OutgoingCall {
     this.onSettled(error);
   }
 
-  /** Makes the call again if that is possible, which its caller does not notice. */
+  /**
+   * Resends the call if that is allowed, and returns whether it did. The caller's promise then
+   * follows the new attempt.
+   */
   #startAgain(error: RpcError): boolean {
     const isLost = this.#isWorthRepeating(error);
     if (this.holder === undefined || !(isLost || this.canStartAgain(error))) return false;
@@ -283,7 +306,10 @@ export class UnaryCall extends OutgoingCall {
     return true;
   }
 
-  /** A call is repeated only once: the request itself may be what ends the server. */
+  /**
+   * Returns whether to resend an idempotent call whose connection was lost. A call is resent only
+   * once, because the request itself may be what crashes the server.
+   */
   #isWorthRepeating(error: RpcError): boolean {
     if (this.#isRepeated || error.code !== 'UNAVAILABLE' || error !== this.owner?.connection.closed) return false;
     const { method, options, holder } = this;
@@ -292,14 +318,15 @@ export class UnaryCall extends OutgoingCall {
   }
 }
 
-/** The error without the promise that no handler received the call. */
+/**
+ * Returns the error with `notTaken` cleared, so that it no longer claims that no handler received
+ * the call.
+ */
 export function asTaken(error: RpcError): RpcError {
   return error.notTaken ? changedError(error, { notTaken: false }) : error;
 }
 
-/**
- * The error when a response is not what its type says: whatever a codec throws at it means that.
- */
+/** Returns the error for a response that could not be decoded. `cause` is what the codec threw. */
 export function malformedResponse(call: ClientCall, cause: unknown): RpcError {
   return new RpcError(
     'INTERNAL',
@@ -308,12 +335,16 @@ export function malformedResponse(call: ClientCall, cause: unknown): RpcError {
   );
 }
 
-/** Decoding is synchronous: one cursor serves every call. */
+/**
+ * The reader that all calls share for decoding responses. Sharing is safe because decoding is
+ * synchronous.
+ */
 const scratch = forApplication(new ByteReader(Buffer.alloc(0)));
 
 /**
- * The executor of every promise, so that a call needs no closure for it: it leaves behind what
- * settles the promise that was just made.
+ * A shared promise executor, which saves allocating a closure for each call.
+ * `new Promise(settlers.capture)` stores the new promise's `resolve` and `reject` functions here,
+ * and the call copies them immediately.
  */
 const settlers = {
   resolve: (_value: unknown): void => undefined,
@@ -325,18 +356,18 @@ const settlers = {
 };
 
 /**
- * Sends the items of an iterable as the messages of a call, as fast as credit allows, then ends the
- * client's stream. When the call ends first, the iterator's `return()` is called; when the iterable
- * fails, the call is cancelled with that error.
+ * Sends the items of an iterable as the request messages of a call, as fast as flow control allows,
+ * and then ends the client's stream. If the call ends first, the iterator's `return()` is called.
+ * If the iterable throws, the call is cancelled with that error.
  */
 export class RequestSender {
   /**
-   * Since when it has waited for credit, or has sent everything. Infinity while the server may be
-   * waiting for the next request.
+   * When the sender began to wait for the server, either for flow-control credit or because all
+   * requests have been sent. Infinity while the server may be waiting for the next request instead.
    */
   waitsForServerSince: number = Number.POSITIVE_INFINITY;
   sentCount = 0;
-  /** The first message of an upload, once it was sent. */
+  /** The first message of an upload, which holds its parameters. Set when that message is sent. */
   parameters: unknown;
   /** Whether the iterable has ended the call with an error. */
   hasFailed = false;
@@ -348,15 +379,15 @@ export class RequestSender {
   #hasCredit = true;
 
   /**
-   * With `awaitsConfirmation`, it reads only one item until the server has accepted the call, so
-   * that another server can get them all after a refusal.
+   * With `awaitsConfirmation`, the sender reads only one item until the server has accepted the
+   * call. If the server refuses the call, all items can then still be sent to another server.
    */
   constructor(call: ClientCall, awaitsConfirmation: boolean) {
     this.#call = call;
     this.#awaitsConfirmation = awaitsConfirmation;
   }
 
-  /** Runs until the iterable or the call ends; never rejects. */
+  /** Sends the requests until the iterable or the call ends. Never rejects. */
   async run(requests: AsyncIterable<unknown> | Iterable<unknown>): Promise<void> {
     const call = this.#call;
     try {
@@ -393,33 +424,37 @@ export class RequestSender {
     this.waitsForServerSince = this.#call.owner?.connection.clock.now() ?? 0;
   }
 
-  /** Credit came. */
+  /** Called when the server has granted more flow-control credit. */
   onWritable(): void {
     this.#hasCredit = true;
     if (!this.#awaitsConfirmation) this.#gate.open();
   }
 
-  /** The server has accepted the call. */
+  /** Called when the server has accepted the call, so that the remaining requests can be sent. */
   onConfirmed(): void {
     this.#awaitsConfirmation = false;
     if (this.#hasCredit) this.#gate.open();
   }
 
-  /** The call ended: no more requests are sent. */
+  /** Called when the call has ended. Stops sending, and closes the iterator of the requests. */
   onEnded(): void {
     this.#gate.open();
     const iterator = this.#iterator;
     this.#iterator = undefined;
-    // A generator that waits inside its own `await` ends when that settles; its outcome no longer
-    // matters.
+    // A generator that is suspended at an `await` ends only when that promise settles. Its outcome
+    // is ignored, because the call has ended.
     if (iterator) this.#scope.runInAsyncScope(settleQuietly, undefined, () => iterator.return?.());
   }
 }
 
-/** The error of a call whose signal aborted; an abort by `AbortSignal.timeout` is a deadline. */
+/**
+ * Returns the error for a call whose signal has aborted. An abort by `AbortSignal.timeout` is
+ * reported as `DEADLINE_EXCEEDED`.
+ */
 export function abortError(method: string, signal: AnySignal): RpcError {
   const { reason } = signal;
-  // The reason may be the error of another call, which says nothing about whether this one ran.
+  // The reason may be the error of a different call. Its flag `notTaken` is cleared, because it
+  // says nothing about whether this call ran.
   if (reason instanceof RpcError) return unsharedError(asTaken(reason));
   const isTimeout = RpcError.from(reason).code === 'DEADLINE_EXCEEDED';
   return new RpcError(isTimeout ? 'DEADLINE_EXCEEDED' : 'CANCELLED', `${method} was ended by the caller's signal`, {

@@ -27,11 +27,14 @@ export interface ResumableCall<TRequest, TResponse> {
   readonly method: MethodDescriptor<TRequest, TResponse>;
   readonly request: RequestOrStream<TRequest>;
   readonly options: StreamOptions<RequestOrStream<TRequest>, TResponse>;
-  /** A pool shares it with the attempts of each call. Default: a new one. */
+  /**
+   * The retry policy of the whole stream. A pool passes its own, so that the retries within each
+   * call share its counters. Default: a new policy.
+   */
   readonly policy?: RetryPolicy;
   /**
-   * Makes calls whose upload may go to a second worker while the first one is silent. `second`
-   * returns what that one gets.
+   * Returns a `stream` function that hedges uploads: while the first worker is silent, the upload
+   * may also be sent to a second worker. `second` returns the request for that second worker.
    */
   readonly withSecond?: (second: () => Promise<unknown>) => Channel['stream'];
 }
@@ -41,15 +44,15 @@ interface Timing {
   readonly random: Random;
 }
 
-/** Whether a stream with these options goes on when it breaks off. */
+/** Returns whether the options ask for a broken stream to be resumed. */
 export function resumes<TRequest, TItem>({ resume, resumeFrom }: StreamOptions<TRequest, TItem>): boolean {
   return resume !== undefined || resumeFrom !== undefined;
 }
 
 /**
- * One stream made of several calls: when a call breaks off, another one brings the rest. The calls
- * share the stream's time limit.
- * @throws RpcError what ended the last call, if it cannot go on
+ * Returns a resumable stream, which consists of a series of calls. When one call breaks off,
+ * another call fetches the remaining items. All calls share the stream's timeout.
+ * @throws RpcError the error of the last call, if the stream cannot be resumed
  */
 export function resumedStream<TRequest, TResponse>(
   stream: Channel['stream'],
@@ -64,18 +67,22 @@ export function resumedStream<TRequest, TResponse>(
 }
 
 /**
- * The reader's side of a resumed stream. Written by hand, so that an item that has arrived costs no
- * promise, and `return()` waits for none.
+ * The iterator that the application reads from a resumable stream. It is not an async generator, so
+ * that an item that has already arrived needs no promise, and so that `return()` does not wait for
+ * a pending read.
  */
 class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   readonly #stream: Channel['stream'];
   readonly #call: ResumableCall<TRequest, TResponse>;
   readonly #timing: Timing;
-  /** The async context of the caller, who may not be the reader. */
+  /**
+   * The async context of the code that made the call. Each new call is opened in this context, even
+   * if other code reads the stream.
+   */
   readonly #scope = new AsyncResource('RpcStream');
   /** Aborts with the caller's signal, and when the caller leaves the stream. */
   readonly #abandon: LazySignal;
-  /** Set by the first read. */
+  /** Opens the calls of the stream. Created by the first read. */
   #calls: StreamCalls<TRequest, TResponse> | undefined;
   /** The items of the current call. */
   #items: AsyncIterableIterator<TResponse> | undefined;
@@ -118,8 +125,9 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   }
 
   /**
-   * Waits for the next result, through as many calls as that takes. `begun` is a read of the
-   * present call.
+   * Waits for the next result, and resumes the stream as often as necessary. `startedRead` is a
+   * read that is already pending on the current call. `previousRead` is an earlier read that must
+   * settle first.
    */
   async #read(
     begun: Pulled<TResponse> | undefined,
@@ -128,8 +136,9 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
     this.#pendingReads++;
     try {
       if (before !== undefined) await before.catch(() => undefined);
-      // A call is opened after each resumption, even if the reader has just left: only a call
-      // closes its stream of requests.
+      // A call is opened after each resumption, even if the reader has just left the stream. The
+      // resume function may have returned a new stream of requests, and only a call closes that
+      // stream.
       for (let step = begun, goesOn = !this.#isOver; goesOn; step = undefined) {
         this.#calls ??= new StreamCalls(this.#stream, this.#call, this.#timing);
         try {
@@ -163,8 +172,8 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
 }
 
 /**
- * The calls of a resumed stream: what each one asks for, and whether there is another after a
- * failure.
+ * Opens the successive calls of a resumable stream. After a call fails, this class decides whether
+ * to resume, and builds the request for the next call.
  */
 class StreamCalls<TRequest, TResponse> {
   readonly #call: ResumableCall<TRequest, TResponse>;
@@ -174,12 +183,14 @@ class StreamCalls<TRequest, TResponse> {
   /** The options of each call. */
   readonly #options: CallOptions;
   readonly #deadlineAt: number;
-  /** Whether the request is a value, and not a stream. */
+  /**
+   * Whether the request is a single value instead of a stream, so that it can always be sent again.
+   */
   readonly #canRepeat: boolean;
-  /** Whether the stream goes on after a failure before its first item. */
+  /** Whether the stream is restarted if it fails before its first item. */
   readonly #canRestart: boolean;
   readonly #progress: StreamProgress<TResponse>;
-  /** All items so far; only with `resumeFrom`. */
+  /** All items received so far. They are collected only if the option `resumeFrom` is set. */
   readonly #items: TResponse[] = [];
   #rest: RequestOrStream<TRequest>;
   #startedAt = 0;
@@ -225,8 +236,8 @@ class StreamCalls<TRequest, TResponse> {
   }
 
   /**
-   * A call has broken off. Resolves when it is time for the next one. @throws the error of the
-   * stream, if it cannot go on
+   * Called when a call has broken off. Resolves when the next call can be opened.
+   * @throws the final error of the stream, if it cannot be resumed
    */
   async prepareNext(error: RpcError): Promise<void> {
     this.#wasTaken ||= !error.notTaken;
@@ -237,7 +248,7 @@ class StreamCalls<TRequest, TResponse> {
     }
   }
 
-  /** Waits as the policy says, and returns the request of the next call. */
+  /** Waits for the backoff delay of the retry policy, and returns the request for the next call. */
   async #requestAfter(error: RpcError): Promise<RequestOrStream<TRequest>> {
     const { request, options } = this.#call;
     const { resume, resumeFrom, onResume } = options;
@@ -256,14 +267,18 @@ class StreamCalls<TRequest, TResponse> {
     return next;
   }
 
-  /** The application may look the rest up elsewhere. That takes from the time of the stream. */
+  /**
+   * Waits for the request that the resume function returned, until the stream's deadline. The
+   * function may be asynchronous, for example to look up a position in a database.
+   */
   async #inTime(next: unknown): Promise<RequestOrStream<TRequest>> {
     const promise = Promise.resolve(next) as Promise<RequestOrStream<TRequest>>;
     let isDone = false;
     try {
       isDone = await this.#wait(promise, Math.max(this.#deadlineAt - this.#timing.clock.now(), 1));
     } finally {
-      // No call will close a stream that comes too late.
+      // If a stream of requests arrives too late, no call will use and close it, so it is closed
+      // here.
       if (!isDone && !this.#canRepeat) settleQuietly(() => promise.then((late) => holdRequests(late)()));
     }
     if (isDone) return promise;
@@ -273,7 +288,10 @@ class StreamCalls<TRequest, TResponse> {
     );
   }
 
-  /** Returns whether the promise has resolved in time. @throws RpcError when the caller gives up */
+  /**
+   * Waits up to `ms`, and returns whether the promise resolved in that time.
+   * @throws RpcError if the caller cancels the stream
+   */
   async #wait(promise: Promise<unknown> | undefined, ms: number): Promise<boolean> {
     const signal = signalOf(this.#options);
     const outcome = await waitFor(promise, { clock: this.#timing.clock, ms, signal });
@@ -287,7 +305,8 @@ function canResend(source: unknown): boolean {
 }
 
 /**
- * Lets `resume` take the source that the caller gave, in place of the iterable that was made of it.
+ * Returns options whose `resume` and `resumeFrom` receive the source that the caller originally
+ * passed, such as a `Blob`, instead of the iterable that the library created from it.
  */
 export function resumingSource(
   source: unknown,
@@ -302,8 +321,9 @@ export function resumingSource(
 }
 
 /**
- * For methods with one parameter: lets `resume` take and return that parameter, in place of the
- * request around it. Used by generated clients.
+ * Adapts the resume options of a method with a single parameter, so that the application's function
+ * receives and returns that parameter instead of the request object that wraps it. Used by
+ * generated clients.
  */
 export function resumingBy<TName extends string, TParameter, TItem>(
   name: TName,

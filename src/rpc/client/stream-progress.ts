@@ -3,8 +3,9 @@ import type { BrokenCall } from '../retry/retry-policy.ts';
 import { compareUploads } from '../streams/request-source.ts';
 
 /**
- * Follows the items of a resumed stream, to tell a stream that continues from one that starts over.
- * Items alone do not show that: a job that fails each time may report "0 %" each time.
+ * Tracks the items of a resumable stream, to distinguish a stream that makes progress from one that
+ * keeps starting over. Receiving items does not prove progress: a job that always fails may report
+ * "0 %" on every attempt.
  */
 export class StreamProgress<TItem> {
   last: TItem | undefined;
@@ -12,9 +13,9 @@ export class StreamProgress<TItem> {
   readonly #isUpload: boolean;
   #lastItemAt: number | undefined;
   #countBefore = 0;
-  /** Where the latest calls with items have ended, the newest first. */
+  /** The final item of each of the most recent calls that delivered items, newest first. */
   #stops: readonly TItem[] = [];
-  /** The request of the newest of them. */
+  /** The request of the most recent call that delivered items. */
   #request: unknown;
 
   constructor(isUpload: boolean) {
@@ -27,7 +28,10 @@ export class StreamProgress<TItem> {
     this.#lastItemAt = now;
   }
 
-  /** The call with this request has broken off. Returns how it compares with the earlier ones. */
+  /**
+   * Records that the call with this request has broken off. Returns how its request and its final
+   * item compare with those of the earlier calls.
+   */
   endCall(request: unknown): Pick<BrokenCall, 'lastItemAt' | 'hasNewItem' | 'itemCount' | 'repeated'> {
     const lastItemAt = this.#lastItemAt;
     if (lastItemAt === undefined) return { lastItemAt, hasNewItem: false, itemCount: 0, repeated: 'nothing' };
@@ -50,5 +54,8 @@ export class StreamProgress<TItem> {
   }
 }
 
-/** More than one, because an item may name its worker. */
+/**
+ * How many final items are remembered. One is not enough, because an item may contain its worker's
+ * name, so that the same position looks different on each worker.
+ */
 const MAX_STOPS = 4;

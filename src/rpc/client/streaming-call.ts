@@ -10,9 +10,12 @@ import { type CallHolder, malformedResponse, OutgoingCall, type Place } from './
 
 /** A call whose responses are a stream. */
 export class StreamingCall extends OutgoingCall {
-  /** What the caller reads from; set when the call has started. */
+  /** The stream from which the caller reads the responses. Set when the call has started. */
   stream: ResponseStream | undefined = undefined;
-  /** Lets go of the stream of requests, once the call is not made again. */
+  /**
+   * Releases this call's hold on the stream of requests. Called once the call has ended and will
+   * not be resent.
+   */
   releaseRequests: (() => void) | undefined = undefined;
   readonly #itemTimeoutMs: number;
 
@@ -37,7 +40,10 @@ export class StreamingCall extends OutgoingCall {
     return new ResponseStream(this).reader;
   }
 
-  /** The same for a call that must wait for a connection first. Its `deadlineAt` is set. */
+  /**
+   * Like {@link open}, for a call that first has to wait for a connection. `deadlineAt` must
+   * already be set.
+   */
   async openLater(holder: CallHolder, abandoned: AnySignal): Promise<AsyncIterableIterator<unknown>> {
     let isPlaced = false;
     const open = (place: Place): AsyncIterableIterator<unknown> => {
@@ -52,7 +58,7 @@ export class StreamingCall extends OutgoingCall {
     }
   }
 
-  /** The same call, to be made once more. */
+  /** Returns a new call with the same method, request and options, for resending. */
   again(): StreamingCall {
     return new StreamingCall(this.method, this.request, this.options);
   }
@@ -61,7 +67,10 @@ export class StreamingCall extends OutgoingCall {
     this.cancel(new RpcError('INTERNAL', `${this.method.name} streams and got a single response`));
   }
 
-  /** Messages that came before the end, also before an error, can still be read. */
+  /**
+   * Ends the stream, unless the call can be resent. Messages that have already arrived remain
+   * readable, even if the call ended with an error.
+   */
   override onEnded(error: RpcError | undefined): void {
     super.onEnded(error);
     if (error && this.stream?.startAgain(error)) return;
@@ -71,15 +80,20 @@ export class StreamingCall extends OutgoingCall {
     this.settle(error);
   }
 
-  /** The call has ended for good, whether or not its caller reads that. */
+  /**
+   * Called when the call has ended and will not be resent, whether or not the caller has read to
+   * the end.
+   */
   settle(error: RpcError | undefined): void {
     this.releaseRequests?.();
     this.onSettled(error);
   }
 
   /**
-   * What the caller of a relayed stream leaves unread keeps its credit for as long as that caller
-   * stays. Nothing else limits the memory of many short streams.
+   * Returns the flow-control credit of unread messages to the connection after the call has ended.
+   * If the stream is forwarded to an upstream caller, this is delayed until the messages are read
+   * or that caller is gone. Otherwise nothing would limit the memory that many short, unread
+   * streams take.
    */
   #leaveConnection(): void {
     const { inbound, options, holder } = this;
@@ -91,17 +105,18 @@ export class StreamingCall extends OutgoingCall {
 const RELAY_CHECK_MS = 1_000;
 
 /**
- * The items of a streaming call as its caller reads them. The reader stays the same when the call
- * must be made again because the server went away before it took it.
+ * The responses of a streaming call, as the caller reads them. If the server shuts down before it
+ * accepts the call, the call is resent and the caller keeps the same reader.
  *
- * States: under way (a call carries it), between two calls (`#gap` is set), ended.
+ * The stream is in one of three states: carried by a call, waiting to be resent (`#pendingResend`
+ * is set), or ended.
  */
 class ResponseStream implements MessageReaderEvents {
   readonly reader: MessageReader<unknown>;
   readonly itemTimer: ItemTimer | undefined;
   /** The call that carries the stream, or the last one that did. */
   #call: StreamingCall;
-  /** Set while the stream waits for another connection. */
+  /** Set while the stream waits for a new connection. Aborting it cancels that wait. */
   #gap: AbortController | undefined;
 
   constructor(call: StreamingCall) {
@@ -134,7 +149,10 @@ class ResponseStream implements MessageReaderEvents {
     return error;
   }
 
-  /** Makes the call again if that is possible, which the reader does not notice. */
+  /**
+   * Resends the call if that is allowed, and returns whether it did. The reader then continues with
+   * the new call.
+   */
   startAgain(error: RpcError): boolean {
     const { holder, options, deadlineAt, inbound } = this.#call;
     if (holder === undefined || inbound?.isFinished || !this.#call.canStartAgain(error)) return false;

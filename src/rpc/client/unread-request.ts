@@ -1,6 +1,7 @@
-// Tells a request of a newer definition from a bad one, after a worker has failed it with
-// INVALID_ARGUMENT. The rule: if the caller's own definition accepts a request that a worker cannot
-// read, another worker may.
+// Handles version skew. When a worker fails a request with INVALID_ARGUMENT, the request may be
+// invalid, or it may come from a newer service definition than the worker's. If the caller's own
+// definition accepts the request, another worker may be able to decode it, so the call may be
+// retried there.
 import { changedError, isUnreadable, type RpcError, UNREADABLE } from '../../base/errors/rpc-error.ts';
 import type { Clock } from '../../base/interfaces/environment.ts';
 import { ByteReader } from '../../base/util/byte-reader.ts';
@@ -10,32 +11,39 @@ import { describeUnknownValue } from '../wire/dynamic/unknown-value.ts';
 import type { AnyMethod, MethodLayout } from '../wire/method.ts';
 import { malformedText } from '../wire/payloads.ts';
 
-/** What a call has sent. */
+/** A request that a worker has rejected, with everything that is needed to validate it locally. */
 export interface SentRequest {
   readonly method: AnyMethod;
   /** The request, or the first message of an upload. */
   readonly message: unknown;
-  /** Whether the call may run twice, and has no other message. */
+  /**
+   * Whether the call is idempotent and has no stream of requests, so that it may be sent again even
+   * if a handler ran.
+   */
   readonly mayRepeat: boolean;
-  /** The worker's layout of the method, if it is not the caller's. */
+  /** The worker's layout (wire schema) of the method, if it differs from the caller's. */
   readonly layout: MethodLayout | undefined;
-  /** Whether the caller's definition has accepted it at an earlier attempt. */
+  /**
+   * Whether the request has already passed the caller's own validation, after an earlier attempt.
+   */
   readonly isChecked: boolean;
   readonly clock: Clock;
   readonly deadlineAt: number;
 }
 
 /**
- * Resolves with the error of the call if the request should go to another worker, and otherwise
- * with undefined. Never rejects.
+ * Checks whether a rejected request is merely too new for its worker. If so, resolves with the
+ * error to report, and the request should go to another worker. Otherwise resolves with undefined.
+ * Never rejects.
  */
 export async function findNewerRequest(error: RpcError, sent: SentRequest): Promise<RpcError | undefined> {
   const { method, message, mayRepeat, layout } = sent;
   try {
     const writer = new ByteWriter(256);
     method.request.encode(message, writer);
-    // Workers of 0.2.0 do not say that no handler ran, and a handler could throw the same text.
-    // Only their layout proves it.
+    // Workers of version 0.2.0 do not report that no handler ran, and a handler could throw an
+    // error with the same text. So the only proof is that the request contains a value that the
+    // worker's layout lacks.
     const unknown =
       isUnreadable(error) || layout === undefined ? undefined : describeUnknownValue(layout, writer.view());
     if (!isUnreadable(error) && unknown === undefined && !mayRepeat) return undefined;
@@ -47,14 +55,15 @@ export async function findNewerRequest(error: RpcError, sent: SentRequest): Prom
       details: { reason: UNREADABLE },
     });
   } catch {
-    // The caller's definition refuses the request too.
+    // Encoding or decoding has failed, so the request is invalid under the caller's definition too.
     return undefined;
   }
 }
 
 /**
- * A check may wait for something that only workers have. If it takes long, the other workers
- * decide.
+ * Returns whether the caller's own definition rejects the request. An asynchronous schema may wait
+ * for a resource that only workers have. If the validation takes too long, this returns false and
+ * leaves the decision to the other workers.
  */
 async function isRefusedHere(
   reader: ByteReader,
@@ -71,9 +80,9 @@ async function isRefusedHere(
 const MAX_CHECK_MS = 1_000;
 
 /**
- * Runs `start`, and marks the promises that it creates as handled. zod starts all checks of a value
- * at once, and drops the promises of the others when one throws. Their rejections would end this
- * process.
+ * Runs `start`, and marks all promises that it creates as handled. zod starts all checks of a value
+ * at once, and drops the promises of the other checks when one throws. Their unhandled rejections
+ * would crash the process.
  */
 function withHandledPromises<T>(start: () => T): T {
   // Bun has no promise hooks.
@@ -89,8 +98,8 @@ function withHandledPromises<T>(start: () => T): T {
 }
 
 /**
- * Whether the error says that the worker could not read the request, and the caller has a
- * definition to check it with.
+ * Returns whether the error says that the worker could not decode the request, and the method has a
+ * definition against which the caller can validate the request.
  */
 export function mayBeNewerRequest(error: RpcError, { name, fingerprint }: AnyMethod): boolean {
   if (error.code !== 'INVALID_ARGUMENT' || fingerprint === '') return false;

@@ -10,7 +10,7 @@ import { resolveRuntime } from '../runtime.ts';
 import type { CallContext } from '../service.ts';
 import type { HandlerContext } from './handler-context.ts';
 
-/** How many calls make a batch. */
+/** The options that decide how calls are grouped into batches. */
 export interface BatchOptions {
   /** The most calls in one batch. A full batch does not wait for `maxWaitMs`. */
   readonly maxItems: number;
@@ -23,8 +23,9 @@ export interface BatchOptions {
 }
 
 /**
- * Handles a batch. Returns a response for each request, in the same order: an `RpcError` fails that
- * call only. If it throws, all calls of the batch fail.
+ * Handles a batch of requests, and returns one response for each request, in the same order. An
+ * `RpcError` in place of a response fails only that call. If the handler throws, all calls of the
+ * batch fail.
  */
 export type BatchHandler<TRequest, TResponse> = (
   requests: readonly TRequest[],
@@ -32,10 +33,14 @@ export type BatchHandler<TRequest, TResponse> = (
 ) => Promise<readonly (TResponse | RpcError)[]> | readonly (TResponse | RpcError)[];
 
 /**
- * Makes the handler of a unary method from one that takes several requests at once, as models do.
- * One batch runs at a time, and the next one fills meanwhile. A call that is cancelled while it
- * waits is left out of its batch; after that, only the `signal` of its context aborts. A batch that
- * still runs 10 s after its last caller has left is logged, and the next one starts beside it.
+ * Creates the handler of a unary method from a function that processes several requests at once, as
+ * machine-learning models do (dynamic batching). By default one batch runs at a time, and the next
+ * batch fills meanwhile.
+ *
+ * A call that is cancelled while it waits is left out of its batch. Once the batch has started, a
+ * cancellation only aborts the `signal` of that call's context. If a batch is still running 10 s
+ * after all of its calls were cancelled, an error is logged and the next batch starts without
+ * waiting for it.
  * @throws RpcError `INVALID_ARGUMENT` for a wrong option.
  *
  * @example
@@ -60,7 +65,7 @@ export function batched<TRequest, TResponse>(
 class Batches<TRequest, TResponse> {
   readonly #options: Required<BatchOptions>;
   readonly #handler: BatchHandler<TRequest, TResponse>;
-  /** Oldest first. */
+  /** The calls that wait for a batch, oldest first. */
   readonly #waiting = new Set<BatchedCall<TRequest, TResponse>>();
   #running = 0;
   #timer: ScheduledTask | undefined;
@@ -85,8 +90,9 @@ class Batches<TRequest, TResponse> {
   }
 
   /**
-   * Begins the batches that may run: those that are full, or whose oldest call was due at `now`.
-   * Sets the timer for the rest.
+   * Starts batches while the concurrency limit allows. A batch starts if it is full, or if its
+   * oldest call has waited for `maxWaitMs` by the time `now`. Otherwise a timer is set for the end
+   * of that wait.
    */
   #advance(clock: Clock, now: number = Number.NEGATIVE_INFINITY): void {
     const { maxItems, concurrency } = this.#options;
@@ -117,27 +123,31 @@ class Batches<TRequest, TResponse> {
     return batch;
   }
 
-  /** Never rejects. */
+  /**
+   * Runs one batch until it ends or is abandoned as stuck, and then lets the next batch start.
+   * Never rejects.
+   */
   async #run(batch: readonly BatchedCall<TRequest, TResponse>[], clock: Clock): Promise<void> {
     this.#running++;
     const givenUp = new Deferred<void>();
     const stopWatching = whenAbandoned(batch, clock, () => {
       logStuck(batch);
-      // This frees the slots of the calls.
+      // Rejecting the responses ends the calls' handlers, which frees their slots on the server.
       for (const { response, context } of batch) response.reject(context.signal.reason);
       givenUp.resolve();
     });
     await Promise.race([this.#respond(batch), givenUp.promise]);
     stopWatching();
-    // The next batch may block the event loop. Before that, these responses leave, and calls that
-    // are still unread join it.
+    // The next batch may block the event loop, so it starts only after pending I/O has been
+    // processed. That lets this batch's responses be sent, and lets calls that are still in the
+    // socket join the next batch.
     clock.afterInput(() => {
       this.#running--;
       this.#advance(clock);
     });
   }
 
-  /** Never rejects. */
+  /** Calls the batch handler, and settles the response of each call. Never rejects. */
   async #respond(batch: readonly BatchedCall<TRequest, TResponse>[]): Promise<void> {
     try {
       const requests = batch.map(({ request }) => request);
@@ -159,8 +169,8 @@ class Batches<TRequest, TResponse> {
 type Batch = readonly { readonly context: CallContext }[];
 
 /**
- * Runs `task` {@link STUCK_MS} after the last caller of the batch has left. Returns what calls that
- * off.
+ * Runs `task` {@link STUCK_MS} after the last call of the batch was cancelled. Returns a function
+ * that stops watching the batch.
  */
 function whenAbandoned(batch: Batch, clock: Clock, task: () => void): () => void {
   const signals = new Set(batch.map(({ context }) => context.signal));
@@ -177,7 +187,7 @@ function whenAbandoned(batch: Batch, clock: Clock, task: () => void): () => void
 }
 
 function logStuck(batch: Batch): void {
-  // An interceptor or a test may have made the context.
+  // A context that an interceptor or a test has created may lack these properties.
   const { method = '', call } = (batch[0]?.context ?? {}) as Partial<HandlerContext>;
   const fields = { method, calls: batch.length, silentMs: STUCK_MS };
   if (call === undefined) resolveRuntime({}).logger.error(STUCK, fields);
@@ -192,7 +202,7 @@ interface BatchedCall<TRequest, TResponse> {
   readonly request: TRequest;
   readonly context: CallContext;
   readonly response: Deferred<TResponse>;
-  /** When it has waited for `maxWaitMs`. */
+  /** The time at which the call will have waited for `maxWaitMs`. */
   readonly dueAt: number;
   readonly leaveSignal: () => void;
 }

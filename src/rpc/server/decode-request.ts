@@ -6,11 +6,12 @@ import type { AnyMethod } from '../wire/method.ts';
 import { malformedText } from '../wire/payloads.ts';
 
 /**
- * Returns the request, or a promise of it if its schema is asynchronous.
+ * Decodes a request. Returns a promise of the request if the method's schema is asynchronous.
  * @throws RpcError `INVALID_ARGUMENT` when the bytes are not a request of this method
  */
 export function decodeRequest(method: AnyMethod, reader: ByteReader): unknown {
-  // What a client sends wrong has no stack: see `peerError`.
+  // Stack traces are turned off during decoding. They are expensive, and a client can cause any
+  // number of errors by sending malformed requests.
   const { stackTraceLimit } = Error;
   const { bytes, position, end } = reader;
   Error.stackTraceLimit = 0;
@@ -30,19 +31,23 @@ export function decodeRequest(method: AnyMethod, reader: ByteReader): unknown {
 
 function checkedRequest(method: AnyMethod, request: Promise<unknown>): Promise<unknown> {
   const checked = request.catch((error) => Promise.reject(malformedRequest(method, error)));
-  // The call may be refused for another reason before anything awaits it.
+  // The call may be refused for another reason before anything awaits this promise, which must not
+  // cause an unhandled rejection.
   checked.catch(() => undefined);
   return checked;
 }
 
-/** Whatever a codec throws at bytes from a client means that they are not what they should be. */
+/**
+ * Converts any error that a codec throws while decoding a request into an `INVALID_ARGUMENT` error.
+ */
 function malformedRequest(method: AnyMethod, cause: unknown): RpcError {
   return unreadRequest(malformedText(method.name, RpcError.from(cause).message));
 }
 
 /**
- * Whether the caller gets the error as `notTaken` is decided when it is sent: an interceptor may
- * catch it and run the handler.
+ * Creates the error for a request that the server could not decode. The error does not have the
+ * flag `notTaken` yet, because an interceptor may catch it and run the handler anyway. The server
+ * decides on the flag when it sends the error.
  */
 export function unreadRequest(message: string): RpcError {
   const error = peerError('INVALID_ARGUMENT', message);
@@ -50,7 +55,7 @@ export function unreadRequest(message: string): RpcError {
   return error;
 }
 
-/** Whether {@link unreadRequest} has made the error. */
+/** Returns whether the error was created by {@link undecodableRequestError}. */
 export function isUnreadRequest(error: RpcError): boolean {
   return UNREAD_REQUESTS.has(error);
 }

@@ -11,10 +11,14 @@ import { checkMetadata, type Metadata, type MetadataValue, NO_METADATA } from '.
 import { PRIORITY_KEY } from '../wire/payloads.ts';
 import type { HandlerCall } from './handler-call.ts';
 
-/** The context of one call. The abort signal is made only when a handler asks for it. */
+/**
+ * The `CallContext` that a handler receives. Its abort signals are created only if the handler
+ * reads them.
+ */
 export class HandlerContext implements CallContext {
   /**
-   * False when tracing has refused the caller's trace. Other calls then do not inherit it either.
+   * False if the tracing instrumentation has rejected the caller's trace context. Downstream calls
+   * then do not inherit that trace either.
    */
   isTraceTrusted = true;
   readonly #call: HandlerCall;
@@ -36,7 +40,7 @@ export class HandlerContext implements CallContext {
     return this.#call.owner.connection.transport;
   }
 
-  /** Why the signal has aborted. */
+  /** The reason with which the call's signal has aborted, or undefined if it has not aborted. */
   get ended(): RpcError | undefined {
     return this.#lazySignal?.reason as RpcError | undefined;
   }
@@ -57,21 +61,25 @@ export class HandlerContext implements CallContext {
     return this.lazySignal.signal;
   }
 
-  /** Aborts with {@link signal}, and does not create that. */
+  /**
+   * A lightweight signal that aborts together with {@link signal}. Using it does not create an
+   * `AbortSignal`.
+   */
   get lazySignal(): LazySignal {
     this.#lazySignal ??= new LazySignal(undefined, SIGNAL_HOOKS);
     return this.#lazySignal;
   }
 
   /**
-   * Each call has its own: before Node.js 24, `AbortSignal.any` would leave something at that of
-   * the connection for each call.
+   * Aborts when the server begins to close. Each call gets its own signal instead of the
+   * connection's, because before Node.js 24, `AbortSignal.any` would leak memory on that long-lived
+   * signal for each call.
    */
   get closing(): AbortSignal {
     if (!this.#closing) {
       const { closing } = this.#call;
       const controller = new AbortController();
-      // AsyncResource.bind takes 2 KB more on Node.js 20.
+      // An `AsyncResource` is used directly because `AsyncResource.bind` takes 2 KB more on Node.js 20.
       const scope = new AsyncResource('RpcSignal');
       const abort = (): void => scope.runInAsyncScope(controller.abort, controller, closing.reason);
       this.#closing = controller.signal;
@@ -82,7 +90,10 @@ export class HandlerContext implements CallContext {
     return this.#closing;
   }
 
-  /** Lets the connection forget this call, once both the call and its handler have ended. */
+  /**
+   * Removes this call's listener from the connection's closing signal, if both the call and its
+   * handler have ended.
+   */
   releaseIfOver(): void {
     if (this.#call.isEnded && !this.#call.isRunning) this.#stopWatchingClosing?.();
   }
@@ -121,28 +132,39 @@ export class HandlerContext implements CallContext {
     return addSignalGetter(options, other ? this.#either(other) : this.lazySignal);
   }
 
-  /** A signal that aborts with this call, or with another signal as long as this call lasts. */
+  /**
+   * Returns a signal that aborts when this call's signal aborts, or when `other` aborts before this
+   * call has ended.
+   */
   #either(other: AnySignal): LazySignal {
     if (this.#call.isEnded) return this.lazySignal;
     const either = new LazySignal(undefined, SIGNAL_HOOKS);
-    // The signal of this call goes with it, but the other one may live long.
+    // Only the listener on `other` has to be removed, because that signal may live much longer than
+    // this call. The call's own signal is garbage-collected with the call.
     followSignal(either, this.lazySignal);
     this.whenOver(followSignal(either, other));
     return either;
   }
 
-  /** The smaller of both, where 0 of the caller's is no deadline. */
+  /**
+   * Returns the timeout for a downstream call: the smaller of this call's remaining time and
+   * `timeoutMs`. A `timeoutMs` of 0 means no limit.
+   */
   #inheritedTimeoutMs(timeoutMs: number | undefined): number | undefined {
     const { deadlineAt, method } = this.#call;
-    // A unary call has no deadline only if its caller wants none. A stream has none by default, and
-    // its inner calls must keep their defaults.
+    // A unary call lacks a deadline only if its caller chose that, so the choice is inherited. A
+    // stream has no deadline by default, so its downstream calls must keep their default timeouts.
     if (deadlineAt === Number.POSITIVE_INFINITY && method.kind !== 'unary') return timeoutMs;
-    // 0 would mean no deadline; the signal has aborted by then.
+    // The result is at least 1 ms, because 0 would mean no deadline. If the deadline has passed,
+    // the aborted signal ends the downstream call.
     const remainingMs = Math.max(1, this.remainingMs());
     return timeoutMs === undefined || timeoutMs === 0 ? remainingMs : Math.min(remainingMs, timeoutMs);
   }
 
-  /** What calls inherit from this one, with the given metadata; undefined when there is neither. */
+  /**
+   * Returns the metadata for a downstream call: the keys that are inherited from this call, plus
+   * `extra`. Returns undefined if there is neither.
+   */
   #inheritedMetadata(extra: Metadata | undefined): Metadata | undefined {
     const { metadata } = this.#call;
     if (metadata === NO_METADATA) return extra;
@@ -157,7 +179,7 @@ export class HandlerContext implements CallContext {
     return merged === undefined ? extra : Object.assign(merged, extra);
   }
 
-  /** Runs the task when the call has ended, at once if it has. */
+  /** Runs the task when the call ends, or immediately if the call has already ended. */
   whenOver(task: () => void): void {
     if (this.#call.isEnded) return task();
     this.#cleanUps ??= [];
@@ -165,28 +187,33 @@ export class HandlerContext implements CallContext {
   }
 
   /**
-   * Runs the task when the signal aborts, which it has not yet. That spares making the signal,
-   * which costs more than a small call.
+   * Runs the task when the call's signal aborts. The signal must not have aborted yet. Unlike a
+   * listener on `signal`, this does not create an `AbortSignal`, which costs more than a small
+   * call.
    */
   whenAborted(task: (error: RpcError) => void): void {
     this.lazySignal.add(() => task(this.ended as RpcError));
   }
 
-  /** The call has ended. */
+  /** Runs the cleanup tasks. Called when the call has ended. */
   finish(): void {
     if (this.#cleanUps) for (const task of this.#cleanUps) task();
     this.releaseIfOver();
   }
 
-  /** The call has ended before its handler did, or its stream has failed. */
+  /**
+   * Aborts the handler's signal. Called when the call has ended before its handler did, or when its
+   * stream has failed.
+   */
   abort(error: RpcError): void {
     this.lazySignal.abort(error);
   }
 }
 
 /**
- * Listeners run in the async context in which the signal was first asked for. On newer Node.js,
- * that of the call does not see what the handler has stored.
+ * Makes abort listeners run in the async context in which the handler first read the signal. On
+ * newer versions of Node.js, the call's own async context does not see what the handler has put
+ * into an `AsyncLocalStorage`.
  */
 const SIGNAL_HOOKS: LazySignalHooks = { createScope: () => new AsyncResource('RpcSignal') };
 
@@ -194,9 +221,10 @@ const SIGNAL_HOOKS: LazySignalHooks = { createScope: () => new AsyncResource('Rp
 export const MAX_BAGGAGE_BYTES = 4_096;
 
 /**
- * The priority, and what a trace needs from one service to the next: W3C Trace Context and Baggage.
- * Each has a size limit: otherwise a caller could leave no room for a handler's own metadata, and
- * so make it fail.
+ * The metadata keys that downstream calls inherit, each with its maximum size in bytes: the
+ * priority, and the W3C Trace Context and Baggage headers. Without the size limits, a caller could
+ * fill the metadata of the downstream call, which would then fail when the handler adds metadata of
+ * its own.
  */
 const INHERITED_KEYS: ReadonlyMap<string, number> = new Map([
   [PRIORITY_KEY, 128],

@@ -1,4 +1,4 @@
-/** What a caller is told of an error that its handler has thrown, and what only the log gets. */
+/** Decides which parts of a handler's error are sent to the caller, and which are only logged. */
 
 import type { ErrorCode } from '../../base/errors/codes.ts';
 import { explain, failedWorkerOf } from '../../base/errors/explain.ts';
@@ -16,7 +16,7 @@ import type { ThrottledLog } from '../throttled-log.ts';
 import { traceIdOf } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 
-/** The code that a caller gets when the handler throws this. */
+/** Returns the error code that the caller receives if a handler throws `reason`. */
 export function codeForCaller(reason: unknown): ErrorCode {
   const thrown = behindAbort(reason);
   if (!(thrown instanceof RpcError)) return 'INTERNAL';
@@ -25,7 +25,9 @@ export function codeForCaller(reason: unknown): ErrorCode {
 }
 
 /**
- * A call that a full worker has refused waits until its timeout, and then fails with that refusal.
+ * Returns whether a downstream call timed out while it waited for a slot. A call that a full worker
+ * has refused waits until its timeout, and then fails with that refusal instead of
+ * `DEADLINE_EXCEEDED`.
  */
 function hasWaitedForSlot(error: RpcError): boolean {
   const { code, retryAfterMs, attempts } = error;
@@ -37,12 +39,16 @@ function hasWaitedForSlot(error: RpcError): boolean {
   );
 }
 
-/** The codes of a handler's own call that are true of the handler's call too. */
+/**
+ * If a handler's downstream call fails with one of these codes and the handler does not catch the
+ * error, the handler's caller receives the same code.
+ */
 const PASSED_ON: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'DEADLINE_EXCEEDED']);
 
 /**
- * What waits with the signal `closing` fails with an `AbortError`. The reason of the signal is
- * behind it, and tells the caller to go elsewhere.
+ * Returns the `RpcError` that is the cause of an `AbortError`, and any other value unchanged. An
+ * operation that waits with `context.closing` fails with an `AbortError` whose cause is the
+ * signal's reason. The caller must receive that reason, which tells it to try another server.
  */
 export function behindAbort(thrown: unknown): unknown {
   try {
@@ -54,8 +60,9 @@ export function behindAbort(thrown: unknown): unknown {
 }
 
 /**
- * The error for the caller of a handler that has failed. The text and metadata of a call that the
- * handler made are not meant for its caller, who may be anonymous.
+ * Returns the generic error that the caller receives when a handler fails unexpectedly. The
+ * original error stays on the server, because it may contain the message and metadata of a
+ * downstream call, and the caller may be anonymous.
  */
 export function hiddenError({ name }: AnyMethod, cause: unknown): RpcError {
   const code = codeForCaller(cause);
@@ -74,7 +81,8 @@ export function logFailure(
   const { code, message } = RpcError.from(thrown);
   const worker = failedWorkerOf(thrown);
   log.note('error', 'a handler failed', {
-    // The numbers in a text, such as ids, do not make it another failure.
+    // Numbers are masked in the key, so that messages that differ only in an id count as the same
+    // failure.
     key: `${method} ${code} ${worker} ${message.slice(0, 200).replace(/\d+/g, '0')}`,
     fields: () => ({
       method,

@@ -1,5 +1,6 @@
 /**
- * The server's side of `@ownerOf`: a call passes a gate between its interceptors and its handler.
+ * The server side of `@ownerOf`. After its interceptors and before its handler, a call passes a
+ * gate that checks whether the local worker owns the call's key.
  */
 import { KEY_HASH_KEY, KEY_MOVED_KEY, peerError, RpcError } from '../../base/errors/rpc-error.ts';
 import { hashText } from '../../base/util/hash-text.ts';
@@ -9,13 +10,19 @@ import { keyOf } from '../wire/method-key.ts';
 import type { HandlerCall } from './handler-call.ts';
 import { HandlerContext } from './handler-context.ts';
 
-/** Runs, holds or refuses a call, and returns what its handler does. */
+/**
+ * Runs, delays or refuses a call, depending on which worker owns its key. Returns the result of the
+ * handler.
+ */
 export type KeyGate = (keyed: KeyedCall) => unknown;
 
-/** A call of a method with `ownerOf`, before its handler. */
+/** A call of a method with `ownerOf` that has reached the key ownership check. */
 export class KeyedCall implements Linked<KeyedCall> {
   readonly hash: number;
-  /** The call's own context. An interceptor may give the handler another one. */
+  /**
+   * The context that the server created for the call. An interceptor may give the handler a
+   * different one.
+   */
   readonly own: HandlerContext;
   readonly call: HandlerCall;
   readonly handle: () => unknown;
@@ -31,8 +38,9 @@ export class KeyedCall implements Linked<KeyedCall> {
   }
 
   /**
-   * Has the caller look for the owner again. At `UNAVAILABLE`, a released client would resend the
-   * call to this worker.
+   * Refuses the call, so that the caller looks up the key's owner again. The code is not
+   * `UNAVAILABLE`, because clients of released versions would then resend the call to this same
+   * worker.
    */
   refuse(reason: string): never {
     const options = { notTaken: true, retryable: false, metadata: { [KEY_HASH_KEY]: String(this.hash) } };
@@ -46,8 +54,9 @@ export class KeyedCall implements Linked<KeyedCall> {
   }
 
   /**
-   * Ends the call itself, because an interceptor might change the error. One that has retried the
-   * call may have run its handler before.
+   * Fails the call directly and then throws, because an interceptor could replace an error that is
+   * only thrown. If an interceptor has retried the call, the handler may already have run, so the
+   * caller gets {@link KEY_MOVED} instead of the refusal.
    */
   refuseWith(refusal: RpcError): never {
     this.call.failNow(this.call.begunRuns > 1 ? KEY_MOVED : refusal);
@@ -55,14 +64,14 @@ export class KeyedCall implements Linked<KeyedCall> {
   }
 }
 
-/** Ends a call whose handler has begun. */
+/** The error for a call whose key moved to another worker after its handler had started. */
 export const KEY_MOVED: RpcError = peerError(
   'UNAVAILABLE',
   'The key of this call has moved to another worker. A stream follows it with the option resume',
   { metadata: { [KEY_MOVED_KEY]: '1' } },
 );
 
-/** Returns the registration with its handler behind the gate. */
+/** Returns a registration whose calls pass through `gate` before they reach the handler. */
 export function behindGate(registration: MethodRegistration, gate: KeyGate): MethodRegistration {
   const { method } = registration;
   const handle = (request: never, context: CallContext, own: CallContext = context): unknown => {

@@ -6,22 +6,27 @@ import type { ThrottledLog } from '../throttled-log.ts';
 import type { HandlerContext } from './handler-context.ts';
 
 /**
- * Logs which method has blocked the event loop of the process for more than a second.
+ * Detects when a handler blocks the event loop for more than a second, and logs its method.
  *
- * While handlers run, a timer ticks. When a handler returns, yields or ends and the tick is a
- * second overdue, its method is named. When the timer or a new call notices first, all methods with
- * running handlers are. Reading the clock would slow small calls down, so each method does it only
- * {@link CHECKS_PER_TICK} times between ticks.
+ * A timer ticks while handlers are running. If a handler returns, yields an item or ends while the
+ * tick is a second overdue, the log names that handler's method. If the timer or a new call notices
+ * the delay first, the log names all methods that have running handlers.
+ *
+ * Reading the clock would slow down small calls, so each method is checked at most
+ * {@link CHECKS_PER_TICK} times between two ticks.
  */
 export class LoopWatch {
-  /** Those that were called since the last tick, or have handlers that run. */
+  /** The methods that were called since the last tick, or that have running handlers. */
   readonly #active = new Set<WatchedMethod>();
   #timer: ScheduledTask | undefined;
-  /** When the event loop was last seen running, and how long it had been idle until then. */
+  /**
+   * When the event loop was last seen running. `#idleMs` is the loop's total idle time at that
+   * moment.
+   */
   #seenAt = 0;
   #idleMs = 0;
 
-  /** Returns the registration with a handler that is watched. */
+  /** Returns a registration whose handler is watched for blocking the event loop. */
   watch(registration: MethodRegistration, log: ThrottledLog): MethodRegistration {
     const method: WatchedMethod = { name: registration.method.name, log, checksLeft: CHECKS_PER_TICK, running: 0 };
     const { handle } = registration;
@@ -67,13 +72,17 @@ export class LoopWatch {
     if (this.#active.size > 0) this.#startTimer();
   }
 
-  /** `last` is the method whose handler has just run, if that is known. */
+  /**
+   * Logs a warning if the event loop was blocked since it was last seen running. `last` is the
+   * method whose handler has just run, if that is known.
+   */
   #check(last: WatchedMethod | undefined): void {
     const elapsedMs = performance.now() - this.#seenAt;
     if (elapsedMs <= BLOCKED_MS) return;
     const idleBeforeMs = this.#idleMs;
     this.#noteRunning();
-    // A process that is suspended while it waits for input is idle.
+    // Idle time is subtracted, so that a process that was suspended while it waited for input does
+    // not count as blocked.
     const blockedMs = elapsedMs - (this.#idleMs - idleBeforeMs);
     if (blockedMs > BLOCKED_MS) this.#report(last, Math.round(blockedMs));
   }
@@ -100,7 +109,7 @@ interface WatchedMethod {
   readonly name: string;
   readonly log: ThrottledLog;
   checksLeft: number;
-  /** How many of its calls are watched and have not ended. */
+  /** How many watched calls of this method have not ended. */
   running: number;
 }
 

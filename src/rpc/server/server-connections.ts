@@ -22,14 +22,14 @@ interface ServerParts {
 }
 
 /**
- * The connections of a server's clients: accepts them within its limits, logs why they end, and
- * drains them when it closes.
+ * Manages the client connections of a server: accepts them within the connection limits, logs why
+ * they end, and drains them when the server closes.
  */
 export class ServerConnections {
   readonly #parts: ServerParts;
-  /** The connections that are open, and what resolves when each has ended. */
+  /** The open connections, each with a promise that resolves when the connection has ended. */
   readonly #connections = new Map<ServerCalls, Deferred<void>>();
-  /** Each handler starts from the async context in which the server was made. */
+  /** The async context in which the server was created. Every handler starts from this context. */
   readonly #scope = new AsyncResource('RpcServer');
   readonly #perAddress = new AddressCounts();
 
@@ -45,7 +45,7 @@ export class ServerConnections {
     return [...this.#connections.keys()];
   }
 
-  /** Serves a new connection, or turns it away at a limit. */
+  /** Starts to serve a new connection, or refuses it if a connection limit has been reached. */
   accept(connection: Connection, settings: ServerSettings): void {
     const { runtime, table, admission, meter } = this.#parts;
     const host = parseAddress(connection.peer.address)?.host ?? connection.peer.address;
@@ -108,8 +108,9 @@ export class ServerConnections {
   }
 
   /**
-   * Tells clients to go, gives their calls `graceMs`, and ends those that are left with
-   * `UNAVAILABLE`. Most connections are closed then, by their clients.
+   * Sends GOAWAY to all clients, waits up to `graceMs` for their calls, and fails the remaining
+   * calls with `UNAVAILABLE`. By the time this resolves, most clients have closed their
+   * connections.
    */
   async drain(graceMs: number): Promise<void> {
     const { clock } = this.#parts.runtime;
@@ -126,13 +127,14 @@ export class ServerConnections {
   }
 
   /**
-   * A node that was killed never closes its connection. One that has made only the library's own
-   * calls has no response to lose.
+   * Closes a connection that has carried no application calls, as soon as it is idle. A node that
+   * was killed never closes its connection, and would delay the shutdown for the whole grace
+   * period. Closing is safe, because the client has no application response to lose.
    */
   async #closeWhenIdle(connection: ServerCalls, ended: Promise<void>): Promise<void> {
     const { clock } = this.#parts.runtime;
-    // Its first call may be on its way, and a lost GOAWAY must have time to be sent again. A live
-    // client closes as soon as that arrives.
+    // A client's first call may still be in transit, and a lost GOAWAY needs time to be
+    // retransmitted. A live client closes the connection as soon as it receives the GOAWAY.
     if (!connection.isNodeLink && (await waitFor(ended, { clock, ms: GOAWAY_MS })) === 'done') return;
     do {
       if ((await waitFor(ended, { clock, ms: FAREWELL_MS })) === 'done') return;
@@ -149,13 +151,13 @@ const HELD_UP = {
 };
 
 /**
- * After the last calls were ended, their clients get this long to read why and to close; closing a
- * QUIC connection drops what was not read.
+ * After the server has ended the last calls, their clients get this long to read the errors and
+ * disconnect. Closing a QUIC connection any earlier would discard data that they have not read.
  */
 const FAREWELL_MS = 200;
 const GOAWAY_MS = 2_000;
 
-/** Closes a connection that is not to be served, saying why. */
+/** Closes a connection without serving it, and sends the reason to the client. */
 export function turnAway(connection: Connection, code: number, reason: string): void {
   connection.setHandler({ onLane: () => undefined, onClose: () => undefined });
   connection.close(code, reason);

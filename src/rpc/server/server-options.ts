@@ -16,8 +16,8 @@ import type { Runtime, TransportChoice } from '../runtime.ts';
 import { isBytes } from '../wire/values/built-ins.ts';
 
 /**
- * The options of a server. Only certificate and key are required; what few programs need to change
- * is under `tuning`.
+ * The options of a server. Only `cert` and `key` are required. Settings that few programs need to
+ * change are under `tuning`.
  */
 export interface ServerOptions {
   /**
@@ -25,13 +25,14 @@ export interface ServerOptions {
    */
   readonly cert: Pem;
   /**
-   * PEM private key of the leaf. Give each server its own: with the same key and listening address,
-   * one can be made to reset the QUIC connections of the other.
+   * PEM private key of the leaf certificate. Give each server its own key. If two servers have the
+   * same key and listening address, an attacker can make one of them reset the QUIC connections of
+   * the other.
    */
   readonly key: Pem;
   /**
-   * PEM of the authority that signs client certificates. Needed for `request` and `require`, unless
-   * `cert` is self-signed.
+   * PEM certificate of the certificate authority that signs client certificates. Required if
+   * `clientAuth` is `request` or `require`, unless `cert` is self-signed.
    */
   readonly ca?: Pem;
   /**
@@ -39,16 +40,16 @@ export interface ServerOptions {
    * self-signed, else `none`.
    */
   readonly clientAuth?: ClientAuth;
-  /** Connections above this are refused. Default 10,000. */
+  /** The maximum number of open connections. Further connections are refused. Default 10,000. */
   readonly maxConnections?: number;
   /**
-   * Calls served at once on one connection; further ones wait at the client. A stream counts for as
-   * long as it lasts. Default 16,384.
+   * The maximum number of concurrent calls on one connection. Further calls wait at the client. A
+   * stream counts for as long as it is open. Default 16,384.
    */
   readonly maxCalls?: number;
   /**
-   * Calls served at once on all connections together. In a cluster, callers hold back calls above
-   * it until there is capacity. Default 65,536.
+   * The maximum number of concurrent calls on all connections together. In a cluster, callers queue
+   * further calls until there is capacity. Default 65,536.
    */
   readonly maxServerCalls?: number;
   /** The largest request or stream item that is accepted, in bytes. Default 4 MiB. */
@@ -66,7 +67,8 @@ export interface ServerOptions {
    */
   readonly metrics?: boolean;
   /**
-   * Every call passes through these before its handler; the first is the outermost. Default: none.
+   * The interceptors through which every call passes before its handler. The first is the
+   * outermost. Default: none.
    */
   readonly interceptors?: readonly (Interceptor | Deprecated<'serverInterceptor'>)[];
   /**
@@ -83,44 +85,46 @@ export interface ServerOptions {
   readonly logger?: Logger;
   /** Clock, randomness and network, for tests: see `rpcnet/testing`. */
   readonly runtime?: Runtime;
-  /** Limits and times that suit most programs as they are. */
+  /** Advanced limits and timeouts. The defaults suit most programs. */
   readonly tuning?: ServerTuning;
 }
 
-/** What few servers need to change. */
+/** Advanced server settings, which few programs need to change. */
 export interface ServerTuning extends ConnectionTuning, Partial<Pick<CallSettings, 'helloTimeoutMs'>> {
   /**
-   * Connections from one IPv4 address, or from one IPv6 network (/64), above this are refused.
-   * Default: half of `maxConnections`. Raise it when all clients come through one proxy.
+   * The maximum number of connections from one IPv4 address or one IPv6 network (/64). Further
+   * connections are refused. Default: half of `maxConnections`. Raise it when all clients come
+   * through one proxy.
    */
   readonly maxConnectionsPerAddress?: number;
   /**
-   * When callers above `maxCalls` or `maxServerCalls` are told to come back, in milliseconds, give
-   * or take half. Default 200.
+   * The retry delay, in milliseconds, that the server suggests when it refuses a call because of
+   * `maxCalls` or `maxServerCalls`. Each refusal varies the delay randomly by up to 50 %. Default 200.
    */
   readonly overloadRetryAfterMs?: number;
   /**
    * How much memory the requests, unread messages and unsent responses of all connections may take
-   * together, in bytes. Above it, senders wait. Default 512 MiB, at least 64 MiB.
+   * together, in bytes. Above this limit, senders have to wait. Default 512 MiB, at least 64 MiB.
    *
-   * A request counts with its metadata from its first byte until its handler ends, also after a
-   * cancel. So does the last message of a stream that each handler has read. What handlers allocate
-   * does not count, and QUIC's own buffers have a second total of the same size.
+   * A request and its metadata count from the arrival of the first byte until the handler ends,
+   * even if the call is cancelled. So does the last stream message that each handler has read.
+   * Memory that handlers allocate does not count. QUIC's own buffers have a separate limit of the
+   * same size.
    *
-   * Above the limit, the oldest unfinished message completes, and uploads that are under way go on
-   * before others begin. No further request starts while handlers and unsent responses alone exceed
-   * it. The requests of a connection also wait while its client has yet to read responses that take
-   * an eighth of it.
+   * Above the limit, the server still receives the rest of the oldest incomplete message, and
+   * uploads in progress continue before new ones begin. No new request starts while the requests of
+   * running handlers and the unsent responses alone exceed the limit. The requests of a connection
+   * also wait while its client has not read responses that take an eighth of the limit.
    *
    * Calls fail with `RESOURCE_EXHAUSTED` in two cases:
-   * - At twice the limit, new calls and those whose messages are still arriving. With the defaults,
-   *   that takes over 1,000 large uploads at once.
-   * - When unread responses take twice the limit, and at least 1 GiB: a large response whose client
-   *   has yet to read an earlier one.
+   * - At twice the limit, new calls fail, and so do calls whose messages are still arriving. With
+   *   the defaults, that takes over 1,000 large uploads at once.
+   * - When unread responses take twice the limit, and at least 1 GiB, a large response fails if its
+   *   client has not yet read an earlier one.
    *
-   * A client that makes no progress for a minute, or for `livenessTimeoutMs` if that is longer,
-   * loses its call. Its connection is closed too if it has no other call at work, or reads nothing
-   * at all.
+   * If a client makes no progress for a minute, or for `livenessTimeoutMs` if that is longer, its
+   * call fails. Its connection is closed too if the client has no other active call, or reads
+   * nothing at all.
    */
   readonly maxBufferedBytes?: number;
 }
@@ -130,7 +134,10 @@ export interface ServerSettings extends CallSettings {
   readonly cert: Pem;
   readonly key: Pem;
   readonly ca?: Pem;
-  /** No `ca` was given: it is the self-signed `cert`, and changes with it. */
+  /**
+   * True if no `ca` was given and the self-signed `cert` serves as the authority. The authority
+   * then changes whenever `cert` is replaced.
+   */
   readonly isCaImplied: boolean;
   readonly clientAuth: ClientAuth;
   readonly reusePort: boolean;
@@ -143,8 +150,9 @@ export interface ServerSettings extends CallSettings {
 }
 
 /**
- * Fills in defaults and checks. @throws RpcError `INVALID_ARGUMENT` naming the option, what was
- * expected and what came.
+ * Validates the options of a server and fills in the defaults.
+ * @throws RpcError `INVALID_ARGUMENT` that names the option, the expected value and the actual
+ * value.
  */
 export function resolveServerOptions(options: ServerOptions): ServerSettings {
   expectNames('', options, SERVER_OPTIONS);
@@ -154,7 +162,7 @@ export function resolveServerOptions(options: ServerOptions): ServerSettings {
   const isOwnAuthority = options.ca === undefined && findSelfSigned(cert) !== undefined;
   const { ca = isOwnAuthority && options.clientAuth === 'require' ? cert : undefined } = options;
   const { clientAuth = ca !== undefined || isOwnAuthority ? 'request' : 'none' } = options;
-  // A misspelled 'require' would let everybody in.
+  // Without this check, a misspelled 'require' would admit clients that have no certificate.
   if (!['none', 'request', 'require'].includes(clientAuth))
     throw invalidArgument('clientAuth', "'none', 'request' or 'require'", clientAuth);
   if (clientAuth !== 'none' && ca === undefined && !isOwnAuthority)
@@ -178,8 +186,8 @@ function expectPem(name: string, value: unknown): void {
 }
 
 /**
- * Certificate and key of the server that a gateway makes for a service of its own process. Nothing
- * leaves the process, so there is no TLS.
+ * The placeholder for `cert` and `key` of the server that a gateway creates for a service in its
+ * own process. No data leaves the process, so that server does not use TLS.
  */
 export const IN_PROCESS = 'in process';
 

@@ -3,12 +3,13 @@ import type { Pem } from '../../base/interfaces/transport.ts';
 import { parseCertificates } from '../../transports/certs/pem.ts';
 
 /**
- * The certificate of a server, and for a minute those that it replaced: handshakes may have been
- * under way.
+ * The certificates that a newly connected client may have seen: the server's current certificate,
+ * and those that were replaced within the last minute. A handshake that began before a replacement
+ * still uses the old certificate.
  */
 export class ShownCertificates {
   readonly #clock: Pick<Clock, 'now'>;
-  /** The newest first. */
+  /** The current and recently replaced certificates, newest first. */
   #shown: readonly Shown[];
 
   constructor(cert: Pem, clock: Pick<Clock, 'now'>) {

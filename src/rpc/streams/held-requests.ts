@@ -1,6 +1,7 @@
-// Decides when a stream of requests is closed. A call may pass several layers (interceptors,
-// resumption, a pool, a client), and an outer one may send the stream again after an inner one has
-// failed. So each layer holds the stream, and the last to let go closes it.
+// Reference counting for streams of requests. A call may pass through several layers (interceptors,
+// resumption, a pool, a client), and an outer layer may send the stream again after an inner one
+// has failed. So each layer holds a reference, and the stream is closed when the last one is
+// released.
 import { type AnySignal, LazySignal } from '../../base/util/abort.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { DONE, keepErrors, streamsRequests } from './iteration.ts';
@@ -22,7 +23,7 @@ export function holdRequests(requests: unknown): () => void {
   };
 }
 
-/** Whether a call that has not ended will close this stream. */
+/** Returns whether a running call holds this stream of requests, and will therefore close it. */
 export function isHeld(requests: object): boolean {
   return (HOLDERS.get(requests) ?? 0) > 0;
 }
@@ -30,8 +31,8 @@ export function isHeld(requests: object): boolean {
 const HOLDERS = new WeakMap<object, number>();
 
 /**
- * Makes a call with a single response, and holds its stream of requests until it ends. `run` gets
- * the source as an iterable.
+ * Runs a call that has a single response, and keeps its stream of requests open until the call
+ * ends. `run` receives the source converted to an iterable.
  */
 export async function holdDuringCall<T>(source: unknown, run: (requests: never) => Promise<T>): Promise<T> {
   const requests = toRequests(source as StreamSource<unknown>);
@@ -44,8 +45,8 @@ export async function holdDuringCall<T>(source: unknown, run: (requests: never) 
 }
 
 /**
- * Like {@link holdDuringCall}, for a call with a stream of responses, of either kind. `run` must
- * use the signal that it gets.
+ * Like {@link holdDuringCall}, for a call whose response is a stream. If the method takes no stream
+ * of requests, this just calls `run`. `run` must use the signal that is passed to it.
  */
 export function holdDuringStream<T>(
   {
@@ -60,7 +61,8 @@ export function holdDuringStream<T>(
   const letGo = holdRequests(requests);
   const own = new LazySignal(signal, { onAborted: letGo });
   const items = run(requests as never, own);
-  // From the first read on, the call listens for as long as it runs.
+  // Until the first read, `hold()` keeps the signal following the caller's signal, so that an abort
+  // closes the requests. After that, the running call listens to the signal itself.
   let isUnread = true;
   own.hold();
   const release = (): void => {

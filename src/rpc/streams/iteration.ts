@@ -7,8 +7,9 @@ import type { AnyMethod } from '../wire/method.ts';
 export const DONE: IteratorResult<never> = Object.freeze({ value: undefined, done: true });
 
 /**
- * An iterator that can hand over an item that has arrived without a promise. So each layer around
- * it costs a function call only.
+ * An async iterator with a synchronous fast path: `pull()` returns an item that has already arrived
+ * without creating a promise. Each layer that wraps such an iterator then costs only a function
+ * call.
  */
 export abstract class PullIterator<T> implements AsyncIterableIterator<T> {
   abstract pull(): Pulled<T>;
@@ -25,12 +26,15 @@ export abstract class PullIterator<T> implements AsyncIterableIterator<T> {
 }
 
 /**
- * An item that was ready, or else what `next()` would return. The end of a stream is always a
- * promise.
+ * The result of `pull()`: an item that was already available, or else the promise that `next()`
+ * would return. The end of a stream is always reported through a promise.
  */
 export type Pulled<T> = IteratorYieldResult<T> | Promise<IteratorResult<T>>;
 
-/** Reads from any asynchronous iterator, without a promise if it allows that. */
+/**
+ * Reads the next result from any async iterator, and uses the synchronous fast path if the iterator
+ * has one.
+ */
 export function pull<T>(items: AsyncIterator<T>): Pulled<T> {
   return items instanceof PullIterator ? items.pull() : Promise.resolve(items.next());
 }
@@ -50,24 +54,30 @@ export function streamsRequests({ kind }: AnyMethod): boolean {
   return kind === 'clientStreaming' || kind === 'bidirectional';
 }
 
-/** The iterator of either kind of iterable. @throws TypeError when it is neither. */
+/**
+ * Returns the iterator of a synchronous or asynchronous iterable. @throws TypeError for any other
+ * value.
+ */
 export function iteratorOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
   if (!(Symbol.asyncIterator in items)) return items[Symbol.iterator]();
   const iterator = items[Symbol.asyncIterator]();
   if (!isNodeStream(items)) return iterator;
   keepErrors(items);
   return {
-    // Not every kind of stream remembers an error that came before its iterator began.
+    // Some kinds of Node.js stream forget an error that occurred before the iteration began, so the
+    // recorded error is thrown here.
     next: () => (FIRST_ERRORS.has(items) ? Promise.reject(FIRST_ERRORS.get(items)) : iterator.next()),
     return: () => iterator.return?.() ?? Promise.resolve(DONE),
   };
 }
 
 /**
- * The same for what a handler returns. Here `return()` ends an unfinished stream of Node.js or the
- * web at once: their own iterators would wait for a pending `next()`, and that of Node.js does
- * nothing before the first. Not for requests, whose stream may be a socket that still gets the
- * responses.
+ * Like {@link iteratorOf}, for the stream that a handler returns. Here `return()` immediately
+ * destroys an unfinished Node.js stream or cancels a web stream. Their built-in iterators would
+ * wait for a pending `next()`, and the Node.js iterator does nothing before the first `next()`.
+ *
+ * Do not use this for a Node.js stream of requests, which may be a socket to which the responses
+ * are still being written.
  */
 export function responsesOf<T>(items: AsyncIterable<T> | Iterable<T>): AsyncIterator<T> | Iterator<T> {
   if ('getReader' in items && items.constructor === ReadableStream) return webIterator(items as ReadableStream<T>);
@@ -97,8 +107,9 @@ function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
 }
 
 /**
- * A stream of Node.js that fails before it is read would end the process. After this, its reader
- * gets the error. Ignores other values.
+ * Adds an error listener to a Node.js stream, and records the first error so that the stream's
+ * reader receives it later. Without a listener, a stream that fails before it is read would crash
+ * the process. Other values are ignored.
  */
 export function keepErrors(items: unknown): void {
   if (isNodeStream(items)) items.off('error', keepError).on('error', keepError);
@@ -110,15 +121,18 @@ function keepError(this: Readable, error: unknown): void {
 
 const FIRST_ERRORS = new WeakMap<Readable, unknown>();
 
-/** Not by `instanceof`, because some packages bring their own copy of the class. */
+/**
+ * Returns whether a value is a Node.js stream. This uses duck typing instead of `instanceof`,
+ * because some packages bundle their own copy of the stream classes.
+ */
 export function isNodeStream(items: unknown): items is Readable {
   const { pipe, destroy, off } = (items ?? {}) as Partial<Readable>;
   return typeof pipe === 'function' && typeof destroy === 'function' && typeof off === 'function';
 }
 
 /**
- * Runs a task without waiting for it. If it throws or rejects, that goes to `onFailure`, which by
- * default ignores it.
+ * Runs a task without waiting for it. If the task throws or rejects, the error is passed to
+ * `onFailure`, which ignores it by default.
  */
 export function settleQuietly(task: () => unknown, onFailure: (thrown: unknown) => void = () => undefined): void {
   try {
@@ -129,7 +143,10 @@ export function settleQuietly(task: () => unknown, onFailure: (thrown: unknown) 
   }
 }
 
-/** Lets one loop wait until it may go on. */
+/**
+ * A wake-up signal for a single waiter: a loop awaits `wait()`, and other code lets it continue
+ * with `open()`.
+ */
 export class Gate {
   #release: (() => void) | undefined;
   readonly #arm = (resolve: () => void): void => {
@@ -151,9 +168,10 @@ export class Gate {
 const SIGNAL_HOOKS: LazySignalHooks = { hasListeners: (signal) => getEventListeners(signal, 'abort').length > 0 };
 
 /**
- * A stream whose items come from something that has yet to open. Opening begins at once, with a
- * signal that aborts when the caller leaves the stream or its own `signal` aborts, so that whatever
- * waits for an item or for the opening ends.
+ * A stream that can be returned to the caller immediately, although its source opens
+ * asynchronously. The constructor starts `open` and passes it a signal. That signal aborts when the
+ * caller leaves the stream or the caller's own `signal` aborts, which ends any wait for the source
+ * or for an item.
  */
 export class DeferredStream<T> implements AsyncIterableIterator<T> {
   readonly #method: AnyMethod;
@@ -162,8 +180,9 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
   #items: AsyncIterator<T> | undefined;
   #isOver = false;
   /**
-   * Whether the caller has left the stream or got its error. With several readers, the end can
-   * overtake the error.
+   * Whether the caller has left the stream or has received its error. This is separate from
+   * `#isOver`, because with concurrent reads, one read can see the end before another read sees the
+   * error.
    */
   #callerKnows = false;
 
@@ -173,7 +192,8 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
     this.#abandon.hold();
     this.#opening = open(this.#abandon).then((items) => iteratorOf(items) as AsyncIterator<T>);
     const release = (): void => this.#abandon.release();
-    // An error is thrown where the items are read.
+    // If opening fails, the error is not reported here, but thrown when the caller reads the
+    // stream.
     this.#opening.then(release, () => this.#abandon.detach());
   }
 

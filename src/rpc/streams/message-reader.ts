@@ -8,36 +8,39 @@ import type { Codec } from '../wire/method.ts';
 import { DONE, type Pulled, PullIterator } from './iteration.ts';
 import { forApplication } from './shared-memory.ts';
 
-/** What a reader tells its call. */
+/** The callbacks through which a `MessageReader` reports to its call. */
 export interface MessageReaderEvents {
-  /** On a client: the method, which the errors of the reader then name. */
+  /** The name of the called method, which is added to the reader's errors. Set only on a client. */
   readonly calledMethod?: string;
-  /** The application left the stream before its end. */
+  /** Called when the application stops reading before the end of the stream. */
   onAbandoned(): void;
-  /** A message could not be read. Returns the error that the iterator throws. */
+  /** Called when a message cannot be decoded. Returns the error that the iterator throws. */
   onMalformed(error: unknown): RpcError;
-  /** Limits the wait for an asynchronous schema. */
+  /** Waits for the result of an asynchronous schema, subject to the call's deadline and signal. */
   waitForSchema?<T>(checked: Promise<T>): Promise<T>;
 }
 
 /**
- * The messages of a stream as an async iterator: written by hand, so that an item that has arrived
- * costs one resolved promise and nothing else. Items are decoded when they are asked for. Leaving
- * early (`break`, `return()`, `throw()`) abandons the stream.
+ * An async iterator over the messages that a stream receives. It is not an async generator, so that
+ * an item that has already arrived costs only one resolved promise. Each item is decoded when it is
+ * read. Leaving early (`break`, `return()`, `throw()`) abandons the stream.
  */
 export class MessageReader<T> extends PullIterator<T> implements InboundReader {
   #inbound: InboundMessages;
   readonly #codec: Pick<Codec<T>, 'decode'>;
   readonly #events: MessageReaderEvents;
-  /** Limits the wait for an item; absent without `itemTimeoutMs`. */
+  /** Limits how long the reader waits for an item. Undefined without the option `itemTimeoutMs`. */
   itemTimer: ItemTimer | undefined;
   #isDone = false;
   #pending: Promise<IteratorResult<T>> | undefined;
-  /** The result of the latest `next()` that had to wait before it could read, until it settles. */
+  /**
+   * The most recent read that is queued behind another read or is waiting for its schema. Later
+   * reads wait for it, so that items stay in order.
+   */
   #lastInLine: Promise<IteratorResult<T>> | undefined;
   #resolve: ((result: Decoded<T>) => void) | undefined;
   #reject: ((error: RpcError) => void) | undefined;
-  /** Why a message could not be read. */
+  /** The error of a message that could not be decoded. */
   #failure: RpcError | undefined;
 
   constructor(inbound: InboundMessages, codec: Pick<Codec<T>, 'decode'>, events: MessageReaderEvents) {
@@ -53,7 +56,7 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     return before === undefined ? this.read() : this.#readAfter(before);
   }
 
-  /** Reads one item. All that were asked for earlier have been read. */
+  /** Reads one item. Must be called only after all earlier reads have settled. */
   protected read(): Pulled<T> {
     if (this.#isDone) return Promise.resolve(DONE);
     if (this.#inbound.take()) {
@@ -81,7 +84,7 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     return Promise.reject(error);
   }
 
-  /** Ends the iteration; what waits unread is dropped. */
+  /** Ends the iteration, and discards the messages that have not been read. */
   abandon(): void {
     if (this.#isDone) return;
     this.#isDone = true;
@@ -90,7 +93,10 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     this.#events.onAbandoned();
   }
 
-  /** Continues with another call, because the first one reached no handler. */
+  /**
+   * Switches to the messages of a new call, after the previous call was resent because it reached
+   * no handler.
+   */
   attach(inbound: InboundMessages): void {
     this.#inbound = inbound;
     inbound.setReader(this);
@@ -107,7 +113,10 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     this.#settle(error ? undefined : DONE, error);
   }
 
-  /** The next result; undefined when the message is malformed, and {@link #failure} says why. */
+  /**
+   * Decodes one message into an iterator result. If the message is malformed, returns undefined and
+   * stores the error in {@link #failure}.
+   */
   #decode(bytes: Buffer, start: number, end: number): Pulled<T> | undefined {
     try {
       const item = this.#codec.decode(scratch.reset(bytes, start, end));
@@ -118,7 +127,10 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     }
   }
 
-  /** An asynchronous schema checks one item at a time. */
+  /**
+   * Waits for an asynchronous schema to validate an item. If the validation fails, the stream is
+   * abandoned.
+   */
   async #whenChecked(item: Promise<T>): Promise<IteratorResult<T>> {
     const checked = item.catch((error) => Promise.reject(this.#refuse(error)));
     try {
@@ -157,20 +169,28 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     return error ? Promise.reject(this.#forReader(error)) : Promise.resolve(DONE);
   }
 
-  /** A second `next()` before the first has settled: waits for it. */
+  /**
+   * Queues a read behind an earlier one, for a caller that calls `next()` again before the previous
+   * result has settled.
+   */
   #readAfter(before: Promise<unknown>): Promise<IteratorResult<T>> {
     const read = (): Pulled<T> => this.read();
     this.#lastInLine = before.then(read, read);
     return this.#keepOrder(this.#lastInLine);
   }
 
-  /** Makes later calls of `next()` wait for a read that was put off. */
+  /**
+   * Makes later calls of `next()` wait until `result` has settled, so that items are delivered in
+   * order.
+   */
   #keepOrder(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
     const leave = (): void => {
       if (this.#lastInLine === result) this.#lastInLine = undefined;
     };
     this.#lastInLine ??= result;
-    // A second listener on the reader's promise would hide the reader from the stack of an error.
+    // The application gets a derived promise. If this class added a second listener to the promise
+    // that the application awaits, V8 would leave the application's functions out of async stack
+    // traces.
     return result.then(
       (item) => {
         leave();
@@ -187,15 +207,16 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
 type Decoded<T> = IteratorResult<T> | Promise<IteratorResult<T>>;
 
 /**
- * Decoding is synchronous: one cursor serves every stream, and an idle one keeps no input in
- * memory.
+ * The reader that all streams share for decoding. Sharing is safe because decoding is synchronous,
+ * and it means that an idle stream keeps no receive buffer in memory.
  */
 const scratch = forApplication(new ByteReader(Buffer.alloc(0)));
 
 /**
- * Notices that a reader of a stream has waited too long for one item. It stands in the process-wide
- * heap of deadlines and is moved there only when it comes up, so that an item costs a look at the
- * clock and nothing else.
+ * Implements `itemTimeoutMs`: detects that the reader of a stream has waited too long for one item.
+ *
+ * The timer is an entry in the process-wide heap of deadlines. That entry is not updated for each
+ * item, but only when its old deadline expires. So an item costs only one reading of the clock.
  */
 export class ItemTimer implements DeadlineEntry {
   deadlineAt: number = Number.POSITIVE_INFINITY;
@@ -203,7 +224,7 @@ export class ItemTimer implements DeadlineEntry {
   readonly timeoutMs: number;
   readonly #environment: CallEnvironment;
   readonly #onSilence: () => void;
-  /** When the present wait has lasted too long; Infinity while the reader does not wait. */
+  /** The time at which the current wait times out. Infinity while the reader is not waiting. */
   #dueAt: number = Number.POSITIVE_INFINITY;
 
   constructor(timeoutMs: number, environment: CallEnvironment, onSilence: () => void) {
@@ -212,18 +233,18 @@ export class ItemTimer implements DeadlineEntry {
     this.#onSilence = onSilence;
   }
 
-  /** The reader begins to wait. */
+  /** Called when the reader starts to wait for an item. */
   waitBegan(): void {
     this.#dueAt = this.#environment.clock.now() + this.timeoutMs;
     if (this.heapIndex === NOT_IN_HEAP) this.#watch();
   }
 
-  /** An item came. */
+  /** Called when an item has arrived. */
   waitEnded(): void {
     this.#dueAt = Number.POSITIVE_INFINITY;
   }
 
-  /** The stream has ended. */
+  /** Cancels the timer. Called when the stream has ended. */
   stop(): void {
     this.waitEnded();
     if (this.heapIndex !== NOT_IN_HEAP) this.#environment.deadlines.remove(this);
@@ -241,13 +262,13 @@ export class ItemTimer implements DeadlineEntry {
 }
 
 /**
- * `{ value, done: false }`: what `next()` of a stream returns for an item, an ordinary object to
- * its caller.
+ * The constructor of `{ value, done: false }`, which a stream's `next()` returns for an item. To
+ * the caller, the result is an ordinary object.
  *
- * Made by a constructor and not by a literal, because V8 watches how long the objects of a literal
- * live ("allocation-site pretenuring"). When all that it found at one moment had outlived a
- * collection, it makes every later one in the old generation, where only a full collection frees it
- * and its item.
+ * An object literal is avoided because of V8's allocation-site pretenuring. V8 tracks how long the
+ * objects of each literal live. If all sampled objects once survive a garbage collection, V8
+ * allocates all later ones in the old generation, where only a full collection frees them and their
+ * items.
  */
 export const ItemResult = Result as unknown as new <T>(value: T) => IteratorYieldResult<T>;
 

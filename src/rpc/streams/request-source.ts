@@ -1,5 +1,5 @@
-// What a caller may give as a stream of requests, whether it can be sent again, and how it is
-// released.
+// Defines the values that a caller may pass as a stream of requests, whether each kind can be sent
+// again for a retry, and how each kind is closed.
 
 import { isDeepStrictEqual } from 'node:util';
 import { invalidArgument } from '../../base/errors/expect.ts';
@@ -7,9 +7,10 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import { DONE, isNodeStream, iteratorOf, keepErrors, responsesOf, settleQuietly } from './iteration.ts';
 
 /**
- * The items that a client streams. An array, a `Blob` (for bytes) and a function that opens the
- * stream can be sent again, so an idempotent call with one of them is retried. Any other iterable
- * is read once. When the call ends, its stream is closed, even if it was never read.
+ * The source of the items that a client streams to a server. An array, a `Blob` (for bytes) or a
+ * function that opens a stream can be sent again, so an idempotent call with such a source is
+ * retried. Any other iterable is read only once. When the call ends, its stream is closed, even if
+ * it was never read.
  *
  * @example
  * await files.store(await openAsBlob('film.mp4'));
@@ -22,20 +23,25 @@ export type StreamSource<T> =
 
 type Items<T> = AsyncIterable<T> | Iterable<T>;
 
-/** A stream of requests that the library has made of a caller's source. */
+/** The base class of the iterables that the library wraps around a caller's source of requests. */
 export abstract class SourcedRequests<T> implements AsyncIterable<T> {
-  /** Whether each loop over it starts anew. */
+  /**
+   * Whether each iteration starts again from the first item, so that the requests can be resent.
+   */
   abstract readonly isReplayable: boolean;
-  /** What the caller gave. */
+  /** The original value that the caller passed. */
   abstract readonly source: unknown;
-  /** What is sent before the items, if anything. */
+  /** The parameters of an upload, which are sent before the items. Undefined for other streams. */
   readonly parameters: unknown;
-  /** Closes whatever is open. */
+  /** Closes all streams that have been opened from the source. */
   abstract release(): void;
   abstract [Symbol.asyncIterator](): AsyncIterator<T>;
 }
 
-/** The source as an iterable, which is what interceptors get. Opens nothing. */
+/**
+ * Converts a source of requests to an iterable, which is the form that interceptors see. The source
+ * is not opened yet.
+ */
 export function toRequests<T>(source: StreamSource<T>): Items<T> {
   if (isBlob(source)) return new ReopenedRequests(() => chunksOf(source) as Items<T>, source);
   if (typeof source === 'function' && !isIterable(source)) return new ReopenedRequests(source);
@@ -43,21 +49,22 @@ export function toRequests<T>(source: StreamSource<T>): Items<T> {
   return source as Items<T>;
 }
 
-/** Whether what {@link toRequests} returned can be sent again from its start. */
+/** Returns whether a result of {@link toRequests} can be sent again from its first item. */
 export function isReplayable(requests: unknown): boolean {
   return (
     Array.isArray(requests) || requests instanceof Set || (requests instanceof SourcedRequests && requests.isReplayable)
   );
 }
 
-/** Notes that a call has taken these requests. */
+/** Records that a call has used these requests, unless they can be sent again. */
 export function markUsed(requests: object): void {
   if (isIterable(requests) && !isReplayable(requests)) USED.add(Object(sourceOf(requests)));
 }
 
 /**
- * Whether a call has taken these requests, and they cannot be sent again. What is left of them
- * would arrive as if it were all.
+ * Returns whether a call has already used these requests and they cannot be sent again. Sending
+ * them a second time would deliver only the unread items, and the server would take those for the
+ * whole stream.
  */
 export function isUsedUp(requests: unknown): boolean {
   return USED.has(Object(sourceOf(requests)));
@@ -79,8 +86,9 @@ function sourceOf(requests: unknown): unknown {
 }
 
 /**
- * Begins to read requests. @throws RpcError `INVALID_ARGUMENT` for what is no stream, or was closed
- * unread by an earlier call
+ * Returns an iterator over the requests.
+ * @throws RpcError `INVALID_ARGUMENT` if the value is not iterable, or if an earlier call has
+ * closed it without reading it
  */
 export function openRequests<T>(requests: Items<T>): AsyncIterator<T> | Iterator<T> {
   if (!isIterable(requests))
@@ -97,11 +105,12 @@ export function openRequests<T>(requests: Items<T>): AsyncIterator<T> | Iterator
     );
   }
   OPENED.add(requests);
-  // The iterator of a web stream would cancel it only after a pending read.
+  // A web stream gets a custom iterator, because the built-in one cancels the stream only after a
+  // pending read has settled.
   return requests instanceof ReadableStream ? responsesOf<T>(requests) : iteratorOf(requests);
 }
 
-/** Closes a stream of requests, also one that was never read. Idempotent, and never throws. */
+/** Closes a stream of requests, even if it was never read. Idempotent, and never throws. */
 export function releaseRequests(requests: unknown): void {
   settleQuietly(() => {
     if (requests instanceof SourcedRequests) return requests.release();
@@ -111,7 +120,8 @@ export function releaseRequests(requests: unknown): void {
     const isWeb = requests instanceof ReadableStream;
     // An iterator that was opened is closed by its reader.
     if (OPENED.has(requests) || (isWeb && requests.locked)) return undefined;
-    // Once closed, these look like an empty stream.
+    // A closed web stream or generator looks like an empty stream. It is remembered, so that a
+    // later call with it fails instead of sending nothing.
     if (isWeb || /Generator\]$/u.test(Object.prototype.toString.call(requests))) CLOSED_UNREAD.add(requests);
     return isWeb ? requests.cancel() : (requests as Partial<AsyncIterator<unknown>>).return?.();
   });
@@ -122,14 +132,17 @@ const OPENED = new WeakSet<object>();
 const CLOSED_UNREAD = new WeakSet<object>();
 
 /**
- * A socket or an HTTP request: destroying it would cut off what the application still has to send
- * there.
+ * Returns whether a stream is a socket or an HTTP request. Such a stream must not be destroyed,
+ * because the application may still have to send a response on it.
  */
 function carriesResponse(stream: object): boolean {
   return 'httpVersion' in stream || ('write' in stream && !('_transform' in stream));
 }
 
-/** One pass over a source, which is opened at the first read and closed with the pass. */
+/**
+ * One iteration over a source of requests. The source is opened at the first read, and closed by
+ * `return()`.
+ */
 export class SourcePass<T> implements AsyncIterableIterator<T> {
   readonly #open: () => Items<T> | PromiseLike<Items<T>>;
   readonly #onEnd: (() => void) | undefined;
@@ -155,7 +168,7 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
     this.#isOver = true;
     this.#iterator = undefined;
     settleQuietly(() => iterator?.return?.());
-    // Other passes may be reading a source that can be sent again.
+    // A source that can be sent again stays open, because other attempts may still be reading it.
     if (!isReplayable(this.#items)) releaseRequests(this.#items);
     this.#onEnd?.();
     return DONE;
@@ -173,7 +186,9 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
   }
 }
 
-/** Opens its source anew for each loop. */
+/**
+ * A stream of requests that can be resent, because it opens its source again for each iteration.
+ */
 class ReopenedRequests<T> extends SourcedRequests<T> {
   readonly isReplayable = true;
   readonly source: unknown;
@@ -204,12 +219,17 @@ class ReopenedRequests<T> extends SourcedRequests<T> {
     return pass;
   }
 
-  /** With `() => stream`, a second attempt would send only the rest, as if that were all. */
+  /**
+   * Throws if the caller's function returns a stream that was already used, as `() => stream`
+   * would. A second attempt would otherwise send only the unread items, as if they were the whole
+   * stream.
+   */
   #expectNew(items: Items<T>): Items<T> {
     if (!isIterable(items) || isReplayable(items)) return items;
     if (isNodeStream(items) || items instanceof ReadableStream || items instanceof SourcedRequests || 'next' in items)
       return useOnce(items);
-    // Any other iterable may start anew. One that hands out the same iterator does not.
+    // Any other iterable may be able to start again, so it is refused only if it returns the same
+    // iterator twice.
     return { [Symbol.asyncIterator]: () => useOnce(iteratorOf(items)) as AsyncIterator<T> };
   }
 }
@@ -224,7 +244,10 @@ function useOnce<T extends object>(stream: T): T {
   return stream;
 }
 
-/** A blob in memory yields each of its parts whole, which may exceed the limit of a message. */
+/**
+ * Yields the bytes of a blob in small chunks. The stream of an in-memory blob yields each of its
+ * parts whole, which may exceed the maximum message size.
+ */
 async function* chunksOf(blob: Blob): AsyncGenerator<Uint8Array> {
   for await (const part of blob.stream() as AsyncIterable<Uint8Array>) {
     for (let start = 0; start < part.length; start += CHUNK_BYTES) yield part.subarray(start, start + CHUNK_BYTES);
@@ -233,7 +256,10 @@ async function* chunksOf(blob: Blob): AsyncGenerator<Uint8Array> {
 
 const CHUNK_BYTES = 65_536;
 
-/** Not by `instanceof`, because some packages bring their own class. */
+/**
+ * Returns whether a value is a `Blob`. This uses duck typing instead of `instanceof`, because some
+ * packages have their own `Blob` class.
+ */
 function isBlob(source: unknown): source is Blob {
   const { stream, size } = (source ?? {}) as Partial<Blob>;
   return typeof stream === 'function' && typeof size === 'number' && !isIterable(source);

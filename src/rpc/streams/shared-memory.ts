@@ -1,7 +1,9 @@
 /**
- * Received bytes are often views of memory that other messages use too. If the application
- * transferred it to a worker thread, those messages would become empty. So it is marked as Node.js
- * marks its own pool. The codecs are pure and cannot do that themselves.
+ * Protects shared receive buffers from being transferred. A received byte array is often a view of
+ * memory that other messages use too. If the application transferred that memory to a worker
+ * thread, those messages would become empty. So the memory is marked as untransferable, as Node.js
+ * does with its own buffer pool. The codecs cannot do this themselves, because they must not import
+ * Node.js modules.
  */
 
 import Module from 'node:module';
@@ -9,15 +11,18 @@ import type { ByteReader } from '../../base/util/byte-reader.ts';
 import { OWN_FILE } from '../../base/util/own-file.ts';
 import { MAX_FRAME_PAYLOAD_BYTES } from '../wire/frame.ts';
 
-/** Prepares a reader whose values go to the application. */
+/**
+ * Configures a reader to protect the shared buffers behind the byte arrays that it decodes. Use it
+ * for values that are passed to the application.
+ */
 export function forApplication(reader: ByteReader): ByteReader {
   reader.protect = protect;
   return reader;
 }
 
 function protect(memory: Buffer, viewBytes: number): boolean {
-  // Such a value was joined from several frames, in memory that no later message uses. Transferring
-  // it saves a large copy.
+  // A value that is larger than a frame was reassembled in memory that no later message uses. It
+  // stays transferable, which saves the application a large copy.
   if (viewBytes > MAX_FRAME_PAYLOAD_BYTES) return false;
   workerThreads ??= Module.createRequire(OWN_FILE)('node:worker_threads') as WorkerThreads;
   workerThreads.markAsUntransferable(memory.buffer);
@@ -26,5 +31,7 @@ function protect(memory: Buffer, viewBytes: number): boolean {
 
 type WorkerThreads = typeof import('node:worker_threads');
 
-/** Loaded at its first use, because it takes 50 KB of heap. */
+/**
+ * The module `node:worker_threads`. It is loaded at its first use, because it takes 50 KB of heap.
+ */
 let workerThreads: WorkerThreads | undefined;

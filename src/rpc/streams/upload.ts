@@ -1,5 +1,6 @@
-// Methods that take a stream beside other parameters. On the wire they stream requests like any
-// other method: the first message has `$parameters`, and each later one has `$item`.
+// Supports uploads, which are methods that take a stream in addition to other parameters. On the
+// wire, an upload is an ordinary stream of requests: the first message has `$parameters`, and each
+// later message has `$item`.
 import { peerError, RpcError } from '../../base/errors/rpc-error.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import type { CallOptions, StreamOptions } from '../channel.ts';
@@ -13,15 +14,18 @@ import {
   toRequests,
 } from './request-source.ts';
 
-/** A request message of a method that takes a stream beside other parameters. */
+/**
+ * A request message of an upload, which is a method that takes a stream in addition to other
+ * parameters.
+ */
 export interface UploadMessage<TParameters, TItem> {
   readonly $parameters?: TParameters;
   readonly $item?: TItem;
 }
 
 /**
- * The request that a `Channel` takes for a method with `upload`. It can be sent again if `source`
- * can.
+ * Combines the parameters and the stream of an upload into the request that a `Channel` takes. The
+ * request can be resent if `source` can be read again.
  */
 export function withParameters<TParameters, TItem>(
   parameters: TParameters,
@@ -69,9 +73,9 @@ class Upload<TParameters, TItem> extends SourcedRequests<UploadMessage<TParamete
 }
 
 /**
- * Waits for the parameters, and calls `handle` with them and the items. Used by generated servers.
- * A server accepts a promise in place of any result of a handler, so the promise has the type of
- * that result.
+ * Waits for the first message of an upload, and calls `handle` with its parameters and an iterator
+ * over the items. Used by generated servers. The result is really a promise. It is typed as the
+ * handler's result, because a server accepts a promise in place of any result.
  */
 export function splitParameters<TParameters, TItem, TResult>(
   messages: AsyncIterator<UploadMessage<TParameters, TItem>>,
@@ -98,8 +102,8 @@ function parametersIn<TParameters>({ done, value }: IteratorResult<UploadMessage
 }
 
 /**
- * The messages that a server receives. Interceptors can look at the parameters without taking them
- * from the handler. @internal
+ * The messages of an upload on the server. The first message is cached, so that interceptors can
+ * read the parameters and the handler still receives them. @internal
  */
 export class ReceivedUpload implements AsyncIterableIterator<unknown> {
   readonly #messages: AsyncIterator<unknown>;
@@ -114,8 +118,8 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
     parametersIn((await this.#readFirst()) as IteratorResult<UploadMessage<unknown, unknown>>);
 
   /**
-   * Waits for the first message, and leaves it to the handler. @throws RpcError if it cannot be
-   * read
+   * Waits for the first message without consuming it, so that the handler still receives it.
+   * @throws RpcError if the message cannot be decoded
    */
   async expectFirst(): Promise<void> {
     await this.#readFirst();
@@ -142,9 +146,11 @@ export class ReceivedUpload implements AsyncIterableIterator<unknown> {
 }
 
 /**
- * Lets `resume` take and return the arguments of a call as one object, whose field `name` is the
- * source. Used by generated clients. `toParameters` makes `$parameters` of the other fields.
- * Default: they are sent as one object.
+ * Adapts the resume options of an upload, so that the application's function receives and returns
+ * the call's arguments as one object. Used by generated clients.
+ *
+ * `name` is the field of that object that holds the stream. `toParameters` converts the other
+ * fields to `$parameters`. By default, they are sent as one object.
  */
 export function resumingUpload<TArguments extends object, TItem>(
   { name, given, toParameters = (fields) => fields }: UploadCall<TArguments>,

@@ -1,7 +1,7 @@
 /**
  * Interceptors run on the server's thread, where the messages of a threaded service are still
- * bytes. This file decodes the messages for them, so that they see values as with any other
- * service.
+ * encoded bytes. This file decodes the messages for the interceptors, so that they see values as
+ * they do with any other service.
  */
 import { isDeepStrictEqual } from 'node:util';
 import { changedError, isCallOutcome, RpcError } from '../../base/errors/rpc-error.ts';
@@ -33,7 +33,10 @@ export function withDecodedMessages(method: AnyMethod, interceptors: readonly In
   return [outermost, ...interceptors, innermost];
 }
 
-/** A symbol, so that `{ ...call }` passes it on. */
+/**
+ * The key under which a call carries its `CallMessages` through the interceptors. Symbol properties
+ * are copied by `{ ...call }`, so the value survives an interceptor that copies the call.
+ */
 const MESSAGES = Symbol('messages');
 type DecodedCall = InterceptedCall & { readonly [MESSAGES]?: CallMessages };
 
@@ -69,7 +72,10 @@ class CallMessages {
     };
   }
 
-  /** The call for the thread, with the request that the interceptors have passed on. */
+  /**
+   * Returns the call to forward to the thread, in which the request that the interceptors passed on
+   * is encoded again.
+   */
   async encodeCall(call: InterceptedCall): Promise<InterceptedCall> {
     if (call === this.decodedCall && this.#request === undefined) return this.#call;
     const encode = (value: unknown): Promise<Uint8Array> => this.#requests.toBytes(value);
@@ -123,8 +129,8 @@ class CallMessages {
 }
 
 /**
- * Decodes messages and encodes them again. One that is unchanged keeps its bytes, so that no schema
- * transforms it twice.
+ * Decodes messages and encodes them again. A message that the interceptors did not change keeps its
+ * original bytes, so that a schema does not transform it twice.
  */
 class Transcoder {
   readonly #codec: Codec<unknown>;
@@ -136,7 +142,7 @@ class Transcoder {
     this.#decode = decode;
   }
 
-  /** Returns a promise if the schema is asynchronous. */
+  /** Decodes a message. Returns a promise of the value if the schema is asynchronous. */
   toValue(bytes: unknown): unknown {
     this.#lastBytes = bytes as Buffer;
     return this.#decode(new ByteReader(this.#lastBytes));
@@ -144,7 +150,8 @@ class Transcoder {
 
   async toBytes(value: unknown): Promise<Uint8Array> {
     const last = this.#lastBytes;
-    // Decoded anew, because an interceptor may have changed the value in place.
+    // The original bytes are decoded again for the comparison, because an interceptor may have
+    // modified the first decoded value in place.
     if (last !== undefined && isDeepStrictEqual(value, await this.#decode(new ByteReader(last)))) return last;
     const writer = new ByteWriter(256);
     this.#codec.encode(this.#codec.prepare === undefined ? value : await this.#codec.prepare(value), writer);
@@ -153,8 +160,8 @@ class Transcoder {
 }
 
 /**
- * Maps each item, and an error with `fail`. Unlike with a generator, `return()` reaches the source
- * while a `next()` is pending.
+ * Transforms each item of a stream with `map`, and passes an error of the stream to `fail`. This is
+ * not a generator, so that `return()` reaches the source even while a `next()` is pending.
  */
 export function mapItems(
   items: Items,

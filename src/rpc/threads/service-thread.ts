@@ -41,53 +41,75 @@ interface ThreadOptions {
   readonly source: ServiceSource;
   readonly maxMetadataBytes: number;
   readonly logger: Logger;
-  /** Infinity: never. */
+  /**
+   * How long a stuck thread may stay silent before it is replaced. Infinity means that it is never
+   * replaced.
+   */
   readonly replaceStuckAfterMs: number;
 }
 
 interface ThreadEvents {
   onReady(): void;
-  /** The thread has got stuck, or has recovered. */
+  /** Called when the thread has become stuck, or has recovered. */
   onChange(): void;
-  /** `reason` is what the thread threw, or a text. */
+  /**
+   * Called when the thread has exited. `reason` is the error that the thread threw, or a
+   * description of the exit.
+   */
   onEnded(reason: unknown): void;
 }
 
-/** A call for a thread. */
+/** A call that the server forwards to a thread. */
 export interface ThreadRequest {
   readonly method: AnyMethod;
   readonly request: unknown;
   readonly context: HandlerContext;
 }
 
-/** A call from when it is relayed until its handler has ended, or can never begin. */
+/**
+ * The state of a call that was forwarded to the thread. It is kept until the call's handler has
+ * ended or can no longer start.
+ */
 interface Relay extends StartMark {
   readonly call: OutgoingCall;
   readonly context: HandlerContext;
-  /** The limit in which the call holds a slot. */
+  /** The concurrency limit of the service, in which the call holds a slot. */
   readonly limit: CallLimit | undefined;
   /**
-   * Resolved when the handler has begun. Only a call with a stream of requests has this promise.
+   * Resolved when the thread has started the call, so that its requests may be read. Only a call
+   * with a stream of requests has this promise.
    */
   readonly requestsWanted: Deferred<void> | undefined;
   /**
-   * Resolved when the thread has read the parameters of an upload. Until then, the caller can take
-   * it to another worker.
+   * Resolved when the thread has decoded the parameters of an upload, so that its items may be
+   * read. Until then, the caller can still send the upload to another worker.
    */
   readonly itemsWanted: Deferred<void> | undefined;
-  /** Set when this side has cancelled the call, and resolved when its handler has ended. */
+  /**
+   * Set when the server's thread has cancelled the call, and resolved when the call's handler has
+   * ended.
+   */
   cancelled: Deferred<void> | undefined;
-  /** The call never began here, and goes to another thread. */
+  /**
+   * Whether the call was withdrawn before it started in this thread, and is to be sent to another
+   * thread.
+   */
   isHandedBack: boolean;
   isLogged: boolean;
 }
 
 /**
- * One thread of a service as the server's thread sees it: the client of the link.
+ * Represents one worker thread of a service on the server's thread. It forwards calls to the worker
+ * thread as an RPC client, over a `MessagePort`.
  *
- * States: loading (until the thread's HELLO), ready, blocked (stuck, and its event loop does not
- * run; until it answers), ending (it was told to), ended. It keeps the process alive only while it
- * loads or has calls.
+ * The thread is in one of these states:
+ * - loading, until its HELLO arrives
+ * - ready
+ * - blocked, while it is stuck and its event loop does not run
+ * - ending, after it was told to exit
+ * - ended
+ *
+ * The thread keeps the process alive only while it is loading or has calls.
  */
 export class ServiceThread {
   readonly #options: ThreadOptions;
@@ -100,11 +122,14 @@ export class ServiceThread {
   readonly #outputBacklog = createBacklog();
   readonly #watch: StuckWatch;
   readonly #exited = new Deferred<void>();
-  /** By call id. */
+  /** The calls that were forwarded to the thread, by call id. */
   readonly #relays = new Map<number, Relay>();
   #cancelledCount = 0;
   readonly #callerIds = new WeakMap<CallOwner, number>();
-  /** Calls keep their connection in memory, so the thread is told when neither is left. */
+  /**
+   * Tells the thread to forget a client connection when the connection has been garbage-collected.
+   * Calls keep their connection in memory, so no call needs it by then.
+   */
   readonly #goneCallers = new FinalizationRegistry<number>((callerId) =>
     this.#connection.post({ kind: 'callerRemoved', callerId }),
   );
@@ -118,7 +143,7 @@ export class ServiceThread {
 
   constructor(options: ThreadOptions, events: ThreadEvents) {
     const { main, source, maxMetadataBytes } = options;
-    // Loaded at its first use, because it takes 50 KB of heap.
+    // The module is loaded only when it is needed, because it takes 50 KB of heap.
     const threads = Module.createRequire(OWN_FILE)('node:worker_threads') as typeof import('node:worker_threads');
     const { port1: port, port2 } = new threads.MessageChannel();
     const workerData: ThreadSetup = { port: port2, source, maxMetadataBytes, outputBacklog: this.#outputBacklog };
@@ -146,7 +171,7 @@ export class ServiceThread {
       this.#crash ??= error;
     });
     this.#worker.on('exit', (code) => {
-      // What the thread sent before its end still counts.
+      // Processes the messages that the thread sent before it exited, which may contain responses.
       for (let left = threads.receiveMessageOnPort(port); left; left = threads.receiveMessageOnPort(port))
         this.#receive(left.message);
       this.#isEnding = true;
@@ -162,12 +187,12 @@ export class ServiceThread {
     return this.#calls.isUsable && !this.#isBlocked && !this.#isEnding;
   }
 
-  /** How many handlers run or wait in the thread. */
+  /** The number of calls that are running or waiting in the thread. */
   get load(): number {
     return this.#relays.size;
   }
 
-  /** The calls whose handlers keep the thread stuck. Empty unless it is. */
+  /** The calls in whose handlers the thread is stuck. Empty if the thread is not stuck. */
   get stuckCalls(): readonly { readonly limit: CallLimit | undefined }[] {
     return this.#stuckCalls;
   }
@@ -183,8 +208,9 @@ export class ServiceThread {
   }
 
   /**
-   * Relays a call. Returns a promise of the response or the stream of responses, as bytes. If the
-   * thread ends or is blocked before the call has begun, these come from `elsewhere`.
+   * Forwards a call to the thread. Returns a promise of the encoded response, or the stream of
+   * encoded responses. If the thread exits or is blocked before the call has started, the result
+   * comes from `callOtherThread` instead.
    */
   call({ method, request, context }: ThreadRequest, elsewhere: () => unknown): unknown {
     const { ended, metadata, call: served } = context;
@@ -240,14 +266,15 @@ export class ServiceThread {
       if (call instanceof UnaryCall) return call.run(this.#holder, this.#calls, 0).catch(recover);
       return recovering(call.open(this.#holder, { connection: this.#calls, timeoutMs: 0 }), recover);
     } finally {
-      // The engine has refused the call, and reports no end.
+      // If the call engine refused to send the call, `onEnded` is never called, so the call's state
+      // is removed here.
       if (call.owner === undefined) this.#forget(relay);
     }
   }
 
   /**
-   * Lets the thread exit, so that its `exit` listeners run, and terminates it after `graceMs`.
-   * Resolves when it has ended.
+   * Asks the thread to exit, so that its `exit` listeners run, and terminates it if it has not
+   * exited after `graceMs`. Resolves when the thread has ended.
    */
   async end(graceMs: number): Promise<void> {
     const clock = systemClock;
@@ -255,7 +282,8 @@ export class ServiceThread {
     for (const relay of this.#relays.values()) this.#marks.withdraw(relay);
     this.#connection.post({ kind: 'exit' });
     if ((await waitFor(this.#exited.promise, { clock, ms: graceMs })) === 'done') return;
-    // Native code cannot be interrupted.
+    // The wait is limited, because `terminate()` cannot interrupt a thread that is running native
+    // code.
     await waitFor(this.#worker.terminate(), { clock, ms: TERMINATE_MS });
   }
 
@@ -331,7 +359,8 @@ export class ServiceThread {
     const isDue = silentMs >= replaceStuckAfterMs;
     if (isBlocked || isDue) this.#handBackWaiting();
     const running = this.#running();
-    // A call may have begun just before it could be withdrawn.
+    // A call may have started just before it could be withdrawn. Its caller is still waiting, so
+    // the thread does not count as stuck.
     if (running.some(({ cancelled }) => cancelled === undefined)) return;
     const method = [...new Set(running.map(({ call }) => call.method.name))].join(', ');
     const fields = { service: source.name, method, silentMs: Math.round(silentMs) };
@@ -348,7 +377,8 @@ export class ServiceThread {
   }
 
   /**
-   * Takes away the calls that have not begun. They look for another thread in a later microtask.
+   * Withdraws the calls that have not started in this thread. Each of them looks for another thread
+   * in a later microtask.
    */
   #handBackWaiting(): void {
     for (const relay of this.#relays.values()) {
@@ -373,8 +403,8 @@ export class ServiceThread {
   }
 
   /**
-   * If this side has cancelled the call, it keeps its slot until its handler in the thread has
-   * ended.
+   * Called when a forwarded call has ended. A call that the server's thread has cancelled keeps its
+   * slot until its handler in the worker thread has ended.
    */
   #onCallEnded(relay: Relay, error: RpcError | undefined): void {
     const { callId, call, context } = relay;
@@ -396,11 +426,13 @@ export class ServiceThread {
   }
 
   /**
-   * The server hides the outcome of a handler's own calls from the caller. This one is the
-   * handler's error, so it is made anew.
+   * Converts the error of a forwarded call into an error that the handler itself could have thrown.
+   * The error is recreated because the server hides the errors of a handler's downstream calls from
+   * the caller, and the forwarded call would count as such a call.
    */
   #toHandlerError(error: RpcError): RpcError {
-    // Each call has its own copy of the connection's error.
+    // The messages are compared instead of the objects, because each call has its own copy of the
+    // connection's error.
     if (error.message === this.#calls.connection.closed?.message)
       return peerError(
         'UNAVAILABLE',
@@ -415,8 +447,9 @@ export class ServiceThread {
 }
 
 /**
- * The option `onResponseMetadata` would bind an async context for each call, which costs more than
- * the rest of the relay.
+ * A forwarded call that copies the thread's response metadata to the original call. The option
+ * `onResponseMetadata` is not used, because it binds an async context for each call, which costs
+ * more than all the rest of the forwarding.
  */
 class RelayedUnaryCall extends UnaryCall {
   context: HandlerContext | undefined;
@@ -435,8 +468,9 @@ class RelayedStreamingCall extends StreamingCall {
 }
 
 /**
- * The same requests, but neither read nor closed before `wanted` resolves: until then, another
- * thread may get all of them. Those after the first also wait for `restWanted`.
+ * Wraps a stream of requests so that it is neither read nor closed before `wanted` resolves. Until
+ * then, the whole stream can still be given to another thread. The requests after the first also
+ * wait for `restWanted`.
  */
 function untouchedUntil(wanted: Promise<void>, requests: Items, restWanted?: Promise<void>): AsyncIterable<unknown> {
   let source: AsyncIterator<unknown> | Iterator<unknown> | undefined;
@@ -458,8 +492,8 @@ function untouchedUntil(wanted: Promise<void>, requests: Items, restWanted?: Pro
 }
 
 /**
- * The same items. After an error, they come from the stream that `recover` returns or promises,
- * unless that throws.
+ * Wraps a stream so that an error is passed to `recover`. Reading then continues with the stream
+ * that `recover` returns or resolves to. If `recover` throws, the read fails with that error.
  */
 function recovering(
   items: AsyncIterator<unknown>,
@@ -490,21 +524,27 @@ function recovering(
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
 /**
- * A thread inherits the flags of the process, and with `--input-type` it could not start from a
- * file.
+ * Returns a `data:` URL that imports the thread's entry point. A thread inherits the command-line
+ * flags of the process, and with `--input-type` it could not start directly from a file.
  */
 function toEntry(main: URL): URL {
   return new URL(`data:text/javascript,${encodeURIComponent(`import ${JSON.stringify(main.href)};`)}`);
 }
 
-/** A call is never made again, which its holder says by being closed. */
+/**
+ * Returns the owner of the calls to a thread. It reports the state `closed`, which prevents the
+ * calls from being resent.
+ */
 function createHolder(runtime: CallEnvironment): CallHolder {
   const place = (): Promise<never> =>
     Promise.reject(new RpcError('INTERNAL', 'A call to a thread cannot be made again'));
   return { state: 'closed', repeatsLostCalls: false, runtime, place };
 }
 
-/** A transport's peer may have getters, and bytes that are a view of other memory. */
+/**
+ * Copies a peer so that it can be posted to a thread. A transport's peer object may have getters,
+ * and its certificate bytes may be a view of a larger buffer.
+ */
 function copyPeer({ address, certificate }: Peer): Peer {
   if (certificate === undefined) return { address };
   const { commonName, subjectNames, fingerprint256, raw, isSelfSigned } = certificate;
@@ -512,7 +552,7 @@ function copyPeer({ address, certificate }: Peer): Peer {
   return { address, certificate: { commonName, subjectNames, fingerprint256, raw: new Uint8Array(raw), ...signed } };
 }
 
-/** The least time that a thread gets to exit by itself, unless it is known to be blocked. */
+/** The minimum time that a thread gets to exit by itself, unless it is known to be blocked. */
 export const EXIT_MS = 1_000;
 const TERMINATE_MS = 1_000;
 const STUCK_MS = 10_000;

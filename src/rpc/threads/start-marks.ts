@@ -1,18 +1,19 @@
 /**
- * Whether the calls of a thread have begun, in memory that both threads share.
+ * Records in shared memory whether each call has started in a worker thread, so that a call can be
+ * moved to another thread without running twice.
  *
- * Each call has a cell. The server's thread writes the id of the call there, and then either side
- * may change it, once and atomically: the service's thread to begin the call, or the server's
- * thread to withdraw it. So a withdrawn call never runs there, even if the thread lives on, and the
- * cell still tells the truth after the thread has died. A cell is used again, but an id is not.
+ * Each call has a cell, into which the server's thread writes the call's id. Either thread may then
+ * change the cell once, with an atomic compare-and-swap: the worker thread to start the call, or
+ * the server's thread to withdraw it. A withdrawn call therefore never runs in that thread, and the
+ * cell remains accurate even if the thread dies. Cells are reused, but call ids are not.
  */
 export class StartMarks {
   readonly #pages: Int32Array[] = [];
   readonly #free: number[] = [];
 
   /**
-   * On the server's thread: returns the cell of a new call. `share` gets new memory, for
-   * {@link addPage} of the other side.
+   * Allocates the cell for a new call, on the server's thread. If a new page of shared memory is
+   * needed, it is passed to `share`, which must deliver it to {@link addPage} in the worker thread.
    */
   offer(callId: number, share: (page: Int32Array) => void): number {
     if (this.#free.length === 0) {
@@ -60,7 +61,7 @@ export class StartMarks {
   }
 }
 
-/** A call and its cell. */
+/** The id of a call, and the index of its cell in shared memory. */
 export interface StartMark {
   readonly callId: number;
   readonly cell: number;

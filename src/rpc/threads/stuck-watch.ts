@@ -1,33 +1,42 @@
 import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts';
 
-/** What a {@link StuckWatch} needs of its thread. */
+/** The thread that a {@link StuckWatch} monitors. */
 export interface WatchedThread {
-  /** Whether a handler runs whose caller has left, and none whose caller still waits. */
+  /**
+   * Returns whether the thread is running at least one handler, and all running handlers belong to
+   * cancelled calls.
+   */
   isAbandoned(): boolean;
-  /** Asks for a sign of life of the event loop, which comes back as {@link StuckWatch.notePong}. */
+  /**
+   * Sends a ping to the thread's event loop. The response must be reported with
+   * {@link StuckWatch.recordPong}.
+   */
   ping(): void;
   /**
-   * Called at every check while the thread is stuck. `isBlocked`: its event loop does not run
-   * either.
+   * Called at every check while the thread is stuck. `isBlocked` is true if the thread does not
+   * respond to pings either, which means that its event loop is blocked.
    */
   onStuck(state: { readonly silentMs: number; readonly isBlocked: boolean }): void;
-  /** A thread that was stuck has answered, or has begun another call. */
+  /** Called when a thread that was stuck has responded, or has started another call. */
   onRecovered(): void;
 }
 
 /**
- * Notices a thread that is stuck: its callers have all left, and it has answered no call for
- * `stuckMs` since.
+ * A watchdog that detects a stuck thread. A thread is stuck if all calls that it is running have
+ * been cancelled, and it has then sent no response for `stuckMs`.
  *
- * States: idle (until a caller leaves), checking (until {@link stop}). While it checks, the thread
- * is either well or stuck.
+ * The watchdog is idle until a call is cancelled. It then checks the thread periodically until
+ * {@link stop} is called.
  */
 export class StuckWatch {
   readonly #thread: WatchedThread;
   readonly #clock: Clock;
   readonly #stuckMs: number;
   #timer: ScheduledTask | undefined;
-  /** The last answer, or the last caller that left a running handler. */
+  /**
+   * The time of the thread's last response, or of the last cancellation of a running call if that
+   * was later.
+   */
   #silentSince = 0;
   #unansweredPingAt: number | undefined;
   #isStuck = false;
@@ -38,7 +47,10 @@ export class StuckWatch {
     this.#stuckMs = stuckMs;
   }
 
-  /** A caller has left. If its call had not begun, that does not make the silence any shorter. */
+  /**
+   * Records that a call was cancelled, and starts the checks if necessary. A call that had not
+   * started does not reset the time for which the thread has been silent.
+   */
   noteCallerLeft(hasBegun: boolean): void {
     if (hasBegun || this.#timer === undefined) this.#silentSince = this.#clock.now();
     if (this.#timer !== undefined) return;
@@ -46,7 +58,7 @@ export class StuckWatch {
     this.#schedule();
   }
 
-  /** The thread has sent something for a call, or a handler has ended. */
+  /** Records that the thread has sent data for a call, or that one of its handlers has ended. */
   noteAnswer(): void {
     if (this.#timer === undefined) return;
     this.#silentSince = this.#clock.now();
@@ -57,7 +69,7 @@ export class StuckWatch {
     this.#unansweredPingAt = undefined;
   }
 
-  /** No cancelled call is left, or the thread has ended. */
+  /** Stops the checks. Called when no cancelled call is left, or when the thread has ended. */
   stop(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
@@ -65,7 +77,8 @@ export class StuckWatch {
   }
 
   #schedule(): void {
-    // If this thread was blocked itself, answers may be waiting in the port.
+    // The check runs after pending I/O. If the server's thread was blocked itself, responses of the
+    // worker thread may still be waiting in the port.
     const check = (): void => this.#clock.afterInput(() => this.#timer === timer && this.#check());
     const timer = this.#clock.schedule(Math.min(CHECK_MS, this.#stuckMs), check, { unref: true });
     this.#timer = timer;

@@ -27,17 +27,18 @@ import {
 } from './thread-link.ts';
 
 /**
- * The calls in the thread of a service: the server of the link.
+ * Serves the forwarded calls inside a service's worker thread, as an RPC server on a `MessagePort`.
  *
- * Any handler may block this thread. So an event-loop iteration starts one handler, and takes each
- * stream one item further. In between, results leave and cancellations arrive.
+ * Any handler may block the thread. So each event-loop iteration starts at most one handler, and
+ * advances each stream by one item. Between iterations, results are sent and cancellations are
+ * received.
  */
 export class ThreadCalls {
   readonly log: ThrottledLog;
   readonly #connection: PortConnection<NoteToServer>;
   readonly #calls: ServerCalls;
   readonly #callers = new Map<number, Caller>();
-  /** The origins of the calls that have not started, by id. */
+  /** The caller and deadline of each call that has not started yet, by call id. */
   readonly #origins = new Map<number, Origin>();
   readonly #marks = new StartMarks();
   readonly #starts = new Queue<() => void>();
@@ -68,7 +69,7 @@ export class ThreadCalls {
     this.#calls = new ServerCalls(this.#connection, { onOpen: () => undefined, onClosed: () => undefined }, options);
   }
 
-  /** Takes what came through the port. */
+  /** Processes a message from the server's thread. */
   receive(parcel: Parcel<NoteToThread>): void {
     this.#connection.receive(parcel, (note) => this.#onNote(note));
   }
@@ -105,7 +106,10 @@ export class ThreadCalls {
     this.#connection.post(note);
   }
 
-  /** Calls `start` in an iteration of its own, unless the call is cancelled or withdrawn first. */
+  /**
+   * Calls `start` in an event-loop iteration of its own, unless the call is cancelled or withdrawn
+   * first.
+   */
   enqueue(callId: number, start: (origin: Origin) => void): void {
     if (this.#starts.length === 0) setImmediate(this.#startNext);
     this.#starts.push(() => {
@@ -116,7 +120,8 @@ export class ThreadCalls {
   }
 
   readonly #startNext = (): void => {
-    // A large response leaves in parts, as credit arrives.
+    // A large response is sent in parts, as flow-control credit arrives. The next handler waits
+    // until all parts are sent, because it may block the thread.
     if (this.#calls.connection.sending.unaryQueuedBytes > 0) return void setTimeout(this.#startNext, 1);
     const start = this.#starts.shift();
     if (this.#starts.length > 0) setImmediate(this.#startNext);
@@ -133,7 +138,7 @@ export class ThreadCalls {
   }
 }
 
-/** A connection of the server. */
+/** A client connection of the server, as the worker thread sees it. */
 interface Caller {
   readonly peer: Peer;
   readonly closing: AbortController;
@@ -144,7 +149,10 @@ interface Origin extends StartMark {
   readonly deadlineAt: number;
 }
 
-/** A call whose context shows the server's caller, not the link. */
+/**
+ * A call in the worker thread. Its context shows the peer and the closing signal of the original
+ * client connection, instead of those of the link between the threads.
+ */
 class ThreadCall extends HandlerCall {
   onHandlerEnded: (() => void) | undefined;
   readonly #calls: ThreadCalls;
@@ -164,7 +172,10 @@ class ThreadCall extends HandlerCall {
     return this.#caller.closing.signal;
   }
 
-  /** The server's thread decides what its caller is told. */
+  /**
+   * Always true, so that an undecodable request is reported as a refusal. The server's thread then
+   * decides which error the original caller receives.
+   */
   protected override get hasOtherWorkers(): boolean {
     return true;
   }
@@ -212,7 +223,7 @@ function withPacedStreams(registration: MethodRegistration): MethodRegistration 
   return { ...registration, handle: streamsResponses(method) ? stream : run } as MethodRegistration;
 }
 
-/** The same items, with an event-loop iteration between each two. */
+/** Wraps a stream so that it yields to the event loop between any two items. */
 function paced(items: Items): AsyncIterableIterator<unknown> {
   const source = responsesOf(items);
   let state: 'unread' | 'read' | 'left' = 'unread';
@@ -234,7 +245,10 @@ function paced(items: Items): AsyncIterableIterator<unknown> {
 
 type Items = AsyncIterable<unknown> | Iterable<unknown>;
 
-/** The failures of handlers go to the server's logger. */
+/**
+ * Returns a logger that sends warnings and errors, such as handler failures, to the server's
+ * logger.
+ */
 function createLogger(post: (note: NoteToServer) => void): Logger {
   const at = (level: 'warn' | 'error') => (message: string, fields?: LogFields) =>
     post({ kind: 'log', level, message, fields });

@@ -1,6 +1,7 @@
 /**
- * What the server's thread and the thread of a service share: their connection, its settings, and
- * the notes that travel beside its frames.
+ * The link between the server's thread and a service's worker thread: a connection on a
+ * `MessagePort`, its settings, and the control messages that are sent in addition to the protocol's
+ * frames.
  */
 import { performance } from 'node:perf_hooks';
 import type { MessagePort } from 'node:worker_threads';
@@ -31,7 +32,10 @@ export interface ThreadSetup {
   readonly outputBacklog: Int32Array;
 }
 
-/** Where a service comes from, and what the server has announced of it. */
+/**
+ * The module from which a thread loads its service, and the methods that the server has announced
+ * to clients.
+ */
 export interface ServiceSource {
   readonly name: string;
   readonly url: string;
@@ -40,15 +44,17 @@ export interface ServiceSource {
 }
 
 /**
- * What frames do not say, because on a network one connection has one caller. A caller is a
- * connection of the server.
+ * A control message from the server's thread to a worker thread. These messages carry information
+ * that the frames lack, because a network connection has one caller, while the link carries the
+ * calls of many. A "caller" here is a client connection of the server.
  */
 export type NoteToThread =
   | { readonly kind: 'callerAdded'; readonly callerId: number; readonly peer: Peer }
   | { readonly kind: 'callerClosing' | 'callerRemoved'; readonly callerId: number }
   /**
-   * Precedes the request. `deadlineAt` is a {@link processNow}, because the request may wait long
-   * in the port of a blocked thread.
+   * Announces a call, before its request is sent. `deadlineAt` is an absolute time on the clock of
+   * {@link processNow}, because the request may wait for a long time in the port of a blocked
+   * thread.
    */
   | {
       readonly kind: 'call';
@@ -57,21 +63,30 @@ export type NoteToThread =
       readonly callerId: number;
       readonly deadlineAt: number;
     }
-  /** More cells for `StartMarks`. */
+  /** Adds a page of shared memory to the thread's `StartFlags`. */
   | { readonly kind: 'marks'; readonly page: Int32Array }
-  /** The thread responds with `pong`. */
+  /** Checks whether the thread's event loop is running. The thread responds with `pong`. */
   | { readonly kind: 'ping' }
-  /** The thread calls `process.exit()`. */
+  /** Tells the thread to call `process.exit()`. */
   | { readonly kind: 'exit' }
-  /** Precedes CANCEL with the reason. The thread responds with `handlerEnded`. */
+  /**
+   * Gives the reason for a cancellation, before the CANCEL frame is sent. The thread responds with
+   * `handlerEnded`.
+   */
   | { readonly kind: 'cancel'; readonly callId: number; readonly code: ErrorCode; readonly message: string };
 
+/** A control message from a worker thread to the server's thread. */
 export type NoteToServer =
   | OutputNote
   | { readonly kind: 'pong' }
-  /** The handler of a call with a stream of requests has begun, so the requests may follow. */
+  /**
+   * The thread has started a call with a stream of requests, so the server's thread may send the
+   * requests.
+   */
   | { readonly kind: 'requestsWanted'; readonly callId: number }
-  /** The thread has read the parameters of an upload, so its items may follow. */
+  /**
+   * The thread has decoded the parameters of an upload, so the server's thread may send the items.
+   */
   | { readonly kind: 'itemsWanted'; readonly callId: number }
   | { readonly kind: 'handlerEnded'; readonly callId: number }
   | {
@@ -81,23 +96,27 @@ export type NoteToServer =
       readonly fields: LogFields | undefined;
     };
 
-/** One message of the port, in the order in which its parts were sent. */
+/**
+ * The contents of one `postMessage`: frames and control messages, in the order in which they were
+ * sent.
+ */
 export type Parcel<TNote> = readonly (Frames | TNote)[];
 
-/** Whether a part of a parcel is a note. */
+/** Returns whether a part of a message batch is a control message, as opposed to frames. */
 export function isNote<TNote>(part: Frames | TNote): part is TNote {
   return typeof part !== 'string' && !ArrayBuffer.isView(part);
 }
 
 /**
- * Bytes of the lane. A few travel as Latin-1 text, which is cheaper to copy between threads than an
- * `ArrayBuffer`.
+ * The encoded frames of the connection. A small amount is sent as a Latin-1 string, which is
+ * cheaper to copy between threads than an `ArrayBuffer`.
  */
 type Frames = Uint8Array | string;
 
 /**
- * A connection with one lane on a `MessagePort`. It is never full: credit limits streams, and the
- * server counts the requests that wait.
+ * A transport connection with a single lane (byte stream) on a `MessagePort`. Its writes never
+ * report backpressure, because flow control already limits the streams, and the server's memory
+ * budget counts the waiting requests.
  */
 export class PortConnection<TNote> implements Connection {
   readonly peer: Peer = { address: 'thread' };
@@ -115,7 +134,7 @@ export class PortConnection<TNote> implements Connection {
     write: (bytes, lender) => this.#write(bytes, lender),
   };
 
-  /** `onClose` is called when the engine gives the connection up. */
+  /** `onClose` is called when the call engine closes the connection. */
   constructor(port: MessagePort, onClose: (reason: string) => void) {
     this.#port = port;
     this.#onClose = onClose;
@@ -133,7 +152,7 @@ export class PortConnection<TNote> implements Connection {
     this.#onClose(reason);
   }
 
-  /** Sends a note now. */
+  /** Posts a control message or frames immediately, together with any queued control messages. */
   post(part: Frames | TNote): void {
     this.#parcel.push(part);
     this.#port.postMessage(this.#parcel);
@@ -141,14 +160,17 @@ export class PortConnection<TNote> implements Connection {
   }
 
   /**
-   * Sends a note ahead of the next bytes or note. Waking the other thread is most of the cost of a
-   * message.
+   * Queues a control message, to be posted together with the next frames or control message.
+   * Batching pays off because most of the cost of `postMessage` is waking the other thread.
    */
   postWithNext(note: TNote): void {
     this.#parcel.push(note);
   }
 
-  /** Takes what came through the port: bytes go to the engine, and notes to `onNote`. */
+  /**
+   * Processes a batch from the other thread. Frames go to the call engine, and control messages go
+   * to `onControl`.
+   */
   receive<TReceived extends { readonly kind: string }>(
     parcel: Parcel<TReceived>,
     onNote: (note: TReceived) => void,
@@ -160,14 +182,15 @@ export class PortConnection<TNote> implements Connection {
     }
   }
 
-  /** The other side has ended. */
+  /** Tells the call engine that the other thread has ended. */
   end(reason: string): void {
     this.#handler?.onClose({ code: 0, reason, by: 'network' } satisfies CloseInfo);
   }
 
   #write(bytes: Uint8Array, lender: MemoryLender | undefined): boolean {
-    // A view would take all of its memory along. The copy is not transferred, because that slows
-    // down every typed array of the thread.
+    // The bytes are copied, because posting a view would clone its whole underlying buffer. The
+    // copy is not transferred, because transferring a buffer slows down every typed array in the
+    // thread.
     this.post(
       bytes.length <= MAX_TEXT_BYTES && Buffer.isBuffer(bytes) ? bytes.toString('latin1') : new Uint8Array(bytes),
     );
@@ -176,7 +199,11 @@ export class PortConnection<TNote> implements Connection {
   }
 }
 
-/** The server has applied its own limits to a call before it relays it. */
+/**
+ * Returns the connection settings of the link between the threads. The link has no limits on the
+ * size of messages or the number of calls, because the server applies its own limits before it
+ * forwards a call.
+ */
 export function linkSettings(maxMetadataBytes: number): CallSettings {
   return {
     ...DEFAULT_CALL_SETTINGS,
@@ -189,8 +216,9 @@ export function linkSettings(maxMetadataBytes: number): CallSettings {
 }
 
 /**
- * No timeout of the engine ever runs: a thread may load or compute for any time, its end is an
- * event, and the server keeps the deadlines.
+ * Returns an environment for the call engine in which no timeout ever fires. The link needs none: a
+ * thread may load or compute for any length of time, its exit is reported by an event, and the
+ * server enforces the deadlines of calls.
  */
 export function createLinkEnvironment(): CallEnvironment {
   const deadlines = new DeadlineTimer({ ...systemClock, schedule: () => ({ cancel: () => undefined }) });
@@ -202,7 +230,7 @@ export function createLinkEnvironment(): CallEnvironment {
   };
 }
 
-/** Milliseconds on a monotonic clock that all threads share. */
+/** Returns the current time in milliseconds, on a monotonic clock that all threads share. */
 export function processNow(): number {
   return performance.now() + CLOCK_OFFSET_MS;
 }
@@ -213,5 +241,8 @@ const MAX_TEXT_BYTES = 4_096;
 
 export const NO_LIMIT: number = 2 ** 31 - 1;
 
-/** What the unread streams of all callers may hold together, in each direction. */
+/**
+ * The flow-control credit of the link: how many unread bytes all streams together may hold, in each
+ * direction.
+ */
 const LINK_CREDIT_BYTES = 67_108_864;

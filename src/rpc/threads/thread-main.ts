@@ -1,6 +1,6 @@
 /**
- * The entry point of a thread: loads the module of the service, and serves the calls that the
- * server's thread relays.
+ * The entry point of a service's worker thread. It loads the module of the service, and serves the
+ * calls that the server's thread forwards.
  */
 import { createRequire } from 'node:module';
 import { isAbsolute, join } from 'node:path';
@@ -17,7 +17,8 @@ const { port } = setup;
 redirectOutput(setup.outputBacklog, (note) => port.postMessage([note]));
 
 const early: Parcel<NoteToThread>[] = [];
-// Unreferenced, so that a module whose loading waits for nothing ends the thread.
+// The port is unreferenced while the module loads. If the module awaits a promise that can never
+// settle, the thread then exits instead of hanging.
 port.on('message', receiveWhileLoading).unref();
 await registerTsx();
 const calls = new ThreadCalls(setup, await loadMethods(setup.source));
@@ -31,7 +32,9 @@ function receiveWhileLoading(parcel: Parcel<NoteToThread>): void {
 }
 
 /**
- * @throws Error when the module does, or does not export the service that the server has announced
+ * Imports the service's module, and returns the handlers of the methods that the server has
+ * announced.
+ * @throws Error if the module fails to load, or does not export the announced service
  */
 async function loadMethods({ name, url, data, methods }: ServiceSource): Promise<MethodRegistration[]> {
   const { default: outer } = await import(url);
@@ -56,8 +59,8 @@ async function loadMethods({ name, url, data, methods }: ServiceSource): Promise
 }
 
 /**
- * Threads inherit the loaders of the process, but before Node.js 22.14 tsx registers itself only in
- * the main thread.
+ * Registers the tsx loader in this thread if the process was started with tsx. Threads inherit the
+ * loaders of the process, but before Node.js 22.14, tsx registers itself only in the main thread.
  */
 async function registerTsx(): Promise<void> {
   const flags = [...process.execArgv, ...(process.env.NODE_OPTIONS ?? '').split(' ')];
@@ -69,7 +72,8 @@ async function registerTsx(): Promise<void> {
     isAbsolute(loader) || loader.startsWith('file:') ? loader : join(process.cwd(), 'index.js'),
   );
   require('tsx/cjs/api').register();
-  // `require` would get a CommonJS build of this API, which cannot find its hooks.
+  // The ESM API is imported by its path, because `require` would load its CommonJS build, which
+  // cannot find the loader hooks.
   const manifest = require.resolve('tsx/package.json');
   const api = await import(
     new URL(require(manifest).exports['./esm/api'].import.default, pathToFileURL(manifest)).href

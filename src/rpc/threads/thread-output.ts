@@ -1,11 +1,11 @@
 /**
- * Passes what a thread prints to the streams of the process. Node.js does so too, but holds each
- * write back until the thread's event loop has heard that the previous one arrived, so a thread
- * that computes would seem silent.
+ * Forwards what a worker thread prints to the process's stdout and stderr. Node.js does that too,
+ * but it delays each write until the thread's event loop has processed the acknowledgement of the
+ * previous write. A thread that is busy computing would therefore appear to print nothing.
  */
 import type { Writable } from 'node:stream';
 
-/** One write of a thread. */
+/** The control message that carries one write of a thread to stdout or stderr. */
 export interface OutputNote {
   readonly kind: 'output';
   readonly stream: 'stdout' | 'stderr';
@@ -13,27 +13,29 @@ export interface OutputNote {
 }
 
 /**
- * Returns shared memory that counts what a thread has printed and the process has not yet written.
+ * Returns a shared counter of the bytes that a thread has printed and the server's thread has not
+ * yet written.
  */
 export function createBacklog(): Int32Array {
   return new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
 }
 
 /**
- * In the thread: sends every write at once. Like a process with a full pipe, the thread blocks
- * while the backlog is large.
+ * Called in the worker thread to post every write to stdout or stderr immediately. The thread
+ * blocks while the backlog is too large, like a process that writes to a full pipe.
  */
 export function redirectOutput(backlog: Int32Array, post: (note: OutputNote) => void): void {
   for (const stream of ['stdout', 'stderr'] as const) {
     const send = (chunk: string | Uint8Array, encoding: BufferEncoding): void => {
-      // A view would take all of its memory along.
+      // The bytes are copied, because posting a view would clone its whole underlying buffer.
       const bytes = new Uint8Array(typeof chunk === 'string' ? Buffer.from(chunk, encoding) : chunk);
       for (let size = Atomics.load(backlog, 0); size > MAX_BACKLOG_BYTES; size = Atomics.load(backlog, 0))
         Atomics.wait(backlog, 0, size);
       Atomics.add(backlog, 0, bytes.length + WRITE_OVERHEAD_BYTES);
       post({ kind: 'output', stream, bytes });
     };
-    // The streams are kept, because the console or a preloaded logger may already hold them.
+    // The existing stream objects are patched instead of replaced, because the console or a
+    // preloaded logger may already hold references to them.
     const writable: Writable = process[stream];
     writable._write = (chunk, encoding, done) => {
       send(chunk, encoding);
@@ -72,9 +74,12 @@ function nextDrain(writable: Writable): Promise<void> {
   });
 }
 
-/** All writes that wait for a stream share one listener. */
+/**
+ * The promise of each stream's next `drain` event. All writes that wait for a stream share it, so
+ * that the stream needs only one listener.
+ */
 const DRAINS = new WeakMap<Writable, Promise<void>>();
 
 const MAX_BACKLOG_BYTES = 1_048_576;
-/** About what a message costs beside its bytes. */
+/** The approximate memory that a posted message takes in addition to its bytes. */
 const WRITE_OVERHEAD_BYTES = 256;

@@ -11,20 +11,25 @@ import type { ServiceSource } from './thread-link.ts';
 
 export interface PoolOptions {
   readonly threads: number;
-  /** Infinity: never. */
+  /**
+   * How long a stuck thread may stay silent before it is replaced. Infinity means that it is never
+   * replaced.
+   */
   readonly replaceStuckAfterMs: number;
-  /** The file with which a thread starts. */
+  /** The entry point of each thread. */
   readonly main: URL;
   readonly source: ServiceSource;
 }
 
 /**
- * The threads of one service. Restarts those that end, and gives each call to the ready thread with
- * the fewest calls. While none is ready, calls wait; if the module has failed to load since a
- * thread was last ready, they are refused. A call that a thread has not begun when it ends or is
- * found blocked starts over here.
+ * The pool of worker threads of one service. It restarts threads that exit, and sends each call to
+ * the ready thread with the fewest calls.
  *
- * Threads run on real time, also under a server with a fake clock.
+ * While no thread is ready, calls wait. They are refused instead if the module has failed to load
+ * since a thread was last ready. If a thread exits or is found blocked, the calls that it has not
+ * started return to the pool and are assigned again.
+ *
+ * The pool always uses the real clock, even if the server has a fake one.
  */
 export class ThreadPool {
   readonly #options: PoolOptions;
@@ -32,13 +37,16 @@ export class ThreadPool {
   readonly #onChange: () => void;
   readonly #threads = new Set<ServiceThread>();
   readonly #restarts = new Set<ScheduledTask>();
-  /** Each lets a waiting call try again. */
+  /** One callback for each call that waits for a thread. The callback makes the call try again. */
   readonly #waiting = new Set<() => void>();
-  /** Why calls do not wait for a thread. */
+  /**
+   * While this is set, a call for which no thread is ready fails with this error instead of
+   * waiting.
+   */
   #failure: RpcError | undefined;
   #isClosed = false;
 
-  /** `onChange` is called when {@link obstacle} may have changed. */
+  /** `onChange` is called whenever {@link notReadyReason} may have changed. */
   constructor(options: PoolOptions, server: Pick<MethodOwner, 'runtime' | 'settings'>, onChange: () => void) {
     this.#options = options;
     this.#server = server;
@@ -46,19 +54,24 @@ export class ThreadPool {
     for (let left = options.threads; left > 0; left--) this.#start(0);
   }
 
-  /** Why the service is not ready; undefined when it is. */
+  /** The reason why the service is not ready, or undefined if it is ready. */
   get obstacle(): 'loading' | 'stuck' | undefined {
     const threads = [...this.#threads];
     if (this.#choose() === undefined)
       return threads.some(({ stuckCalls }) => stuckCalls.length > 0) ? 'stuck' : 'loading';
-    // Handlers that await for ever leave their threads free, but not their slots.
+    // A handler that awaits forever does not block its thread, but it keeps its slot. The service
+    // is stuck if such handlers hold its whole capacity.
     const held = new Map<CallLimit, number>();
     for (const { limit } of threads.flatMap(({ stuckCalls }) => stuckCalls))
       if (limit) held.set(limit, (held.get(limit) ?? 0) + 1);
     return [...held].some(([limit, slots]) => slots >= limit.capacity) ? 'stuck' : undefined;
   }
 
-  /** Returns what a handler of the method's kind does, or a promise of it. @throws RpcError */
+  /**
+   * Forwards a call to a thread. Returns the response or the stream of responses, or a promise of
+   * either.
+   * @throws RpcError
+   */
   call(request: ThreadRequest): unknown {
     const again = (): unknown => this.call(request);
     const thread = this.#choose();
@@ -68,9 +81,9 @@ export class ThreadPool {
   }
 
   /**
-   * Gives calls and their handlers `graceMs`, then ends the threads. The `exit` listeners of an
-   * idle thread get the rest of `exitMs`, from 1 to 30 s. A thread that loads or still runs a
-   * handler may be blocked, and gets 1 s.
+   * Waits up to `graceMs` for the calls and their handlers, and then ends the threads. The `exit`
+   * listeners of an idle thread get what is left of `exitMs`, but at least 1 s and at most 30 s. A
+   * thread that is still loading or running a handler may be blocked, so it gets only 1 s.
    */
   async close(graceMs: number, exitMs: number = graceMs): Promise<void> {
     const clock = systemClock;
@@ -111,7 +124,10 @@ export class ThreadPool {
     });
   }
 
-  /** `failures` is how many threads in a row have failed before this one. */
+  /**
+   * Starts a thread. `failures` is the number of consecutive threads that have failed before this
+   * one.
+   */
   #start(failures: number): void {
     const { main, source, replaceStuckAfterMs } = this.#options;
     const { runtime, settings } = this.#server;
@@ -139,7 +155,10 @@ export class ThreadPool {
     this.#threads.add(thread);
   }
 
-  /** An `exit` listener may have thrown. */
+  /**
+   * Logs an error that a thread threw during shutdown, for example from an `exit` listener. A
+   * string as the reason describes an exit without such an error.
+   */
   #logFailedExit(reason: unknown): void {
     if (typeof reason === 'string') return;
     const fields = { service: this.#options.source.name, error: explain(reason) };
@@ -183,15 +202,19 @@ export class ThreadPool {
 interface Restart {
   /** How many threads in a row have failed. */
   readonly failures: number;
-  /** Whether the last one had loaded the module. */
+  /** Whether the thread that failed last had loaded the module. */
   readonly hasLoaded: boolean;
 }
 
 /**
- * A thread that was ready for this long, or has answered a call, did not fail because of its start.
+ * If a thread was ready for this long, or has responded to a call, its crash does not count as a
+ * failed start, and the restart backoff is reset.
  */
 const STABLE_MS = 1_000;
 const RESTART_BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 30_000, jitter: 0.2 };
 const IDLE_CHECK_MS = 20;
-/** A service that is replaced has no limit on its grace time. */
+/**
+ * The maximum time for a thread's `exit` listeners. It is needed because the grace period is
+ * infinite when a service is replaced by a new registration.
+ */
 const MAX_EXIT_MS = 30_000;

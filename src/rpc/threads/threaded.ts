@@ -1,7 +1,7 @@
 /**
  * This folder runs services in worker threads. The server's thread admits each call as usual, and
- * relays its bytes to a thread over a second connection of the call engine, on a `MessagePort`.
- * `thread-main.ts` is what runs there.
+ * forwards the encoded request to a worker thread. For that it uses a second connection of the call
+ * engine, on a `MessagePort`. The worker thread's entry point is `thread-main.ts`.
  */
 
 import { isAbsolute } from 'node:path';
@@ -16,7 +16,7 @@ import { withDecodedMessages } from './decoded-messages.ts';
 import { findModule, findThreadMain } from './find-module.ts';
 import { type PoolOptions, ThreadPool } from './thread-pool.ts';
 
-/** How a service runs in threads. */
+/** The options of a service that runs in worker threads. */
 export interface ThreadedOptions extends RegisterOptions {
   /** How many threads run the service. Each loads the module. Default 1. */
   readonly threads?: number;
@@ -26,16 +26,17 @@ export interface ThreadedOptions extends RegisterOptions {
    */
   readonly data?: unknown;
   /**
-   * Replaces a thread whose callers have all left and which has not answered for this many
-   * milliseconds since. Default: never, because honest work can be long, and a native addon can
-   * abort the process when its thread is terminated.
+   * Replaces a stuck thread. A thread is replaced if all calls that it is running have been
+   * cancelled or have timed out, and it has then not responded for this many milliseconds. Default:
+   * never, because legitimate work can take a long time, and a native addon can abort the process
+   * when its thread is terminated.
    */
   readonly replaceStuckAfterMs?: number;
 }
 
 /**
- * What names a service and its methods: a generated `xService` function, the result of
- * `defineService`, or a service with any handler.
+ * A value that describes a service and its methods: a generated `xService` function, the result of
+ * `defineService`, or a service registration, whose handler is ignored.
  */
 export type ServiceDefinition =
   | ((handler: never) => ServiceRegistration)
@@ -43,24 +44,24 @@ export type ServiceDefinition =
   | ServiceRegistration;
 
 /**
- * Runs a service in worker threads, so that handlers which compute do not block the server's event
- * loop. The threads start when the service is registered, and end when the server closes.
+ * Runs a service in worker threads, so that CPU-bound handlers do not block the server's event
+ * loop. The threads start when the service is registered, and end when the server closes. Each call
+ * goes to the thread with the fewest calls.
  *
- * While no thread has loaded the module, or all are stuck, the health of the service is
- * `NOT_SERVING` and calls wait. A thread that crashes is restarted: the calls that it had begun
- * fail with `UNAVAILABLE`, and the others go to the next thread.
+ * While no thread has loaded the module, or all threads are stuck, the health of the service is
+ * `NOT_SERVING` and calls wait. While the module fails to load, calls fail with `UNAVAILABLE`. A
+ * thread that crashes is restarted. The calls that it had started fail with `UNAVAILABLE`, and its
+ * other calls go to another thread.
  *
- * While the module fails to load, calls fail with `UNAVAILABLE`. A call goes to the thread with the
- * fewest calls. A context that an interceptor replaces does not reach the handler. After the last
- * call of a closed server, each thread runs its `exit` listeners and ends.
+ * If an interceptor replaces the call's context, the handler does not see the replacement. When the
+ * server has closed and its last call has ended, each thread runs its `exit` listeners and ends.
  *
- * The definition is a generated function such as `chatService`, the result of `defineService`, or a
- * service with any handler. TypeScript modules run through tsx or type stripping, and `./model.js`
- * also finds `./model.ts`.
+ * TypeScript modules run through tsx or type stripping, and `./model.js` also finds `./model.ts`.
  *
- * @param definition lets the server announce the service while the module loads
- * @param module its default export is the service with its handler, or a function that takes `data`
- * and returns that, or a promise of it
+ * @param definition a generated function such as `chatService`, the result of `defineService`, or a
+ * service with any handler. It lets the server announce the service while the module loads.
+ * @param module the module that the threads load. Its default export is the service with its
+ * handler, or a function that takes `data` and returns that service or a promise of it.
  * @throws RpcError `INVALID_ARGUMENT` for a wrong argument, `NOT_FOUND` when there is no such file
  *
  * @example
@@ -97,8 +98,8 @@ export function threaded(
 }
 
 /**
- * Keeps a pool of threads while a server has a method of the service, and tells the health of those
- * servers whether it is ready.
+ * Owns the thread pool of a service. The pool runs as long as any server has a method of the
+ * service registered, and the health status of those servers follows the pool's readiness.
  */
 class ThreadedService {
   readonly #options: PoolOptions;
@@ -144,17 +145,18 @@ class ThreadedService {
   }
 }
 
-/** A server that has a method of the service. */
+/** A server on which a method of the threaded service is registered. */
 interface User {
   readonly server: MethodOwner;
-  /** What its health was last told. */
+  /** The reason for not being ready that was last reported to the server's health. */
   obstacle: ThreadPool['obstacle'];
   releaseHealth: (() => void) | undefined;
 }
 
 /**
- * The method as clients know it, with messages that stay bytes: codecs and schemas run in the
- * thread.
+ * Returns a registration that forwards the method's calls to the threads. Clients see the original
+ * method, but its messages stay encoded on the server's thread, because codecs and schemas run in
+ * the worker thread.
  */
 function relayMethod(registration: MethodRegistration, service: ThreadedService): MethodRegistration {
   const { kind, method } = registration;
@@ -173,7 +175,8 @@ function relayMethod(registration: MethodRegistration, service: ThreadedService)
 
 /** @throws RpcError `INVALID_ARGUMENT` */
 function describeService(definition: ServiceDefinition): ServiceRegistration {
-  // This stand-in handler has every method, and none is called.
+  // Only the method descriptors are needed, so the service is built with a dummy handler that
+  // appears to have every method. The dummy is never called.
   const handler = new Proxy({}, { get: () => () => undefined }) as never;
   const isDefined = typeof definition === 'object' && definition !== null && 'implement' in definition;
   const service =
@@ -200,7 +203,11 @@ function toUrl(module: URL | string): URL {
   );
 }
 
-/** A thread that is restarted gets what the first one got. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Takes a snapshot of the option `data`, so that a restarted thread receives the same value as the
+ * first thread.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
 function copyData(data: unknown): unknown {
   try {
     return structuredClone(data);
