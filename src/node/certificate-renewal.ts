@@ -10,19 +10,20 @@ import type { Server } from './server.ts';
  * it has changed. If a renewed certificate cannot be used, a warning is logged and the server keeps
  * its current one. Returns a function that stops the checks.
  */
-export function followRenewals(
+export function watchCertificateRenewals(
   server: Pick<Server, 'runtime' | 'settings' | 'cluster' | 'updateCertificate'>,
   load: () => Promise<Identity>,
 ): () => void {
   const { clock, logger } = server.runtime;
-  const lookLater = (): ScheduledTask => clock.schedule(LOOK_EVERY_MS, () => void look(), { unref: true });
+  const scheduleCheck = (): ScheduledTask =>
+    clock.schedule(CHECK_EVERY_MS, () => void checkForRenewal(), { unref: true });
   // New files are compared with the files that were last loaded, and not with the server's current
   // identity. The application may have replaced that identity itself, and unchanged files must not
   // undo that.
   let loaded: Partial<ListenerIdentity> = server.settings;
   let isStopped = false;
-  let problem = '';
-  const look = async (): Promise<void> => {
+  let loggedProblem = '';
+  const checkForRenewal = async (): Promise<void> => {
     try {
       const renewed = await load();
       if (!isStopped && !isSameIdentity(loaded, renewed)) {
@@ -32,15 +33,15 @@ export function followRenewals(
         loaded = renewed;
         logger.info('uses the renewed certificate');
       }
-      problem = '';
+      loggedProblem = '';
     } catch (thrown) {
       const { message } = RpcError.from(thrown);
-      if (!isStopped && message !== problem) logger.warn(RENEWAL_FAILED, { reason: message });
-      problem = message;
+      if (!isStopped && message !== loggedProblem) logger.warn(RENEWAL_FAILED, { reason: message });
+      loggedProblem = message;
     }
-    if (!isStopped) timer = lookLater();
+    if (!isStopped) timer = scheduleCheck();
   };
-  let timer = lookLater();
+  let timer = scheduleCheck();
   return () => {
     isStopped = true;
     timer.cancel();
@@ -83,4 +84,4 @@ function isIssuedByCa({ cert = '', ca = '' }: Partial<ListenerIdentity>): boolea
 }
 
 /** Checking once a minute is enough, because certificates are renewed days before they expire. */
-const LOOK_EVERY_MS = 60_000;
+const CHECK_EVERY_MS = 60_000;

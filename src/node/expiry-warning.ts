@@ -18,11 +18,11 @@ export class ExpiryWarning {
 
   check(end: ChainEnd | undefined): void {
     if (end === undefined) return;
-    const leftMs = end.expiresMs - this.#runtime.clock.wallNow();
-    if (leftMs > expiryNoticeMs(end.lifeMs)) return;
+    const remainingMs = end.expiresMs - this.#runtime.clock.wallNow();
+    if (remainingMs > expiryNoticeMs(end.lifeMs)) return;
     const what = end.isAuthority ? 'the authority of this certificate' : 'this certificate';
     const when =
-      leftMs < 0 ? 'has expired, so new connections fail' : 'expires soon, and new connections will then fail';
+      remainingMs < 0 ? 'has expired, so new connections fail' : 'expires soon, and new connections will then fail';
     const message = `${what} ${when}: ${end.isAuthority ? 'renew or replace the authority' : 'renew it'}`;
     if (!this.#throttle.allows(`${end.expiresMs} ${message}`)) return;
     this.#runtime.logger.warn(message, { subject: end.subject, expires: new Date(end.expiresMs).toISOString() });

@@ -29,7 +29,7 @@ export class OutsideDialer {
   readonly #view: RemoteView;
   readonly #source: Partial<ListenerIdentity> | string;
   readonly #connection: ClientOptions;
-  readonly #inner: Transport;
+  readonly #baseTransport: Transport;
   readonly #dials = new Set<AbortController>();
   readonly #expiry: ExpiryWarning;
   #identity: Partial<ListenerIdentity> | undefined;
@@ -39,17 +39,17 @@ export class OutsideDialer {
 
   constructor(view: RemoteView, { identity, connection = {} }: DialerOptions) {
     const { runtime } = view;
-    const inner = runtime.transport ?? tlsTransport();
+    const baseTransport = runtime.transport ?? tlsTransport();
     this.#view = view;
     this.#source = runtime.identity ?? identity ?? (connection.cert === undefined ? 'certs' : {});
     // Undefined options are removed, so that `ca: undefined` does not replace the identity's
     // authority. The client would otherwise trust the public certificate authorities.
     this.#connection = withoutUndefined(connection);
-    this.#inner = inner;
+    this.#baseTransport = baseTransport;
     this.#expiry = new ExpiryWarning(runtime);
     this.transport = {
-      name: inner.name,
-      listen: (options) => inner.listen(options),
+      name: baseTransport.name,
+      listen: (options) => baseTransport.listen(options),
       connect: this.#connect.bind(this),
     };
   }
@@ -133,15 +133,15 @@ export class OutsideDialer {
 
   async #connect(address: string, options: ConnectOptions, signal?: AbortSignal): Promise<Connection> {
     const dial = new AbortController();
-    const leaveSignal = signal && onAbort(signal, () => dial.abort());
+    const removeAbortListener = signal && onAbort(signal, () => dial.abort());
     this.#dials.add(dial);
     try {
-      const connection = await this.#inner.connect(address, options, signal?.aborted ? signal : dial.signal);
+      const connection = await this.#baseTransport.connect(address, options, signal?.aborted ? signal : dial.signal);
       connection.unref?.();
       return connection;
     } finally {
       this.#dials.delete(dial);
-      leaveSignal?.();
+      removeAbortListener?.();
     }
   }
 }

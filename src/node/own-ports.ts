@@ -28,8 +28,8 @@ export function listenOnOwnPort(server: Server, address: string): Promise<string
 }
 
 /**
- * Joins the cluster under a node id that no live node is using. @throws RpcError as
- * `Server.enableCluster`
+ * Joins the cluster under a node id that no live node is using.
+ * @throws RpcError as `Server.enableCluster`
  */
 export function joinUnderOwnName(server: Server, options: ClusterOptions): Promise<ClusterMembership> {
   const advice =

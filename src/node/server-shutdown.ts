@@ -34,7 +34,8 @@ export interface StoppedParts {
   /** The admin port, if the server has one. This promise must not reject. */
   readonly admin: Promise<AdminPort | undefined> | undefined;
   /**
-   * Gives up the listening port, so that a replacement process can start while this server drains.
+   * Leaves new connections to other processes on the same port, so that a replacement process can
+   * start while this server drains.
    */
   handOverPort(): void;
   /** Stops accepting calls, waits up to `graceMs` for the calls in flight, and frees the port. */
@@ -56,7 +57,7 @@ export class ServerShutdown {
    * Ends the wait for `programDone`: resolved when the program calls `close()` itself, or `graceMs`
    * is over.
    */
-  readonly #released = new Deferred<void>();
+  readonly #stopWaitingForProgram = new Deferred<void>();
   readonly #windingDown = new AbortController();
 
   constructor(runtime: Runtime) {
@@ -82,8 +83,8 @@ export class ServerShutdown {
    * Stops waiting for the program's signal handler. Called when the program has closed the server
    * itself.
    */
-  skipProgram(): void {
-    this.#released.resolve();
+  skipWaitForProgram(): void {
+    this.#stopWaitingForProgram.resolve();
   }
 
   /** Runs the shutdown steps in order. Must be called only once. */
@@ -95,13 +96,14 @@ export class ServerShutdown {
     // state is saved.
     const released = parts.cluster?.keys.release(graceMs);
     if (released !== undefined) await released;
-    const leftMs = released === undefined ? graceMs : Math.max(endsAt - clock.now(), Math.min(graceMs, MIN_STEP_MS));
+    const remainingMs =
+      released === undefined ? graceMs : Math.max(endsAt - clock.now(), Math.min(graceMs, MIN_STEP_MS));
     parts.handOverPort();
     const running = new Set(this.#tasks);
     const ended = Promise.all([...running].map((task) => this.#runTask(task.run).then(() => running.delete(task))));
-    const tasks = waitFor(ended, { clock, ms: leftMs });
+    const tasks = waitFor(ended, { clock, ms: remainingMs });
     await Promise.all([this.#runTask(() => parts.cluster?.leaveAndWatch(programDone !== undefined)), tasks]);
-    await parts.drain(leftMs);
+    await parts.drain(remainingMs);
     if (programDone !== undefined) await this.#waitForProgram(parts, programDone, endsAt);
     if (afterCalls) await afterCalls();
     await this.#runTask(() => parts.cluster?.close());
@@ -120,8 +122,10 @@ export class ServerShutdown {
     this.#windingDown.abort();
     await parts.stopThreads(endsAt);
     (await parts.admin)?.unref();
-    const timer = clock.schedule(Math.max(0, endsAt - clock.now()), () => this.#released.resolve(), { unref: true });
-    await Promise.race([programDone, this.#released.promise]);
+    const timer = clock.schedule(Math.max(0, endsAt - clock.now()), () => this.#stopWaitingForProgram.resolve(), {
+      unref: true,
+    });
+    await Promise.race([programDone, this.#stopWaitingForProgram.promise]);
     timer.cancel();
   }
 

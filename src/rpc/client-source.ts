@@ -55,8 +55,8 @@ export interface ClientChannel extends Channel {
  * @throws RpcError `INVALID_ARGUMENT` for a node, a pool, their `workers`, an address or a promise.
  */
 export function expectChannel(channel: Channel): ClientChannel {
-  const given = Object(channel) as Readonly<Record<string, unknown>>;
-  const isChannel = (): boolean => typeof (given.unary ?? given.stream) === 'function';
+  const candidate = Object(channel) as Readonly<Record<string, unknown>>;
+  const isChannel = (): boolean => typeof (candidate.unary ?? candidate.stream) === 'function';
   const checked = (): Channel => {
     if (isChannel()) return channel;
     throw invalidArgument(
@@ -65,7 +65,7 @@ export function expectChannel(channel: Channel): ClientChannel {
       channel,
     );
   };
-  if (isChannel() || typeof channel === 'string' || ['workers', 'registry', 'then'].some((name) => name in given))
+  if (isChannel() || typeof channel === 'string' || ['workers', 'registry', 'then'].some((name) => name in candidate))
     return checked();
   return {
     unary: async (...args) => checked().unary(...args),

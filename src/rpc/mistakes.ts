@@ -30,7 +30,7 @@ export function warnOnce(logger: Log, message: string, key: string = message): v
  */
 export function warnOfWrongTypes(
   logger: Log,
-  type: keyof typeof TYPES,
+  type: keyof typeof TYPE_HINTS,
   options: Readonly<Record<string, unknown>>,
 ): void {
   for (const [name, value] of Object.entries(options)) {
@@ -40,7 +40,11 @@ export function warnOfWrongTypes(
       (typeof value === type && (type !== 'object' || !(Symbol.iterator in Object(value))))
     )
       continue;
-    warnOnce(logger, `the option ${name} is ${describe(value)}, which has the wrong type: write ${TYPES[type]}`, name);
+    warnOnce(
+      logger,
+      `the option ${name} is ${describe(value)}, which has the wrong type: write ${TYPE_HINTS[type]}`,
+      name,
+    );
   }
 }
 
@@ -97,7 +101,7 @@ export function findSimilarService(service: string, known: readonly string[]): s
   return known.includes(service) ? undefined : known.find((name) => stemOf(name) === stemOf(service));
 }
 
-const TYPES = {
+const TYPE_HINTS = {
   boolean: 'true or false',
   number: 'a number',
   string: 'a string',

@@ -84,7 +84,7 @@ function outcomeFields(ms: number, error: Pick<RpcError, 'code'> | undefined): P
  * A server counts a cancelled call as timed out if at least this fraction of its timeout had
  * passed.
  */
-const TIMEOUT_SHARE = 0.9;
+const TIMEOUT_FRACTION = 0.9;
 
 /** The arguments from which an outgoing call is constructed. */
 interface CallParts {
@@ -180,7 +180,7 @@ export class ObservedHandlerCall extends HandlerCall {
     const ms = clock.now() - this.#arrivedAt;
     // A client sends CANCEL at its deadline, and that usually arrives just before the server's own
     // timer fires.
-    const isTimeout = error?.code === 'CANCELLED' && ms >= TIMEOUT_SHARE * (this.deadlineAt - this.#arrivedAt);
+    const isTimeout = error?.code === 'CANCELLED' && ms >= TIMEOUT_FRACTION * (this.deadlineAt - this.#arrivedAt);
     const outcome = isTimeout ? ({ code: 'DEADLINE_EXCEEDED' } as const) : countedError(this.method, error);
     meter?.end(ms, outcome);
     if (logger === undefined && !tap?.isOn) return;

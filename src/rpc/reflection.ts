@@ -78,15 +78,15 @@ export const reflectionMethod: MethodDescriptor<undefined, readonly ServiceDescr
  * The library's own methods (`rpcnet.…`) are not listed.
  */
 export function reflectionService(slots: () => readonly MethodSlot[]): ServiceRegistration {
-  let described: readonly AnyMethod[] = [];
+  let cachedMethods: readonly AnyMethod[] = [];
   let services: readonly ServiceDescription[] = [];
   // Any client can call this method hundreds of times at once, so the response is cached, and is
   // rebuilt only when the methods have changed.
   const handle = (): readonly ServiceDescription[] => {
     const methods = slots().map(({ method }) => method);
-    if (methods.length !== described.length || methods.some((method, at) => method !== described[at]))
+    if (methods.length !== cachedMethods.length || methods.some((method, at) => method !== cachedMethods[at]))
       services = describeServices(methods);
-    described = methods;
+    cachedMethods = methods;
     return services;
   };
   return { name: 'rpcnet.reflection', methods: [{ kind: 'unary', method: reflectionMethod, handle }] };
@@ -104,10 +104,10 @@ function describeServices(methods: readonly AnyMethod[]): ServiceDescription[] {
     const service = serviceOf(method.name);
     byService.set(service, [...(byService.get(service) ?? []), method]);
   }
-  return [...byService].map(([name, own]) => ({
+  return [...byService].map(([name, serviceMethods]) => ({
     name,
-    methods: own.map(describeMethod),
-    types: Object.assign({}, ...own.map(({ types }) => types?.named)) as Record<string, string>,
+    methods: serviceMethods.map(describeMethod),
+    types: Object.assign({}, ...serviceMethods.map(({ types }) => types?.named)) as Record<string, string>,
   }));
 }
 
@@ -148,7 +148,7 @@ function readMethod(json: unknown): MethodDescription {
 }
 
 function readKind(kind: string): MethodKind {
-  const known = KINDS.find((one) => one === kind);
+  const known = KINDS.find((candidate) => candidate === kind);
   if (known === undefined)
     throw new TypeError(`expected kind to be one of ${KINDS.join(', ')}, got ${JSON.stringify(kind)}`);
   return known;

@@ -20,7 +20,11 @@ export function guardNotTaken(interceptor: Interceptor): Interceptor {
     });
     return (call) => {
       const forwarded = new ForwardedCalls(call.method);
-      return mapFailures(call, () => run({ ...call, [FORWARDED]: forwarded } as PassingCall), forwarded.correct);
+      return mapFailures(
+        call,
+        () => run({ ...call, [FORWARDED]: forwarded } as PassingCall),
+        forwarded.correctNotTaken,
+      );
     };
   };
 }
@@ -79,7 +83,7 @@ class MappedErrors<T> implements AsyncIterableIterator<T> {
 class ForwardedCalls {
   readonly #name: string;
   /** The invocations that have not been refused so far, and so may have reached a handler. */
-  #open: { readonly number: number; readonly isOwn: boolean }[] = [];
+  #unrefused: { readonly number: number; readonly isSameMethod: boolean }[] = [];
   #count = 0;
   /** The most recent refusal of an invocation that called the original call's method. */
   #refusal: { readonly number: number; readonly error: RpcError } | undefined;
@@ -93,12 +97,12 @@ class ForwardedCalls {
    * and returns the error unchanged.
    */
   add({ name }: AnyMethod): MapError {
-    const pass = { number: ++this.#count, isOwn: name === this.#name };
-    this.#open.push(pass);
+    const invocation = { number: ++this.#count, isSameMethod: name === this.#name };
+    this.#unrefused.push(invocation);
     return (error) => {
       if (!isRefusal(error)) return error;
-      this.#open = this.#open.filter((other) => other !== pass);
-      if (pass.isOwn) this.#refusal = { number: pass.number, error };
+      this.#unrefused = this.#unrefused.filter((other) => other !== invocation);
+      if (invocation.isSameMethod) this.#refusal = { number: invocation.number, error };
       return error;
     };
   }
@@ -107,10 +111,12 @@ class ForwardedCalls {
    * Clears `notTaken` from the interceptor's error if a forwarded call may have run. Calls of other
    * methods that were made before the refused call, such as a login, do not count.
    */
-  readonly correct: MapError = (error) => {
+  readonly correctNotTaken: MapError = (error) => {
     if (!isRefusal(error)) return error;
     const refused = this.#refusal?.error === error ? this.#refusal.number : 0;
-    return this.#open.some(({ number, isOwn }) => isOwn || number > refused) ? asTaken(error) : error;
+    return this.#unrefused.some(({ number, isSameMethod }) => isSameMethod || number > refused)
+      ? asTaken(error)
+      : error;
   };
 }
 

@@ -63,17 +63,17 @@ export class LogThrottle {
     const id = `${source} ${key}`;
     const now = this.#clock.now();
     const isRecent = (line: Line | undefined): boolean => line !== undefined && now - line.loggedAt < this.#intervalMs;
-    const known = this.#lines.get(id);
-    if (known !== undefined && isRecent(known)) {
-      known.suppressed++;
+    const previousLine = this.#lines.get(id);
+    if (previousLine !== undefined && isRecent(previousLine)) {
+      previousLine.suppressed++;
       return undefined;
     }
     if (this.#lines.size >= MAX_KEYS && isRecent(this.#lines.values().next().value)) return undefined;
-    const ofSource =
+    const recentFromSource =
       source === undefined ? [] : [...this.#lines.values()].filter((line) => line.source === source && isRecent(line));
-    if (ofSource.length >= MAX_KEYS_PER_SOURCE) return undefined;
+    if (recentFromSource.length >= MAX_KEYS_PER_SOURCE) return undefined;
     keepRecent(this.#lines, { key: id, value: { loggedAt: now, source, suppressed: 0 }, limit: MAX_KEYS });
-    return known?.suppressed ?? 0;
+    return previousLine?.suppressed ?? 0;
   }
 }
 

@@ -63,7 +63,7 @@ export class ClientConnection {
    * The timer for the warning that connecting takes long. Set from the first attempt until there is
    * a connection.
    */
-  #warning: ScheduledTask | undefined;
+  #warningTimer: ScheduledTask | undefined;
   #failures = 0;
   #lastError: RpcError | undefined;
   #lastFailureAt = 0;
@@ -130,14 +130,14 @@ export class ClientConnection {
   connectNow(timeoutFactor = 1): void {
     if (this.#attempt || this.#isClosed) return;
     this.#cancelRetry();
-    this.#warning ??= this.#options.runtime.clock.schedule(WARN_AFTER_MS, () => this.#warn(), { unref: true });
+    this.#warningTimer ??= this.#options.runtime.clock.schedule(WARN_AFTER_MS, () => this.#warn(), { unref: true });
     const attempt = new AbortController();
     this.#attempt = attempt;
     this.#open(attempt.signal, timeoutFactor * this.#options.settings.connectTimeoutMs).then(
       (connection) => this.#attemptSucceeded(connection),
       (error: unknown) => this.#attemptFailed(RpcError.from(error, 'UNAVAILABLE')),
     );
-    this.#publish(this.#whyNotUsable());
+    this.#notifyOwner(this.#whyNotUsable());
   }
 
   /**
@@ -150,13 +150,13 @@ export class ClientConnection {
       const message = 'could not connect yet, still trying: check that the server runs and its address is right';
       this.#options.runtime.logger.warn(message, { address: this.address, reason: this.lastFailure });
     } else {
-      this.#warning = undefined;
+      this.#warningTimer = undefined;
     }
   }
 
   #cancelWarning(): void {
-    this.#warning?.cancel();
-    this.#warning = undefined;
+    this.#warningTimer?.cancel();
+    this.#warningTimer = undefined;
   }
 
   /**
@@ -165,7 +165,7 @@ export class ClientConnection {
    */
   connectSoon(): void {
     if (this.#attempt || this.#retryTimer || this.#isClosed) return;
-    if (this.#current?.isUsable) return this.#check(this.#current);
+    if (this.#current?.isUsable) return this.#checkLiveness(this.#current);
     const { clock, random, logger } = this.#options.runtime;
     const pauseMs =
       this.#failures === 0
@@ -180,22 +180,22 @@ export class ClientConnection {
     this.#retryTimer = clock.schedule(pauseMs, () => {
       this.#retryTimer = undefined;
       if (this.#owner.isWaiting) this.connectNow();
-      else this.#publish(this.#lastError);
+      else this.#notifyOwner(this.#lastError);
     });
-    this.#publish(this.#whyNotUsable());
+    this.#notifyOwner(this.#whyNotUsable());
   }
 
   /**
    * Pings a connection that has been silent for a while, before new calls are sent over it. Opens a
    * new connection if no response arrives within {@link PING_TIMEOUT_MS}.
    */
-  #check(connection: ClientCalls): void {
+  #checkLiveness(connection: ClientCalls): void {
     connection.connection.liveness.ask(() => {
       if (this.#current !== connection) return;
       this.#cancelRetry();
       this.#owner.connected(connection);
     });
-    this.#retryTimer = this.#options.runtime.clock.schedule(ANSWER_WITHIN_MS, () => {
+    this.#retryTimer = this.#options.runtime.clock.schedule(PING_TIMEOUT_MS, () => {
       this.#retryTimer = undefined;
       if (this.#owner.isWaiting) this.connectNow();
     });
@@ -233,29 +233,29 @@ export class ClientConnection {
     const remainingMs = (): number => Math.max(1, connectTimeoutMs - (clock.now() - startedAt));
     const excluded: string[] = [];
     let connection = await this.#dial(signal, { connectTimeoutMs }, remainingMs);
-    const furtherMs = FURTHER_ADDRESS_MS + 2 * (clock.now() - startedAt);
+    const furtherAddressTimeoutMs = FURTHER_ADDRESS_MS + 2 * (clock.now() - startedAt);
     for (;;) {
       try {
-        return await this.#greet(connection, signal, remainingMs);
+        return await this.#completeHandshake(connection, signal, remainingMs);
       } catch (error) {
         const { address } = connection.peer;
         const { code } = RpcError.from(error);
         if (code === 'UNAUTHENTICATED' && this.#canRetryOverTls(connection)) {
           this.#opening = undefined;
           const limits = { connectTimeoutMs: Math.ceil(remainingMs()), isRefusedOverQuic: true };
-          return await this.#greet(
+          return await this.#completeHandshake(
             await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error)),
             signal,
             remainingMs,
           );
         }
-        const isTurnedAway = code === 'RESOURCE_EXHAUSTED' || code === 'UNAVAILABLE';
-        if (!isTurnedAway || address === this.address || excluded.includes(address)) throw error;
+        const isRefused = code === 'RESOURCE_EXHAUSTED' || code === 'UNAVAILABLE';
+        if (!isRefused || address === this.address || excluded.includes(address)) throw error;
         excluded.push(address);
         this.#opening = undefined;
         // The timeout for a further address is short. Otherwise an address that does not respond
         // would delay the next attempt at the server that has just refused the client.
-        const limits = { connectTimeoutMs: Math.ceil(Math.min(remainingMs(), furtherMs)), excluded };
+        const limits = { connectTimeoutMs: Math.ceil(Math.min(remainingMs(), furtherAddressTimeoutMs)), excluded };
         connection = await this.#dial(signal, limits, remainingMs).catch(() => Promise.reject(error));
       }
     }
@@ -295,13 +295,17 @@ export class ClientConnection {
     );
   }
 
-  async #greet(connection: Connection, signal: AbortSignal, remainingMs: () => number): Promise<ClientCalls> {
+  async #completeHandshake(
+    connection: Connection,
+    signal: AbortSignal,
+    remainingMs: () => number,
+  ): Promise<ClientCalls> {
     if (signal.aborted) {
       connection.close(CloseCode.NORMAL, 'the client was closed');
       throw RpcError.from(signal.reason, 'CANCELLED');
     }
     if (this.#opening?.calls.connection.transport === connection) return this.#opening.opened;
-    this.#giveUpOpening('another connection was faster');
+    this.#abortHandshake('another connection was faster');
     try {
       return await this.#handshake(connection, remainingMs());
     } catch (error) {
@@ -319,23 +323,24 @@ export class ClientConnection {
     // `calls` stays undefined if the connection closed before the handshake began. `onClosed` is
     // still called later in that case.
     let calls: ClientCalls | undefined;
-    let noteEnd: (() => void) | undefined;
+    let recordClose: (() => void) | undefined;
     const events: ClientConnectionEvents = {
       onOpen: () => {
         if (calls === undefined) return;
-        noteEnd = runtime.meter.connections.opened(connection);
+        recordClose = runtime.meter.connections.opened(connection);
         runtime.logger.debug('connected', { address: this.address, transport: connection.protocol });
         opened.resolve(calls);
       },
       onCallEnded: () => this.#owner.callEnded(),
       onDraining: (reason) =>
-        calls && this.#dropped(calls, new RpcError('UNAVAILABLE', `${this.address} is going away: ${reason}`)),
+        calls &&
+        this.#onConnectionDropped(calls, new RpcError('UNAVAILABLE', `${this.address} is going away: ${reason}`)),
       onClosed: (error, info) => {
         if (calls === undefined) return;
-        noteEnd?.();
-        if (noteEnd) runtime.logger.debug('a connection has ended', { address: this.address, reason: info.reason });
+        recordClose?.();
+        if (recordClose) runtime.logger.debug('a connection has ended', { address: this.address, reason: info.reason });
         this.#connections.delete(calls);
-        this.#dropped(calls);
+        this.#onConnectionDropped(calls);
         opened.reject(error);
       },
     };
@@ -355,7 +360,7 @@ export class ClientConnection {
    * Closes the connection whose handshake is in progress. Calls that were sent together with its
    * HELLO are resent on the next connection.
    */
-  #giveUpOpening(reason: string): void {
+  #abortHandshake(reason: string): void {
     this.#opening?.calls.connection.close(CloseCode.NO_HELLO, reason);
     this.#opening = undefined;
   }
@@ -367,7 +372,7 @@ export class ClientConnection {
     this.#openedAt = this.#options.runtime.clock.now();
     // If the server is already shutting down, the attempt counts as a failure, so that the backoff
     // is not reset.
-    if (!connection.isUsable) this.#noteFailure(new RpcError('UNAVAILABLE', `${this.address} is going away`));
+    if (!connection.isUsable) this.#recordFailure(new RpcError('UNAVAILABLE', `${this.address} is going away`));
     else {
       this.#failures = 0;
       this.#lastError = undefined;
@@ -376,23 +381,23 @@ export class ClientConnection {
     // because its calls in flight may still succeed.
     this.#current?.retire();
     this.#current = connection;
-    this.#publish(this.#lastError);
+    this.#notifyOwner(this.#lastError);
     this.#owner.connected(connection);
   }
 
   #attemptFailed(error: RpcError): void {
-    this.#giveUpOpening(error.message);
+    this.#abortHandshake(error.message);
     this.#attempt = undefined;
-    this.#noteFailure(error);
+    this.#recordFailure(error);
     const { meter, logger } = this.#options.runtime;
     meter.connections.ended(error.code);
     logger.debug('connecting failed', { address: this.address, reason: error.message });
     this.#owner.attemptFailed(error);
     if (this.#owner.isWaiting) this.connectSoon();
-    this.#publish(error);
+    this.#notifyOwner(error);
   }
 
-  #noteFailure(error: RpcError): void {
+  #recordFailure(error: RpcError): void {
     this.#failures++;
     this.#lastError = error;
     this.#lastFailureAt = this.#options.runtime.clock.now();
@@ -403,16 +408,16 @@ export class ClientConnection {
    * after it was opened counts as a failed attempt. Its server is shutting down, and without
    * backoff the client would reconnect to it in a tight loop.
    */
-  #dropped(connection: ClientCalls, drained?: RpcError): void {
+  #onConnectionDropped(connection: ClientCalls, drained?: RpcError): void {
     if (this.#current !== connection) return;
     const reason = drained ?? this.#whyNotUsable();
     this.#current = undefined;
-    if (drained && this.#options.runtime.clock.now() - this.#openedAt < STABLE_MS) this.#noteFailure(drained);
+    if (drained && this.#options.runtime.clock.now() - this.#openedAt < STABLE_MS) this.#recordFailure(drained);
     if (this.#owner.isWaiting) {
       this.#cancelRetry();
       this.connectSoon();
     }
-    this.#publish(reason);
+    this.#notifyOwner(reason);
   }
 
   /**
@@ -424,7 +429,7 @@ export class ClientConnection {
     return this.#current.connection.closed ?? new RpcError('UNAVAILABLE', `${this.address} is going away`);
   }
 
-  #publish(error: RpcError | undefined): void {
+  #notifyOwner(error: RpcError | undefined): void {
     if (!this.#isClosed) this.#owner.changed(error);
   }
 }
@@ -432,7 +437,7 @@ export class ClientConnection {
 /**
  * How long a silent connection has to respond to a ping before the client opens a new connection.
  */
-const ANSWER_WITHIN_MS = 1_000;
+const PING_TIMEOUT_MS = 1_000;
 
 const FURTHER_ADDRESS_MS = 500;
 

@@ -31,9 +31,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   #slotWaiters = 0;
   /** Callers of {@link connect} that wait for the outcome of one attempt. */
   readonly #connecting = new Set<Deferred<ClientCalls>>();
-  readonly #listeners = new Set<{ readonly tell: (change: ClientStateChange) => void }>();
-  readonly #untold: ClientStateChange[] = [];
-  #isTelling = false;
+  readonly #listeners = new Set<{ readonly notify: (change: ClientStateChange) => void }>();
+  readonly #pendingStateChanges: ClientStateChange[] = [];
+  #isNotifying = false;
   #lastState: ClientState = 'idle';
   #isClosed = false;
   #closeReason: RpcError | undefined;
@@ -134,9 +134,9 @@ export class ClientLink implements ConnectionOwner, CallHolder {
       signal,
       deadlineAt: itemTimeoutMs === 0 ? deadlineAt : Math.min(deadlineAt, clock.now() + itemTimeoutMs),
     };
-    if (call.restarts > 1) await this.#pause(call.restarts - 1, limit);
+    if (call.restarts > 1) await this.#backOff(call.restarts - 1, limit);
     if (signal?.aborted) throw abortError(method.name, signal);
-    for (let lost = 0, hasQueued = false; ; ) {
+    for (let lostConnections = 0, hasQueued = false; ; ) {
       const connection = this.#connection.usable ?? (await this.#waitForConnection(call, limit));
       if (!connection.accepts(call)) continue;
       if (this.#mustQueue(connection, hasQueued ? 0 : this.#slotWaiters)) {
@@ -146,7 +146,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
       }
       if (connection.mustCompare(method)) {
         await this.#comparisons.compare(connection, method, limit);
-        if (!connection.isUsable && ++lost > 1) await this.#pause(lost - 1, limit);
+        if (!connection.isUsable && ++lostConnections > 1) await this.#backOff(lostConnections - 1, limit);
         continue;
       }
       if (deadlineAt === Number.POSITIVE_INFINITY) return begin({ connection, timeoutMs: 0 });
@@ -177,15 +177,15 @@ export class ClientLink implements ConnectionOwner, CallHolder {
    */
   async #waitForSlot(connection: ClientCalls, method: string, { deadlineAt, signal }: WaitLimit): Promise<void> {
     const { clock } = this.runtime;
-    const waiter: SlotWaiter = { woken: new Deferred(), list: undefined, previous: undefined, next: undefined };
+    const waiter: SlotWaiter = { wakeUp: new Deferred(), list: undefined, previous: undefined, next: undefined };
     this.#slotQueue.push(waiter);
     this.#slotWaiters++;
     try {
       while (this.#slotQueue.first !== waiter || (connection.isFull && connection.isUsable)) {
-        const outcome = await waitFor(waiter.woken.promise, { clock, signal, ms: deadlineAt - clock.now() });
+        const outcome = await waitFor(waiter.wakeUp.promise, { clock, signal, ms: deadlineAt - clock.now() });
         if (outcome === 'aborted') throw abortError(method, signal as AnySignal);
-        if (outcome !== 'done') throw noSlot(method, connection);
-        waiter.woken = new Deferred();
+        if (outcome !== 'done') throw slotTimeoutError(method, connection);
+        waiter.wakeUp = new Deferred();
       }
     } finally {
       this.#slotQueue.remove(waiter);
@@ -195,10 +195,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
   }
 
   callEnded(): void {
-    this.#slotQueue.first?.woken.resolve();
+    this.#slotQueue.first?.wakeUp.resolve();
   }
 
-  #pause(failures: number, { signal, deadlineAt }: WaitLimit): Promise<unknown> {
+  #backOff(failures: number, { signal, deadlineAt }: WaitLimit): Promise<unknown> {
     const { clock, random } = this.runtime;
     return waitFor(undefined, {
       clock,
@@ -209,7 +209,7 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 
   /** Calls `listener` after every change of the state. Returns a function that unsubscribes it. */
   onStateChange(listener: (change: ClientStateChange) => void): () => void {
-    const entry = { tell: AsyncResource.bind(listener) };
+    const entry = { notify: AsyncResource.bind(listener) };
     this.#listeners.add(entry);
     return () => void this.#listeners.delete(entry);
   }
@@ -258,8 +258,8 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     const previous = this.#lastState;
     this.#lastState = state;
     if (this.#listeners.size === 0) return;
-    this.#untold.push({ state, previous, error });
-    if (!this.#isTelling) this.#tellAll();
+    this.#pendingStateChanges.push({ state, previous, error });
+    if (!this.#isNotifying) this.#notifyListeners();
   }
 
   /** @throws RpcError when the client is closed. */
@@ -278,8 +278,8 @@ export class ClientLink implements ConnectionOwner, CallHolder {
     if (known?.accepts(call)) return known;
     // While a silent connection is being checked, as many calls may wait as that connection can
     // take, even if `maxWaitingCalls` is lower.
-    const most = Math.max(this.#settings.maxWaitingCalls, this.#connection.checkedCapacity);
-    if (this.#waiting.size >= most) throw this.#tooManyWaiting();
+    const maxWaiting = Math.max(this.#settings.maxWaitingCalls, this.#connection.checkedCapacity);
+    if (this.#waiting.size >= maxWaiting) throw this.#tooManyWaiting();
     const waiter = new Deferred<ClientCalls>();
     this.#waiting.set(waiter, call);
     this.#connection.connectSoon();
@@ -299,18 +299,18 @@ export class ClientLink implements ConnectionOwner, CallHolder {
    * Delivers the queued state changes to the listeners. The queue keeps the changes in order even
    * if a listener itself changes the state.
    */
-  #tellAll(): void {
+  #notifyListeners(): void {
     const log = (error: unknown): void =>
       this.runtime.logger.error('a listener to the state of a client failed', {
         address: this.address,
         error: RpcError.from(error).message,
       });
-    this.#isTelling = true;
-    for (let change = this.#untold.shift(); change; change = this.#untold.shift()) {
+    this.#isNotifying = true;
+    for (let change = this.#pendingStateChanges.shift(); change; change = this.#pendingStateChanges.shift()) {
       for (const listener of [...this.#listeners])
-        if (this.#listeners.has(listener)) settleQuietly(() => listener.tell(change), log);
+        if (this.#listeners.has(listener)) settleQuietly(() => listener.notify(change), log);
     }
-    this.#isTelling = false;
+    this.#isNotifying = false;
     if (this.#isClosed) this.#listeners.clear();
   }
 
@@ -325,10 +325,10 @@ export class ClientLink implements ConnectionOwner, CallHolder {
 }
 
 interface SlotWaiter extends Linked<SlotWaiter> {
-  woken: Deferred<void>;
+  wakeUp: Deferred<void>;
 }
 
-function noSlot(method: string, { address, inFlight }: ClientCalls): RpcError {
+function slotTimeoutError(method: string, { address, inFlight }: ClientCalls): RpcError {
   const message = `The time for ${method} was up while it waited: ${inFlight} calls are in flight to ${address}, which is its limit (maxCalls)`;
   return new RpcError('DEADLINE_EXCEEDED', message, { notTaken: true });
 }

@@ -26,7 +26,7 @@ export class LayoutComparisons {
    * The client on whose behalf the layouts are requested. Closing the client cancels the requests.
    */
   readonly #holder: CallHolder;
-  readonly #underWay = new WeakMap<ClientCalls, Map<AnyMethod, Promise<void>>>();
+  readonly #pendingRequests = new WeakMap<ClientCalls, Map<AnyMethod, Promise<void>>>();
 
   constructor(clock: Clock, holder: CallHolder) {
     this.#clock = clock;
@@ -41,33 +41,39 @@ export class LayoutComparisons {
    */
   async compare(connection: ClientCalls, method: AnyMethod, { deadlineAt, signal }: WaitLimit): Promise<void> {
     const clock = this.#clock;
-    const outcome = await waitFor(this.#question(connection, method), { clock, signal, ms: deadlineAt - clock.now() });
+    const outcome = await waitFor(this.#sharedRequest(connection, method), {
+      clock,
+      signal,
+      ms: deadlineAt - clock.now(),
+    });
     if (outcome === 'aborted') throw abortError(method.name, signal as AnySignal);
     if (outcome === 'done') return;
     const text = `The time for ${method.name} was up before its definition was compared with the server's`;
     throw new RpcError('DEADLINE_EXCEEDED', text, { notTaken: true });
   }
 
-  #question(connection: ClientCalls, method: AnyMethod): Promise<void> {
-    let questions = this.#underWay.get(connection);
-    if (questions === undefined) {
-      questions = new Map();
-      this.#underWay.set(connection, questions);
+  #sharedRequest(connection: ClientCalls, method: AnyMethod): Promise<void> {
+    let requests = this.#pendingRequests.get(connection);
+    if (requests === undefined) {
+      requests = new Map();
+      this.#pendingRequests.set(connection, requests);
     }
-    let question = questions.get(method);
-    if (question === undefined) {
-      question = this.#ask(connection, method).finally(() => this.#underWay.get(connection)?.delete(method));
-      questions.set(method, question);
+    let request = requests.get(method);
+    if (request === undefined) {
+      request = this.#fetchLayout(connection, method).finally(() =>
+        this.#pendingRequests.get(connection)?.delete(method),
+      );
+      requests.set(method, request);
     }
-    return question;
+    return request;
   }
 
-  async #ask(connection: ClientCalls, method: AnyMethod): Promise<void> {
+  async #fetchLayout(connection: ClientCalls, method: AnyMethod): Promise<void> {
     try {
       const layout = await new UnaryCall(layoutMethod, method.name, {}).run(
         this.#holder,
         connection,
-        ANSWER_TIMEOUT_MS,
+        LAYOUT_TIMEOUT_MS,
       );
       connection.learnLayout(method, layout as ServedLayout | undefined);
     } catch (thrown) {
@@ -92,4 +98,4 @@ export class LayoutComparisons {
  * The timeout of a layout request. A healthy server responds immediately, because its layouts were
  * computed when its code was generated.
  */
-const ANSWER_TIMEOUT_MS = 10_000;
+const LAYOUT_TIMEOUT_MS = 10_000;

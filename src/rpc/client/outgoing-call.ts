@@ -14,7 +14,7 @@ import { forApplication } from '../streams/shared-memory.ts';
 import { type Metadata, NO_METADATA } from '../wire/metadata.ts';
 import type { AnyMethod, MethodLayout } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
-import { findNewerRequest, mayBeNewerRequest } from './unread-request.ts';
+import { detectVersionSkew, mayBeVersionSkew } from './unread-request.ts';
 
 /** The client that owns a call, and that finds a connection for it. */
 export interface CallHolder {
@@ -62,7 +62,7 @@ export abstract class OutgoingCall extends ClientCall {
    * definition. The worker probably has an older definition.
    */
   isTooNew = false;
-  #leaveSignal: (() => void) | undefined = undefined;
+  #removeAbortListener: (() => void) | undefined = undefined;
   /**
    * The caller's async context. It is captured only if the caller's schema may later have to
    * validate the request, after a worker has rejected it.
@@ -102,7 +102,7 @@ export abstract class OutgoingCall extends ClientCall {
     }
     this.holder = holder;
     connection.start(this, { request, metadata: metadataOf(options), timeoutMs });
-    if (signal) this.#leaveSignal = onAbort(signal, () => this.cancel(abortError(method.name, signal)));
+    if (signal) this.#removeAbortListener = onAbort(signal, () => this.cancel(abortError(method.name, signal)));
     if (method.kind === 'unary' || method.kind === 'serverStreaming') return;
     this.sender = new RequestSender(this, connection.connection.confirmsStreams && !Array.isArray(request));
     void this.sender.run(request as AsyncIterable<unknown>);
@@ -120,7 +120,7 @@ export abstract class OutgoingCall extends ClientCall {
 
   override checkRequest(error: RpcError, layout: MethodLayout | undefined): Promise<RpcError> | undefined {
     const { method, options, sender } = this;
-    if (options.handle === undefined || !mayBeNewerRequest(error, method)) return undefined;
+    if (options.handle === undefined || !mayBeVersionSkew(error, method)) return undefined;
     if (sender !== undefined && sender.parameters === undefined) return undefined;
     const mayRepeat = sender === undefined && isIdempotentCall(method, options);
     const { clock } = (this.holder as CallHolder).runtime;
@@ -128,7 +128,7 @@ export abstract class OutgoingCall extends ClientCall {
     const message = sender?.parameters ?? this.request;
     const isChecked = options.handle.isRequestChecked === true;
     const find = (): Promise<RpcError | undefined> =>
-      findNewerRequest(error, { method, message, mayRepeat, layout, isChecked, clock, deadlineAt: this.deadlineAt });
+      detectVersionSkew(error, { method, message, mayRepeat, layout, isChecked, clock, deadlineAt: this.deadlineAt });
     return (this.#schemaScope?.runInAsyncScope(find) ?? find()).then((found) => {
       this.isTooNew = found !== undefined;
       return found ?? error;
@@ -142,7 +142,7 @@ export abstract class OutgoingCall extends ClientCall {
   onSettled(_error: RpcError | undefined): void {}
 
   override onEnded(error: RpcError | undefined): void {
-    this.#leaveSignal?.();
+    this.#removeAbortListener?.();
     this.sender?.onEnded();
     this.options.handle?.onEnded?.(error);
   }
@@ -215,7 +215,7 @@ export class UnaryCall extends OutgoingCall {
       this.start(holder, connection, timeoutMs);
     } catch (thrown) {
       const error = RpcError.from(thrown);
-      if (this.#startAgain(error)) return this.#promise;
+      if (this.#tryResend(error)) return this.#promise;
       // The promise is rejected synchronously, while the caller is still on the stack. That puts
       // the caller into the stack trace even if it never awaits the call.
       this.#reject(failedCall(error, this.method.name));
@@ -250,7 +250,7 @@ export class UnaryCall extends OutgoingCall {
   override onResponse(bytes: Buffer, start: number, end: number): void {
     let error: RpcError | undefined;
     try {
-      const response: unknown = this.method.response.decode(scratch.reset(bytes, start, end));
+      const response: unknown = this.method.response.decode(sharedReader.reset(bytes, start, end));
       if (response instanceof Promise) return this.#resolveWhenChecked(response);
       this.#resolve(response);
     } catch (thrown) {
@@ -283,7 +283,7 @@ export class UnaryCall extends OutgoingCall {
   }
 
   #fail(error: RpcError): void {
-    if (this.#startAgain(error)) return;
+    if (this.#tryResend(error)) return;
     this.#resolve(rejectCall(error, this.method.name));
     this.onSettled(error);
   }
@@ -292,8 +292,8 @@ export class UnaryCall extends OutgoingCall {
    * Resends the call if that is allowed, and returns whether it did. The caller's promise then
    * follows the new attempt.
    */
-  #startAgain(error: RpcError): boolean {
-    const isLost = this.#isWorthRepeating(error);
+  #tryResend(error: RpcError): boolean {
+    const isLost = this.#shouldResendAfterLoss(error);
     if (this.holder === undefined || !(isLost || this.canStartAgain(error))) return false;
     const again = this.again();
     this.startClock(this.holder.runtime.clock.now());
@@ -310,7 +310,7 @@ export class UnaryCall extends OutgoingCall {
    * Returns whether to resend an idempotent call whose connection was lost. A call is resent only
    * once, because the request itself may be what crashes the server.
    */
-  #isWorthRepeating(error: RpcError): boolean {
+  #shouldResendAfterLoss(error: RpcError): boolean {
     if (this.#isRepeated || error.code !== 'UNAVAILABLE' || error !== this.owner?.connection.closed) return false;
     const { method, options, holder } = this;
     const canResend = method.kind === 'unary' || isReplayable(this.request);
@@ -339,7 +339,7 @@ export function malformedResponse(call: ClientCall, cause: unknown): RpcError {
  * The reader that all calls share for decoding responses. Sharing is safe because decoding is
  * synchronous.
  */
-const scratch = forApplication(new ByteReader(Buffer.alloc(0)));
+const sharedReader = forApplication(new ByteReader(Buffer.alloc(0)));
 
 /**
  * A shared promise executor, which saves allocating a closure for each call.
@@ -400,12 +400,12 @@ export class RequestSender {
         if (++this.sentCount === 1 && call.method.upload) this.parameters = item.value;
         this.#hasCredit = call.sendMessage(item.value);
         if (this.#hasCredit && !this.#awaitsConfirmation) continue;
-        this.#noteWaiting();
+        this.#recordWaitStart();
         await this.#gate.wait();
         if (call.isEnded) return;
         this.waitsForServerSince = Number.POSITIVE_INFINITY;
       }
-      this.#noteWaiting();
+      this.#recordWaitStart();
       call.endMessages();
     } catch (thrown) {
       this.hasFailed = !call.isEnded;
@@ -420,7 +420,7 @@ export class RequestSender {
     }
   }
 
-  #noteWaiting(): void {
+  #recordWaitStart(): void {
     this.waitsForServerSince = this.#call.owner?.connection.clock.now() ?? 0;
   }
 

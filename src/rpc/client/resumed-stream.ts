@@ -81,7 +81,7 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
    */
   readonly #scope = new AsyncResource('RpcStream');
   /** Aborts with the caller's signal, and when the caller leaves the stream. */
-  readonly #abandon: LazySignal;
+  readonly #cancelSignal: LazySignal;
   /** Opens the calls of the stream. Created by the first read. */
   #calls: StreamCalls<TRequest, TResponse> | undefined;
   /** The items of the current call. */
@@ -91,7 +91,7 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
    */
   #lastRead: Promise<unknown> | undefined;
   #pendingReads = 0;
-  #isOver = false;
+  #isEnded = false;
 
   constructor(
     stream: Channel['stream'],
@@ -99,16 +99,16 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
     timing: Timing,
   ) {
     super();
-    this.#abandon = new LazySignal(call.signal);
+    this.#cancelSignal = new LazySignal(call.signal);
     this.#stream = stream;
-    this.#call = { ...call, options: withSignal(call.options, this.#abandon) };
+    this.#call = { ...call, options: withSignal(call.options, this.#cancelSignal) };
     this.#timing = timing;
   }
 
   pull(): Pulled<TResponse> {
     const pulled = this.#pendingReads === 0 && this.#items !== undefined ? pull(this.#items) : undefined;
     if (pulled !== undefined && !(pulled instanceof Promise)) {
-      this.#calls?.noteItem(pulled.value);
+      this.#calls?.recordItem(pulled.value);
       return pulled;
     }
     const read = this.#read(pulled, this.#lastRead);
@@ -119,7 +119,7 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   async return(): Promise<IteratorResult<TResponse>> {
     const items = this.#items;
     this.#end();
-    this.#abandon.abort();
+    this.#cancelSignal.abort();
     await items?.return?.().catch(() => undefined);
     return DONE;
   }
@@ -130,33 +130,33 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
    * settle first.
    */
   async #read(
-    begun: Pulled<TResponse> | undefined,
-    before: Promise<unknown> | undefined,
+    startedRead: Pulled<TResponse> | undefined,
+    previousRead: Promise<unknown> | undefined,
   ): Promise<IteratorResult<TResponse>> {
     this.#pendingReads++;
     try {
-      if (before !== undefined) await before.catch(() => undefined);
+      if (previousRead !== undefined) await previousRead.catch(() => undefined);
       // A call is opened after each resumption, even if the reader has just left the stream. The
       // resume function may have returned a new stream of requests, and only a call closes that
       // stream.
-      for (let step = begun, goesOn = !this.#isOver; goesOn; step = undefined) {
+      for (let step = startedRead, shouldContinue = !this.#isEnded; shouldContinue; step = undefined) {
         this.#calls ??= new StreamCalls(this.#stream, this.#call, this.#timing);
         try {
           this.#items ??= this.#scope.runInAsyncScope(this.#calls.open, this.#calls);
           const result = await (step ?? pull(this.#items));
           if (result.done) this.#end();
-          else this.#calls.noteItem(result.value);
+          else this.#calls.recordItem(result.value);
           return result;
         } catch (thrown) {
           this.#items = undefined;
-          goesOn = !this.#isOver;
-          if (goesOn) await this.#calls.prepareNext(RpcError.from(thrown));
+          shouldContinue = !this.#isEnded;
+          if (shouldContinue) await this.#calls.prepareNext(RpcError.from(thrown));
         }
       }
     } catch (error) {
-      if (this.#isOver) return DONE;
+      if (this.#isEnded) return DONE;
       this.#end();
-      this.#abandon.abort();
+      this.#cancelSignal.abort();
       throw passedOn(error, this.#call.method.name);
     } finally {
       if (--this.#pendingReads === 0) this.#lastRead = undefined;
@@ -165,9 +165,9 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
   }
 
   #end(): void {
-    this.#isOver = true;
+    this.#isEnded = true;
     this.#items = undefined;
-    this.#abandon.detach();
+    this.#cancelSignal.detach();
   }
 }
 
@@ -192,9 +192,9 @@ class StreamCalls<TRequest, TResponse> {
   readonly #progress: StreamProgress<TResponse>;
   /** All items received so far. They are collected only if the option `resumeFrom` is set. */
   readonly #items: TResponse[] = [];
-  #rest: RequestOrStream<TRequest>;
+  #nextRequest: RequestOrStream<TRequest>;
   #startedAt = 0;
-  #wasTaken = false;
+  #wasAccepted = false;
 
   /** @throws RpcError `INVALID_ARGUMENT` for a wrong option */
   constructor(stream: Channel['stream'], call: ResumableCall<TRequest, TResponse>, timing: Timing) {
@@ -211,9 +211,9 @@ class StreamCalls<TRequest, TResponse> {
     this.#canRepeat = method.kind === 'serverStreaming';
     this.#canRestart = this.#canRepeat || (isIdempotent && (resumeFrom !== undefined || canResend(request)));
     this.#progress = new StreamProgress(!this.#canRepeat);
-    this.#rest = request;
+    this.#nextRequest = request;
     const second = async (): Promise<unknown> =>
-      resumeFrom && this.#items.length === 0 ? resumeFrom(request, []) : this.#rest;
+      resumeFrom && this.#items.length === 0 ? resumeFrom(request, []) : this.#nextRequest;
     this.#stream = withSecond && isIdempotent && !this.#canRepeat ? withSecond(second) : stream;
   }
 
@@ -225,14 +225,14 @@ class StreamCalls<TRequest, TResponse> {
       this.#deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(this.#deadlineAt - this.#startedAt, 1);
     return this.#stream(
       this.#call.method,
-      this.#rest,
+      this.#nextRequest,
       Object.assign({}, this.#options, { timeoutMs, idempotent: this.#canRepeat }),
     );
   }
 
-  noteItem(item: TResponse): void {
+  recordItem(item: TResponse): void {
     if (this.#call.options.resumeFrom) this.#items.push(item);
-    this.#progress.noteItem(item, this.#timing.clock.now());
+    this.#progress.recordItem(item, this.#timing.clock.now());
   }
 
   /**
@@ -240,11 +240,11 @@ class StreamCalls<TRequest, TResponse> {
    * @throws the final error of the stream, if it cannot be resumed
    */
   async prepareNext(error: RpcError): Promise<void> {
-    this.#wasTaken ||= !error.notTaken;
+    this.#wasAccepted ||= !error.notTaken;
     try {
-      this.#rest = await this.#requestAfter(error);
+      this.#nextRequest = await this.#requestAfter(error);
     } catch (last) {
-      throw this.#wasTaken && last instanceof RpcError ? asTaken(last) : last;
+      throw this.#wasAccepted && last instanceof RpcError ? asTaken(last) : last;
     }
   }
 
@@ -253,17 +253,18 @@ class StreamCalls<TRequest, TResponse> {
     const { request, options } = this.#call;
     const { resume, resumeFrom, onResume } = options;
     const now = this.#timing.clock.now();
-    const { count, last } = this.#progress;
+    const { count, lastItem: last } = this.#progress;
     if (now >= this.#deadlineAt || (count === 0 && !this.#canRestart)) throw error;
-    const broken = { error, startedAt: this.#startedAt, now, ...this.#progress.endCall(this.#rest) };
+    const broken = { error, startedAt: this.#startedAt, now, ...this.#progress.endCall(this.#nextRequest) };
     const pauseMs = this.#policy.resumeDelayMs(broken, this.#timing.random);
     onResume?.(error);
     if (pauseMs > 0) await this.#wait(undefined, Math.min(pauseMs, this.#deadlineAt - this.#timing.clock.now()));
-    if (count === 0 && (this.#canRepeat || !resumeFrom)) return this.#rest;
-    const next = await this.#inTime(
+    if (count === 0 && (this.#canRepeat || !resumeFrom)) return this.#nextRequest;
+    const next = await this.#awaitUntilDeadline(
       resumeFrom ? resumeFrom(request, [...this.#items]) : resume?.(request, last as TResponse, count),
     );
-    if (!this.#canRepeat && isUsedUp(next)) throw changedError(error, { message: `${error.message} (${USED_UP})` });
+    if (!this.#canRepeat && isUsedUp(next))
+      throw changedError(error, { message: `${error.message} (${STREAM_ALREADY_READ_HINT})` });
     return next;
   }
 
@@ -271,7 +272,7 @@ class StreamCalls<TRequest, TResponse> {
    * Waits for the request that the resume function returned, until the stream's deadline. The
    * function may be asynchronous, for example to look up a position in a database.
    */
-  async #inTime(next: unknown): Promise<RequestOrStream<TRequest>> {
+  async #awaitUntilDeadline(next: unknown): Promise<RequestOrStream<TRequest>> {
     const promise = Promise.resolve(next) as Promise<RequestOrStream<TRequest>>;
     let isDone = false;
     try {
@@ -333,14 +334,18 @@ export function resumingBy<TName extends string, TParameter, TItem>(
   if (options === undefined || !resumes(options as CallOptions))
     return options as StreamOptions<Request, TItem> | undefined;
   const { resume, resumeFrom, ...others } = options as StreamOptions<TParameter, TItem>;
-  const around = async (parameter: TParameter | PromiseLike<TParameter>): Promise<Request> =>
+  const wrapParameter = async (parameter: TParameter | PromiseLike<TParameter>): Promise<Request> =>
     ({ [name]: await parameter }) as Request;
   return {
     ...others,
-    ...(resume && { resume: (request, last, count) => around(resume.call(options, request[name], last, count)) }),
-    ...(resumeFrom && { resumeFrom: (request, items) => around(resumeFrom.call(options, request[name], items)) }),
+    ...(resume && {
+      resume: (request, last, count) => wrapParameter(resume.call(options, request[name], last, count)),
+    }),
+    ...(resumeFrom && {
+      resumeFrom: (request, items) => wrapParameter(resumeFrom.call(options, request[name], items)),
+    }),
   };
 }
 
-const USED_UP =
+const STREAM_ALREADY_READ_HINT =
   'cannot resume with a stream that was already read: return a new one, or pass an array, a Blob or a function that opens it';

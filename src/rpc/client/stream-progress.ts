@@ -8,13 +8,13 @@ import { compareUploads } from '../streams/request-source.ts';
  * "0 %" on every attempt.
  */
 export class StreamProgress<TItem> {
-  last: TItem | undefined;
+  lastItem: TItem | undefined;
   count = 0;
   readonly #isUpload: boolean;
   #lastItemAt: number | undefined;
-  #countBefore = 0;
+  #countBeforeCall = 0;
   /** The final item of each of the most recent calls that delivered items, newest first. */
-  #stops: readonly TItem[] = [];
+  #finalItems: readonly TItem[] = [];
   /** The request of the most recent call that delivered items. */
   #request: unknown;
 
@@ -22,8 +22,8 @@ export class StreamProgress<TItem> {
     this.#isUpload = isUpload;
   }
 
-  noteItem(item: TItem, now: number): void {
-    this.last = item;
+  recordItem(item: TItem, now: number): void {
+    this.lastItem = item;
     this.count++;
     this.#lastItemAt = now;
   }
@@ -35,18 +35,18 @@ export class StreamProgress<TItem> {
   endCall(request: unknown): Pick<BrokenCall, 'lastItemAt' | 'hasNewItem' | 'itemCount' | 'repeated'> {
     const lastItemAt = this.#lastItemAt;
     if (lastItemAt === undefined) return { lastItemAt, hasNewItem: false, itemCount: 0, repeated: 'nothing' };
-    const hasNewItem = !this.#stops.some((stop) => isDeepStrictEqual(stop, this.last));
-    const repeated = this.#repeated(request);
-    const itemCount = this.count - this.#countBefore;
-    this.#countBefore = this.count;
-    this.#stops = [this.last as TItem, ...this.#stops].slice(0, MAX_STOPS);
+    const hasNewItem = !this.#finalItems.some((finalItem) => isDeepStrictEqual(finalItem, this.lastItem));
+    const repeated = this.#classifyRepetition(request);
+    const itemCount = this.count - this.#countBeforeCall;
+    this.#countBeforeCall = this.count;
+    this.#finalItems = [this.lastItem as TItem, ...this.#finalItems].slice(0, MAX_FINAL_ITEMS);
     this.#request = request;
     this.#lastItemAt = undefined;
     return { lastItemAt, hasNewItem, itemCount, repeated };
   }
 
-  #repeated(request: unknown): BrokenCall['repeated'] {
-    if (this.#stops.length === 0) return 'nothing';
+  #classifyRepetition(request: unknown): BrokenCall['repeated'] {
+    if (this.#finalItems.length === 0) return 'nothing';
     if (!this.#isUpload) return isDeepStrictEqual(request, this.#request) ? 'request' : 'nothing';
     return ({ same: 'upload', different: 'nothing', unknown: 'unknown' } as const)[
       compareUploads(request, this.#request)
@@ -58,4 +58,4 @@ export class StreamProgress<TItem> {
  * How many final items are remembered. One is not enough, because an item may contain its worker's
  * name, so that the same position looks different on each worker.
  */
-const MAX_STOPS = 4;
+const MAX_FINAL_ITEMS = 4;

@@ -73,7 +73,7 @@ export class StreamingCall extends OutgoingCall {
    */
   override onEnded(error: RpcError | undefined): void {
     super.onEnded(error);
-    if (error && this.stream?.startAgain(error)) return;
+    if (error && this.stream?.tryResend(error)) return;
     this.stream?.itemTimer?.stop();
     this.inbound?.finish(error);
     this.#leaveConnection();
@@ -117,7 +117,7 @@ class ResponseStream implements MessageReaderEvents {
   /** The call that carries the stream, or the last one that did. */
   #call: StreamingCall;
   /** Set while the stream waits for a new connection. Aborting it cancels that wait. */
-  #gap: AbortController | undefined;
+  #pendingResend: AbortController | undefined;
 
   constructor(call: StreamingCall) {
     const { itemTimeoutMs, holder } = call;
@@ -125,7 +125,7 @@ class ResponseStream implements MessageReaderEvents {
     this.reader = new MessageReader<unknown>(call.inbound as InboundMessages, call.method.response, this);
     call.stream = this;
     if (itemTimeoutMs === 0 || holder === undefined) return;
-    this.itemTimer = new ItemTimer(itemTimeoutMs, holder.runtime, () => this.#onSilence());
+    this.itemTimer = new ItemTimer(itemTimeoutMs, holder.runtime, () => this.#onItemTimeout());
     this.reader.itemTimer = this.itemTimer;
   }
 
@@ -135,7 +135,7 @@ class ResponseStream implements MessageReaderEvents {
 
   onAbandoned(): void {
     this.itemTimer?.stop();
-    this.#gap?.abort();
+    this.#pendingResend?.abort();
     this.#call.cancel(new RpcError('CANCELLED', `The caller left the stream of ${this.#call.method.name}`));
   }
 
@@ -153,31 +153,31 @@ class ResponseStream implements MessageReaderEvents {
    * Resends the call if that is allowed, and returns whether it did. The reader then continues with
    * the new call.
    */
-  startAgain(error: RpcError): boolean {
+  tryResend(error: RpcError): boolean {
     const { holder, options, deadlineAt, inbound } = this.#call;
     if (holder === undefined || inbound?.isFinished || !this.#call.canStartAgain(error)) return false;
-    const gap = new AbortController();
-    this.#gap = gap;
+    const pendingResend = new AbortController();
+    this.#pendingResend = pendingResend;
     const signal = signalOf(options);
-    const leaveSignal = signal && followSignal(gap, signal);
+    const removeAbortListener = signal && followSignal(pendingResend, signal);
     const call = this.#call.again();
     call.deadlineAt = deadlineAt;
     call.releaseRequests = this.#call.releaseRequests;
     call.restarts = ++this.#call.restarts;
     holder
-      .place(call, (place) => gap.signal.aborted || this.#moveTo(call, holder, place), gap.signal)
-      .finally(leaveSignal)
-      .catch((thrown: unknown) => this.#giveUp(RpcError.from(thrown)));
+      .place(call, (place) => pendingResend.signal.aborted || this.#moveTo(call, holder, place), pendingResend.signal)
+      .finally(removeAbortListener)
+      .catch((thrown: unknown) => this.#fail(RpcError.from(thrown)));
     return true;
   }
 
   #moveTo(call: StreamingCall, holder: CallHolder, { connection, timeoutMs }: Place): void {
-    this.#gap = undefined;
+    this.#pendingResend = undefined;
     try {
       call.start(holder, connection, timeoutMs);
     } catch (thrown) {
       const error = RpcError.from(thrown);
-      if (!this.startAgain(error)) this.#giveUp(error);
+      if (!this.tryResend(error)) this.#fail(error);
       return;
     }
     call.stream = this;
@@ -185,19 +185,19 @@ class ResponseStream implements MessageReaderEvents {
     this.reader.attach(call.inbound as InboundMessages);
   }
 
-  #giveUp(error: RpcError): void {
+  #fail(error: RpcError): void {
     this.itemTimer?.stop();
     this.#call.inbound?.finish(error);
     this.#call.settle(error);
   }
 
-  #onSilence(): void {
+  #onItemTimeout(): void {
     const { method, itemTimeoutMs, owner } = this.#call;
     const text = `${method.name} on ${owner?.address} sent no item for ${itemTimeoutMs} ms (itemTimeoutMs)`;
     const error = new RpcError('DEADLINE_EXCEEDED', text);
-    if (this.#gap) {
-      this.#gap.abort();
-      this.#giveUp(error);
+    if (this.#pendingResend) {
+      this.#pendingResend.abort();
+      this.#fail(error);
     } else {
       this.#call.cancel(error);
     }

@@ -36,7 +36,7 @@ export interface SentRequest {
  * error to report, and the request should go to another worker. Otherwise resolves with undefined.
  * Never rejects.
  */
-export async function findNewerRequest(error: RpcError, sent: SentRequest): Promise<RpcError | undefined> {
+export async function detectVersionSkew(error: RpcError, sent: SentRequest): Promise<RpcError | undefined> {
   const { method, message, mayRepeat, layout } = sent;
   try {
     const writer = new ByteWriter(256);
@@ -44,13 +44,13 @@ export async function findNewerRequest(error: RpcError, sent: SentRequest): Prom
     // Workers of version 0.2.0 do not report that no handler ran, and a handler could throw an
     // error with the same text. So the only proof is that the request contains a value that the
     // worker's layout lacks.
-    const unknown =
+    const unknownValueText =
       isUnreadable(error) || layout === undefined ? undefined : describeUnknownValue(layout, writer.view());
-    if (!isUnreadable(error) && unknown === undefined && !mayRepeat) return undefined;
-    if (!sent.isChecked && (await isRefusedHere(new ByteReader(writer.view()), sent))) return undefined;
-    if (unknown === undefined) return error;
+    if (!isUnreadable(error) && unknownValueText === undefined && !mayRepeat) return undefined;
+    if (!sent.isChecked && (await isInvalidLocally(new ByteReader(writer.view()), sent))) return undefined;
+    if (unknownValueText === undefined) return error;
     return changedError(error, {
-      message: malformedText(method.name, unknown),
+      message: malformedText(method.name, unknownValueText),
       notTaken: true,
       details: { reason: UNREADABLE },
     });
@@ -65,7 +65,7 @@ export async function findNewerRequest(error: RpcError, sent: SentRequest): Prom
  * for a resource that only workers have. If the validation takes too long, this returns false and
  * leaves the decision to the other workers.
  */
-async function isRefusedHere(
+async function isInvalidLocally(
   reader: ByteReader,
   { method: { request }, clock, deadlineAt }: SentRequest,
 ): Promise<boolean> {
@@ -101,7 +101,7 @@ function withHandledPromises<T>(start: () => T): T {
  * Returns whether the error says that the worker could not decode the request, and the method has a
  * definition against which the caller can validate the request.
  */
-export function mayBeNewerRequest(error: RpcError, { name, fingerprint }: AnyMethod): boolean {
+export function mayBeVersionSkew(error: RpcError, { name, fingerprint }: AnyMethod): boolean {
   if (error.code !== 'INVALID_ARGUMENT' || fingerprint === '') return false;
   return isUnreadable(error) || error.message.startsWith(malformedText(name, ''));
 }

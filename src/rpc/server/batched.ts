@@ -79,11 +79,17 @@ class Batches<TRequest, TResponse> {
     const { signal, clock = systemClock } = context;
     if (signal.aborted) return Promise.reject(signal.reason);
     const response = new Deferred<TResponse>();
-    const leaveSignal = onAbort(signal, () => {
+    const removeAbortListener = onAbort(signal, () => {
       this.#waiting.delete(call);
       response.reject(signal.reason);
     });
-    const call = { request, context, response, leaveSignal, dueAt: clock.now() + this.#options.maxWaitMs };
+    const call = {
+      request,
+      context,
+      response,
+      removeAbortListener,
+      dueAt: clock.now() + this.#options.maxWaitMs,
+    };
     this.#waiting.add(call);
     this.#advance(clock);
     return response.promise;
@@ -99,12 +105,12 @@ class Batches<TRequest, TResponse> {
     while (this.#running < concurrency) {
       const [oldest] = this.#waiting;
       if (oldest === undefined) return;
-      if (this.#waiting.size < maxItems && oldest.dueAt > now) return this.#wakeAt(oldest.dueAt, clock);
+      if (this.#waiting.size < maxItems && oldest.dueAt > now) return this.#scheduleAdvance(oldest.dueAt, clock);
       void this.#run(this.#takeBatch(), clock);
     }
   }
 
-  #wakeAt(dueAt: number, clock: Clock): void {
+  #scheduleAdvance(dueAt: number, clock: Clock): void {
     this.#timer ??= clock.schedule(Math.max(0, dueAt - clock.now()), () => {
       this.#timer = undefined;
       this.#advance(clock, dueAt);
@@ -117,7 +123,7 @@ class Batches<TRequest, TResponse> {
     const batch: BatchedCall<TRequest, TResponse>[] = [];
     for (const call of this.#waiting) {
       this.#waiting.delete(call);
-      call.leaveSignal();
+      call.removeAbortListener();
       if (batch.push(call) === this.#options.maxItems) break;
     }
     return batch;
@@ -129,14 +135,14 @@ class Batches<TRequest, TResponse> {
    */
   async #run(batch: readonly BatchedCall<TRequest, TResponse>[], clock: Clock): Promise<void> {
     this.#running++;
-    const givenUp = new Deferred<void>();
+    const abandoned = new Deferred<void>();
     const stopWatching = whenAbandoned(batch, clock, () => {
       logStuck(batch);
       // Rejecting the responses ends the calls' handlers, which frees their slots on the server.
       for (const { response, context } of batch) response.reject(context.signal.reason);
-      givenUp.resolve();
+      abandoned.resolve();
     });
-    await Promise.race([this.#respond(batch), givenUp.promise]);
+    await Promise.race([this.#respond(batch), abandoned.promise]);
     stopWatching();
     // The next batch may block the event loop, so it starts only after pending I/O has been
     // processed. That lets this batch's responses be sent, and lets calls that are still in the
@@ -174,15 +180,17 @@ type Batch = readonly { readonly context: CallContext }[];
  */
 function whenAbandoned(batch: Batch, clock: Clock, task: () => void): () => void {
   const signals = new Set(batch.map(({ context }) => context.signal));
-  let callers = signals.size;
+  let remainingCallers = signals.size;
   let timer: ScheduledTask | undefined;
-  const onLeft = (): void => {
-    if (--callers === 0) timer = clock.schedule(STUCK_MS, task, { unref: true });
+  const onCancelled = (): void => {
+    if (--remainingCallers === 0) timer = clock.schedule(STUCK_MS, task, { unref: true });
   };
-  const leaveSignals = [...signals].map((signal) => (signal.aborted ? onLeft() : onAbort(signal, onLeft)));
+  const removeAbortListeners = [...signals].map((signal) =>
+    signal.aborted ? onCancelled() : onAbort(signal, onCancelled),
+  );
   return () => {
     timer?.cancel();
-    for (const leave of leaveSignals) leave?.();
+    for (const removeListener of removeAbortListeners) removeListener?.();
   };
 }
 
@@ -190,12 +198,12 @@ function logStuck(batch: Batch): void {
   // A context that an interceptor or a test has created may lack these properties.
   const { method = '', call } = (batch[0]?.context ?? {}) as Partial<HandlerContext>;
   const fields = { method, calls: batch.length, silentMs: STUCK_MS };
-  if (call === undefined) resolveRuntime({}).logger.error(STUCK, fields);
-  else call.log.note('error', STUCK, { key: method, fields: () => fields });
+  if (call === undefined) resolveRuntime({}).logger.error(STUCK_MESSAGE, fields);
+  else call.log.note('error', STUCK_MESSAGE, { key: method, fields: () => fields });
 }
 
 const STUCK_MS = 10_000;
-const STUCK =
+const STUCK_MESSAGE =
   'a batch is stuck after all its callers have left, so later batches go on without it: give its work a timeout';
 
 interface BatchedCall<TRequest, TResponse> {
@@ -204,5 +212,5 @@ interface BatchedCall<TRequest, TResponse> {
   readonly response: Deferred<TResponse>;
   /** The time at which the call will have waited for `maxWaitMs`. */
   readonly dueAt: number;
-  readonly leaveSignal: () => void;
+  readonly removeAbortListener: () => void;
 }

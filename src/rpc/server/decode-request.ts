@@ -19,11 +19,13 @@ export function decodeRequest(method: AnyMethod, reader: ByteReader): unknown {
     const request: unknown = method.request.decode(forApplication(reader));
     return request instanceof Promise ? checkedRequest(method, request) : request;
   } catch (error) {
-    const named =
+    const unknownValueText =
       error instanceof UnknownValueError &&
       method.schema &&
       describeUnknownValue(method.schema, bytes.subarray(position, end));
-    throw named ? unreadRequest(malformedText(method.name, named)) : malformedRequest(method, error);
+    throw unknownValueText
+      ? undecodableRequestError(malformedText(method.name, unknownValueText))
+      : malformedRequest(method, error);
   } finally {
     Error.stackTraceLimit = stackTraceLimit;
   }
@@ -41,7 +43,7 @@ function checkedRequest(method: AnyMethod, request: Promise<unknown>): Promise<u
  * Converts any error that a codec throws while decoding a request into an `INVALID_ARGUMENT` error.
  */
 function malformedRequest(method: AnyMethod, cause: unknown): RpcError {
-  return unreadRequest(malformedText(method.name, RpcError.from(cause).message));
+  return undecodableRequestError(malformedText(method.name, RpcError.from(cause).message));
 }
 
 /**
@@ -49,15 +51,15 @@ function malformedRequest(method: AnyMethod, cause: unknown): RpcError {
  * flag `notTaken` yet, because an interceptor may catch it and run the handler anyway. The server
  * decides on the flag when it sends the error.
  */
-export function unreadRequest(message: string): RpcError {
+export function undecodableRequestError(message: string): RpcError {
   const error = peerError('INVALID_ARGUMENT', message);
-  UNREAD_REQUESTS.add(error);
+  UNDECODABLE_REQUEST_ERRORS.add(error);
   return error;
 }
 
 /** Returns whether the error was created by {@link undecodableRequestError}. */
-export function isUnreadRequest(error: RpcError): boolean {
-  return UNREAD_REQUESTS.has(error);
+export function isUndecodableRequestError(error: RpcError): boolean {
+  return UNDECODABLE_REQUEST_ERRORS.has(error);
 }
 
-const UNREAD_REQUESTS = new WeakSet<RpcError>();
+const UNDECODABLE_REQUEST_ERRORS = new WeakSet<RpcError>();

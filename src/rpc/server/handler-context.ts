@@ -79,13 +79,13 @@ export class HandlerContext implements CallContext {
     if (!this.#closing) {
       const { closing } = this.#call;
       const controller = new AbortController();
-      // An `AsyncResource` is used directly because `AsyncResource.bind` takes 2 KB more on Node.js 20.
+      // `AsyncResource.bind` is avoided here, because it takes 2 KB more on Node.js 20.
       const scope = new AsyncResource('RpcSignal');
       const abort = (): void => scope.runInAsyncScope(controller.abort, controller, closing.reason);
       this.#closing = controller.signal;
       if (closing.aborted) abort();
       else this.#stopWatchingClosing = onAbort(closing, abort);
-      this.releaseIfOver();
+      this.releaseIfEnded();
     }
     return this.#closing;
   }
@@ -94,7 +94,7 @@ export class HandlerContext implements CallContext {
    * Removes this call's listener from the connection's closing signal, if both the call and its
    * handler have ended.
    */
-  releaseIfOver(): void {
+  releaseIfEnded(): void {
     if (this.#call.isEnded && !this.#call.isRunning) this.#stopWatchingClosing?.();
   }
 
@@ -129,21 +129,21 @@ export class HandlerContext implements CallContext {
     if (call.method.kind !== 'unary') options.isRelaying = () => !call.isEnded;
     if (timeoutMs !== undefined) options.timeoutMs = timeoutMs;
     if (metadata !== undefined) options.metadata = metadata;
-    return addSignalGetter(options, other ? this.#either(other) : this.lazySignal);
+    return addSignalGetter(options, other ? this.#combineSignal(other) : this.lazySignal);
   }
 
   /**
    * Returns a signal that aborts when this call's signal aborts, or when `other` aborts before this
    * call has ended.
    */
-  #either(other: AnySignal): LazySignal {
+  #combineSignal(other: AnySignal): LazySignal {
     if (this.#call.isEnded) return this.lazySignal;
-    const either = new LazySignal(undefined, SIGNAL_HOOKS);
+    const combined = new LazySignal(undefined, SIGNAL_HOOKS);
     // Only the listener on `other` has to be removed, because that signal may live much longer than
     // this call. The call's own signal is garbage-collected with the call.
-    followSignal(either, this.lazySignal);
-    this.whenOver(followSignal(either, other));
-    return either;
+    followSignal(combined, this.lazySignal);
+    this.whenOver(followSignal(combined, other));
+    return combined;
   }
 
   /**
@@ -169,9 +169,9 @@ export class HandlerContext implements CallContext {
     const { metadata } = this.#call;
     if (metadata === NO_METADATA) return extra;
     let merged: Record<string, MetadataValue> | undefined;
-    for (const [key, mostBytes] of INHERITED_KEYS) {
+    for (const [key, maxBytes] of INHERITED_KEYS) {
       const value = metadata[key];
-      if (value === undefined || Buffer.byteLength(value) > mostBytes || (key !== PRIORITY_KEY && !this.isTraceTrusted))
+      if (value === undefined || Buffer.byteLength(value) > maxBytes || (key !== PRIORITY_KEY && !this.isTraceTrusted))
         continue;
       merged ??= {};
       merged[key] = value;
@@ -198,7 +198,7 @@ export class HandlerContext implements CallContext {
   /** Runs the cleanup tasks. Called when the call has ended. */
   finish(): void {
     if (this.#cleanUps) for (const task of this.#cleanUps) task();
-    this.releaseIfOver();
+    this.releaseIfEnded();
   }
 
   /**

@@ -18,9 +18,9 @@ import type { AnyMethod } from '../wire/method.ts';
 
 /** Returns the error code that the caller receives if a handler throws `reason`. */
 export function codeForCaller(reason: unknown): ErrorCode {
-  const thrown = behindAbort(reason);
+  const thrown = unwrapAbortError(reason);
   if (!(thrown instanceof RpcError)) return 'INTERNAL';
-  if (!isCallOutcome(thrown) || PASSED_ON.has(thrown.code)) return thrown.code;
+  if (!isCallOutcome(thrown) || PROPAGATED_CODES.has(thrown.code)) return thrown.code;
   return hasWaitedForSlot(thrown) ? 'DEADLINE_EXCEEDED' : 'INTERNAL';
 }
 
@@ -43,14 +43,14 @@ function hasWaitedForSlot(error: RpcError): boolean {
  * If a handler's downstream call fails with one of these codes and the handler does not catch the
  * error, the handler's caller receives the same code.
  */
-const PASSED_ON: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'DEADLINE_EXCEEDED']);
+const PROPAGATED_CODES: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'DEADLINE_EXCEEDED']);
 
 /**
  * Returns the `RpcError` that is the cause of an `AbortError`, and any other value unchanged. An
  * operation that waits with `context.closing` fails with an `AbortError` whose cause is the
  * signal's reason. The caller must receive that reason, which tells it to try another server.
  */
-export function behindAbort(thrown: unknown): unknown {
+export function unwrapAbortError(thrown: unknown): unknown {
   try {
     return isError(thrown) && thrown.name === 'AbortError' && thrown.cause instanceof RpcError ? thrown.cause : thrown;
   } catch {

@@ -59,7 +59,7 @@ export class KeyedCall implements Linked<KeyedCall> {
    * caller gets {@link KEY_MOVED} instead of the refusal.
    */
   refuseWith(refusal: RpcError): never {
-    this.call.failNow(this.call.begunRuns > 1 ? KEY_MOVED : refusal);
+    this.call.failNow(this.call.handlerRunCount > 1 ? KEY_MOVED : refusal);
     throw refusal;
   }
 }
@@ -72,7 +72,7 @@ export const KEY_MOVED: RpcError = peerError(
 );
 
 /** Returns a registration whose calls pass through `gate` before they reach the handler. */
-export function behindGate(registration: MethodRegistration, gate: KeyGate): MethodRegistration {
+export function withKeyGate(registration: MethodRegistration, gate: KeyGate): MethodRegistration {
   const { method } = registration;
   const handle = (request: never, context: CallContext, own: CallContext = context): unknown => {
     if (!(own instanceof HandlerContext))

@@ -17,13 +17,13 @@ import type { HandlerContext } from './handler-context.ts';
  */
 export class LoopWatch {
   /** The methods that were called since the last tick, or that have running handlers. */
-  readonly #active = new Set<WatchedMethod>();
+  readonly #activeMethods = new Set<WatchedMethod>();
   #timer: ScheduledTask | undefined;
   /**
    * When the event loop was last seen running. `#idleMs` is the loop's total idle time at that
    * moment.
    */
-  #seenAt = 0;
+  #seenRunningAt = 0;
   #idleMs = 0;
 
   /** Returns a registration whose handler is watched for blocking the event loop. */
@@ -45,7 +45,7 @@ export class LoopWatch {
   #begin(method: WatchedMethod, context: HandlerContext): void {
     if (this.#timer === undefined) this.#startTimer();
     else this.#check(undefined);
-    this.#active.add(method);
+    this.#activeMethods.add(method);
     method.checksLeft--;
     method.running++;
     context.call.onItem = () => {
@@ -58,18 +58,18 @@ export class LoopWatch {
   }
 
   #startTimer(): void {
-    this.#noteRunning();
+    this.#recordLoopRunning();
     this.#timer = systemClock.schedule(TICK_MS, () => this.#tick(), { unref: true });
   }
 
   #tick(): void {
     this.#check(undefined);
-    for (const method of this.#active) {
+    for (const method of this.#activeMethods) {
       method.checksLeft = CHECKS_PER_TICK;
-      if (method.running === 0) this.#active.delete(method);
+      if (method.running === 0) this.#activeMethods.delete(method);
     }
     this.#timer = undefined;
-    if (this.#active.size > 0) this.#startTimer();
+    if (this.#activeMethods.size > 0) this.#startTimer();
   }
 
   /**
@@ -77,28 +77,28 @@ export class LoopWatch {
    * method whose handler has just run, if that is known.
    */
   #check(last: WatchedMethod | undefined): void {
-    const elapsedMs = performance.now() - this.#seenAt;
+    const elapsedMs = performance.now() - this.#seenRunningAt;
     if (elapsedMs <= BLOCKED_MS) return;
     const idleBeforeMs = this.#idleMs;
-    this.#noteRunning();
+    this.#recordLoopRunning();
     // Idle time is subtracted, so that a process that was suspended while it waited for input does
     // not count as blocked.
     const blockedMs = elapsedMs - (this.#idleMs - idleBeforeMs);
     if (blockedMs > BLOCKED_MS) this.#report(last, Math.round(blockedMs));
   }
 
-  #noteRunning(): void {
-    this.#seenAt = performance.now();
+  #recordLoopRunning(): void {
+    this.#seenRunningAt = performance.now();
     this.#idleMs = performance.eventLoopUtilization().idle;
   }
 
   #report(last: WatchedMethod | undefined, blockedMs: number): void {
-    const others = [...this.#active].filter(
+    const others = [...this.#activeMethods].filter(
       (method) => method !== last && (method.running > 0 || method.checksLeft <= 0),
     );
     const names = others.map(({ name }) => name).join(', ') || undefined;
     const method = last?.name ?? names ?? '';
-    (last ?? others[0])?.log.note('warn', BLOCKED, {
+    (last ?? others[0])?.log.note('warn', BLOCKED_MESSAGE, {
       key: method,
       fields: () => ({ method, blockedMs, ...(last && names ? { alsoRunning: names } : {}) }),
     });
@@ -113,7 +113,7 @@ interface WatchedMethod {
   running: number;
 }
 
-const BLOCKED =
+const BLOCKED_MESSAGE =
   'the event loop was blocked while a handler ran: run a service that computes in a thread, with threaded()';
 const BLOCKED_MS = 1_000;
 const TICK_MS = 250;

@@ -56,10 +56,10 @@ export class ServerConnections {
         fields: () => ({ address: connection.peer.address, reason: limit }),
       });
       meter.connections.ended('RESOURCE_EXHAUSTED');
-      return turnAway(connection, CloseCode.TOO_MANY, limit);
+      return refuseConnection(connection, CloseCode.TOO_MANY, limit);
     }
-    const leave = this.#perAddress.add(host);
-    const noteEnd = meter.connections.opened(connection);
+    const releaseAddressCount = this.#perAddress.add(host);
+    const recordClose = meter.connections.opened(connection);
     const { logger } = runtime;
     const { address } = connection.peer;
     logger.debug('a client has connected', { address, transport: connection.protocol });
@@ -68,15 +68,15 @@ export class ServerConnections {
       {
         onOpen: () => undefined,
         onHeldUp: (limit) =>
-          this.#parts.log.note('warn', HELD_UP[limit], {
+          this.#parts.log.note('warn', BACKPRESSURE_WARNINGS[limit], {
             key: '',
             fields: () => ({ address, cancelled: admission.abandoned }),
           }),
         onClosed: (_error, info) => {
           this.#connections.get(calls)?.resolve();
           this.#connections.delete(calls);
-          leave();
-          noteEnd();
+          releaseAddressCount();
+          recordClose();
           logger.debug('a client has disconnected', { address, reason: info.reason });
           if (info.code === CloseCode.PROTOCOL_ERROR) this.#logEnd('the protocol was broken', connection, info.reason);
           if (info.code === CloseCode.NOT_READING)
@@ -123,7 +123,7 @@ export class ServerConnections {
     if (graceMs > 0 && (await waitFor(ended, { clock, ms: graceMs })) === 'done') return;
     for (const connection of connections)
       connection.abort(new RpcError('UNAVAILABLE', `The call was not done in time: ${reason}`));
-    await waitFor(ended, { clock, ms: FAREWELL_MS });
+    await waitFor(ended, { clock, ms: DISCONNECT_GRACE_MS });
   }
 
   /**
@@ -135,15 +135,15 @@ export class ServerConnections {
     const { clock } = this.#parts.runtime;
     // A client's first call may still be in transit, and a lost GOAWAY needs time to be
     // retransmitted. A live client closes the connection as soon as it receives the GOAWAY.
-    if (!connection.isNodeLink && (await waitFor(ended, { clock, ms: GOAWAY_MS })) === 'done') return;
+    if (!connection.isNodeLink && (await waitFor(ended, { clock, ms: GOAWAY_DELIVERY_MS })) === 'done') return;
     do {
-      if ((await waitFor(ended, { clock, ms: FAREWELL_MS })) === 'done') return;
+      if ((await waitFor(ended, { clock, ms: DISCONNECT_GRACE_MS })) === 'done') return;
     } while (connection.inFlight > 0);
     connection.close('the server closed');
   }
 }
 
-const HELD_UP = {
+const BACKPRESSURE_WARNINGS = {
   maxBufferedBytes:
     'calls are waiting for memory: raise maxBufferedBytes, and check that handlers stop when their signal aborts',
   maxCalls:
@@ -154,11 +154,11 @@ const HELD_UP = {
  * After the server has ended the last calls, their clients get this long to read the errors and
  * disconnect. Closing a QUIC connection any earlier would discard data that they have not read.
  */
-const FAREWELL_MS = 200;
-const GOAWAY_MS = 2_000;
+const DISCONNECT_GRACE_MS = 200;
+const GOAWAY_DELIVERY_MS = 2_000;
 
 /** Closes a connection without serving it, and sends the reason to the client. */
-export function turnAway(connection: Connection, code: number, reason: string): void {
+export function refuseConnection(connection: Connection, code: number, reason: string): void {
   connection.setHandler({ onLane: () => undefined, onClose: () => undefined });
   connection.close(code, reason);
 }

@@ -7,35 +7,38 @@ import { parseCertificates } from '../../transports/certs/pem.ts';
  * and those that were replaced within the last minute. A handshake that began before a replacement
  * still uses the old certificate.
  */
-export class ShownCertificates {
+export class RecentCertificates {
   readonly #clock: Pick<Clock, 'now'>;
   /** The current and recently replaced certificates, newest first. */
-  #shown: readonly Shown[];
+  #certificates: readonly RecentCertificate[];
 
   constructor(cert: Pem, clock: Pick<Clock, 'now'>) {
     this.#clock = clock;
-    this.#shown = [{ cert, untilMs: Number.POSITIVE_INFINITY }];
+    this.#certificates = [{ cert, untilMs: Number.POSITIVE_INFINITY }];
   }
 
   get fingerprints(): readonly string[] {
-    return this.#recent().map((shown) => {
-      shown.fingerprint ??= parseCertificates(shown.cert, 'cert')[0].fingerprint256;
-      return shown.fingerprint;
+    return this.#recent().map((certificate) => {
+      certificate.fingerprint ??= parseCertificates(certificate.cert, 'cert')[0].fingerprint256;
+      return certificate.fingerprint;
     });
   }
 
   replace(cert: Pem): void {
     const endMs = this.#clock.now() + OVERLAP_MS;
-    const former = this.#recent().map((shown) => ({ ...shown, untilMs: Math.min(shown.untilMs, endMs) }));
-    this.#shown = [{ cert, untilMs: Number.POSITIVE_INFINITY }, ...former];
+    const former = this.#recent().map((certificate) => ({
+      ...certificate,
+      untilMs: Math.min(certificate.untilMs, endMs),
+    }));
+    this.#certificates = [{ cert, untilMs: Number.POSITIVE_INFINITY }, ...former];
   }
 
-  #recent(): readonly Shown[] {
-    return this.#shown.filter(({ untilMs }) => untilMs > this.#clock.now());
+  #recent(): readonly RecentCertificate[] {
+    return this.#certificates.filter(({ untilMs }) => untilMs > this.#clock.now());
   }
 }
 
-interface Shown {
+interface RecentCertificate {
   readonly cert: Pem;
   readonly untilMs: number;
   fingerprint?: string;

@@ -12,23 +12,23 @@ export function holdRequests(requests: unknown): () => void {
   if (typeof requests !== 'object' || requests === null) return () => undefined;
   keepErrors(requests);
   markUsed(requests);
-  HOLDERS.set(requests, (HOLDERS.get(requests) ?? 0) + 1);
+  HOLDER_COUNTS.set(requests, (HOLDER_COUNTS.get(requests) ?? 0) + 1);
   let isHolding = true;
   return () => {
     if (!isHolding) return;
     isHolding = false;
-    const left = (HOLDERS.get(requests) as number) - 1;
-    HOLDERS.set(requests, left);
-    if (left === 0) releaseRequests(requests);
+    const remainingHolders = (HOLDER_COUNTS.get(requests) as number) - 1;
+    HOLDER_COUNTS.set(requests, remainingHolders);
+    if (remainingHolders === 0) releaseRequests(requests);
   };
 }
 
 /** Returns whether a running call holds this stream of requests, and will therefore close it. */
 export function isHeld(requests: object): boolean {
-  return (HOLDERS.get(requests) ?? 0) > 0;
+  return (HOLDER_COUNTS.get(requests) ?? 0) > 0;
 }
 
-const HOLDERS = new WeakMap<object, number>();
+const HOLDER_COUNTS = new WeakMap<object, number>();
 
 /**
  * Runs a call that has a single response, and keeps its stream of requests open until the call
@@ -58,16 +58,16 @@ export function holdDuringStream<T>(
 ): AsyncIterableIterator<T> {
   if (!streamsRequests(method)) return run(request as never, signal);
   const requests = toRequests(request as StreamSource<unknown>);
-  const letGo = holdRequests(requests);
-  const own = new LazySignal(signal, { onAborted: letGo });
-  const items = run(requests as never, own);
+  const releaseHold = holdRequests(requests);
+  const streamSignal = new LazySignal(signal, { onAborted: releaseHold });
+  const items = run(requests as never, streamSignal);
   // Until the first read, `hold()` keeps the signal following the caller's signal, so that an abort
   // closes the requests. After that, the running call listens to the signal itself.
   let isUnread = true;
-  own.hold();
+  streamSignal.hold();
   const release = (): void => {
-    own.detach();
-    letGo();
+    streamSignal.detach();
+    releaseHold();
   };
   const onResult = (result: IteratorResult<T>): IteratorResult<T> => {
     if (result.done) release();
@@ -80,7 +80,7 @@ export function holdDuringStream<T>(
   return {
     next() {
       const result = items.next().then(onResult, onFailure);
-      if (isUnread) own.release();
+      if (isUnread) streamSignal.release();
       isUnread = false;
       return result;
     },

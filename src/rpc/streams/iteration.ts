@@ -112,10 +112,10 @@ function webIterator<T>(stream: ReadableStream<T>): AsyncIterator<T> {
  * the process. Other values are ignored.
  */
 export function keepErrors(items: unknown): void {
-  if (isNodeStream(items)) items.off('error', keepError).on('error', keepError);
+  if (isNodeStream(items)) items.off('error', recordFirstError).on('error', recordFirstError);
 }
 
-function keepError(this: Readable, error: unknown): void {
+function recordFirstError(this: Readable, error: unknown): void {
   if (!FIRST_ERRORS.has(this)) FIRST_ERRORS.set(this, error);
 }
 
@@ -149,13 +149,13 @@ export function settleQuietly(task: () => unknown, onFailure: (thrown: unknown) 
  */
 export class Gate {
   #release: (() => void) | undefined;
-  readonly #arm = (resolve: () => void): void => {
+  readonly #storeResolver = (resolve: () => void): void => {
     this.#release = resolve;
   };
 
   /** Resolves at the next {@link open}. */
   wait(): Promise<void> {
-    return new Promise<void>(this.#arm);
+    return new Promise<void>(this.#storeResolver);
   }
 
   open(): void {
@@ -175,54 +175,54 @@ const SIGNAL_HOOKS: LazySignalHooks = { hasListeners: (signal) => getEventListen
  */
 export class DeferredStream<T> implements AsyncIterableIterator<T> {
   readonly #method: AnyMethod;
-  readonly #abandon: LazySignal;
+  readonly #cancelSignal: LazySignal;
   readonly #opening: Promise<AsyncIterator<T>>;
   #items: AsyncIterator<T> | undefined;
-  #isOver = false;
+  #isEnded = false;
   /**
    * Whether the caller has left the stream or has received its error. This is separate from
-   * `#isOver`, because with concurrent reads, one read can see the end before another read sees the
+   * `#isEnded`, because with concurrent reads, one read can see the end before another read sees the
    * error.
    */
-  #callerKnows = false;
+  #callerSawEnd = false;
 
   constructor(method: AnyMethod, open: (abandoned: LazySignal) => Promise<AsyncIterable<T>>, signal?: AnySignal) {
     this.#method = method;
-    this.#abandon = new LazySignal(signal, SIGNAL_HOOKS);
-    this.#abandon.hold();
-    this.#opening = open(this.#abandon).then((items) => iteratorOf(items) as AsyncIterator<T>);
-    const release = (): void => this.#abandon.release();
+    this.#cancelSignal = new LazySignal(signal, SIGNAL_HOOKS);
+    this.#cancelSignal.hold();
+    this.#opening = open(this.#cancelSignal).then((items) => iteratorOf(items) as AsyncIterator<T>);
+    const release = (): void => this.#cancelSignal.release();
     // If opening fails, the error is not reported here, but thrown when the caller reads the
     // stream.
-    this.#opening.then(release, () => this.#abandon.detach());
+    this.#opening.then(release, () => this.#cancelSignal.detach());
   }
 
   async next(): Promise<IteratorResult<T>> {
-    this.#abandon.hold();
+    this.#cancelSignal.hold();
     try {
-      if (!this.#isOver) {
+      if (!this.#isEnded) {
         this.#items ??= await this.#opening;
         const result = await this.#items.next();
         if (result.done) this.#end();
         return result;
       }
     } catch (error) {
-      if (!this.#callerKnows) {
-        this.#callerKnows = true;
+      if (!this.#callerSawEnd) {
+        this.#callerSawEnd = true;
         this.#end();
-        this.#abandon.abort();
+        this.#cancelSignal.abort();
         throw passedOn(error, this.#method.name);
       }
     } finally {
-      this.#abandon.release();
+      this.#cancelSignal.release();
     }
     return DONE;
   }
 
   async return(): Promise<IteratorResult<T>> {
-    this.#callerKnows = true;
+    this.#callerSawEnd = true;
     this.#end();
-    this.#abandon.abort();
+    this.#cancelSignal.abort();
     await this.#opening.then((items) => items.return?.()).catch(() => undefined);
     return DONE;
   }
@@ -232,7 +232,7 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
   }
 
   #end(): void {
-    this.#isOver = true;
-    this.#abandon.detach();
+    this.#isEnded = true;
+    this.#cancelSignal.detach();
   }
 }

@@ -37,7 +37,7 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
    * The most recent read that is queued behind another read or is waiting for its schema. Later
    * reads wait for it, so that items stay in order.
    */
-  #lastInLine: Promise<IteratorResult<T>> | undefined;
+  #lastQueuedRead: Promise<IteratorResult<T>> | undefined;
   #resolve: ((result: Decoded<T>) => void) | undefined;
   #reject: ((error: RpcError) => void) | undefined;
   /** The error of a message that could not be decoded. */
@@ -52,7 +52,7 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
   }
 
   pull(): Pulled<T> {
-    const before = this.#lastInLine ?? this.#pending;
+    const before = this.#lastQueuedRead ?? this.#pending;
     return before === undefined ? this.read() : this.#readAfter(before);
   }
 
@@ -62,7 +62,7 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     if (this.#inbound.take()) {
       const { queue } = this.#inbound;
       const result = this.#decode(queue.bytes, queue.start, queue.end);
-      return result ?? Promise.reject(this.#forReader(this.#failure));
+      return result ?? Promise.reject(this.#toReaderError(this.#failure));
     }
     if (this.#inbound.isFinished) return this.#finished(this.#inbound.error);
     this.#pending = new Promise((resolve, reject) => {
@@ -119,10 +119,10 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
    */
   #decode(bytes: Buffer, start: number, end: number): Pulled<T> | undefined {
     try {
-      const item = this.#codec.decode(scratch.reset(bytes, start, end));
+      const item = this.#codec.decode(sharedReader.reset(bytes, start, end));
       return item instanceof Promise ? this.#keepOrder(this.#whenChecked(item)) : new ItemResult(item);
     } catch (error) {
-      this.#failure = this.#refuse(error);
+      this.#failure = this.#failAsMalformed(error);
       return undefined;
     }
   }
@@ -132,16 +132,16 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
    * abandoned.
    */
   async #whenChecked(item: Promise<T>): Promise<IteratorResult<T>> {
-    const checked = item.catch((error) => Promise.reject(this.#refuse(error)));
+    const checked = item.catch((error) => Promise.reject(this.#failAsMalformed(error)));
     try {
       return new ItemResult(await (this.#events.waitForSchema?.(checked) ?? checked));
     } catch (error) {
       this.abandon();
-      throw this.#forReader(error);
+      throw this.#toReaderError(error);
     }
   }
 
-  #refuse(error: unknown): RpcError {
+  #failAsMalformed(error: unknown): RpcError {
     this.#isDone = true;
     this.#inbound.discard();
     return this.#events.onMalformed(error);
@@ -159,14 +159,14 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
     else resolve?.(rejectCall(error, method));
   }
 
-  #forReader(error: unknown): unknown {
+  #toReaderError(error: unknown): unknown {
     const method = this.#events.calledMethod;
     return method === undefined ? error : failedCall(error, method);
   }
 
   #finished(error: RpcError | undefined): Promise<IteratorResult<T>> {
     this.#isDone = true;
-    return error ? Promise.reject(this.#forReader(error)) : Promise.resolve(DONE);
+    return error ? Promise.reject(this.#toReaderError(error)) : Promise.resolve(DONE);
   }
 
   /**
@@ -175,8 +175,8 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
    */
   #readAfter(before: Promise<unknown>): Promise<IteratorResult<T>> {
     const read = (): Pulled<T> => this.read();
-    this.#lastInLine = before.then(read, read);
-    return this.#keepOrder(this.#lastInLine);
+    this.#lastQueuedRead = before.then(read, read);
+    return this.#keepOrder(this.#lastQueuedRead);
   }
 
   /**
@@ -184,20 +184,20 @@ export class MessageReader<T> extends PullIterator<T> implements InboundReader {
    * order.
    */
   #keepOrder(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
-    const leave = (): void => {
-      if (this.#lastInLine === result) this.#lastInLine = undefined;
+    const dequeue = (): void => {
+      if (this.#lastQueuedRead === result) this.#lastQueuedRead = undefined;
     };
-    this.#lastInLine ??= result;
+    this.#lastQueuedRead ??= result;
     // The application gets a derived promise. If this class added a second listener to the promise
     // that the application awaits, V8 would leave the application's functions out of async stack
     // traces.
     return result.then(
       (item) => {
-        leave();
+        dequeue();
         return item;
       },
       (error: unknown) => {
-        leave();
+        dequeue();
         throw error;
       },
     );
@@ -210,7 +210,7 @@ type Decoded<T> = IteratorResult<T> | Promise<IteratorResult<T>>;
  * The reader that all streams share for decoding. Sharing is safe because decoding is synchronous,
  * and it means that an idle stream keeps no receive buffer in memory.
  */
-const scratch = forApplication(new ByteReader(Buffer.alloc(0)));
+const sharedReader = forApplication(new ByteReader(Buffer.alloc(0)));
 
 /**
  * Implements `itemTimeoutMs`: detects that the reader of a stream has waited too long for one item.
@@ -223,14 +223,14 @@ export class ItemTimer implements DeadlineEntry {
   heapIndex: number = NOT_IN_HEAP;
   readonly timeoutMs: number;
   readonly #environment: CallEnvironment;
-  readonly #onSilence: () => void;
+  readonly #onTimeout: () => void;
   /** The time at which the current wait times out. Infinity while the reader is not waiting. */
   #dueAt: number = Number.POSITIVE_INFINITY;
 
-  constructor(timeoutMs: number, environment: CallEnvironment, onSilence: () => void) {
+  constructor(timeoutMs: number, environment: CallEnvironment, onTimeout: () => void) {
     this.timeoutMs = timeoutMs;
     this.#environment = environment;
-    this.#onSilence = onSilence;
+    this.#onTimeout = onTimeout;
   }
 
   /** Called when the reader starts to wait for an item. */
@@ -251,7 +251,7 @@ export class ItemTimer implements DeadlineEntry {
   }
 
   onDeadline(now: number): void {
-    if (this.#dueAt <= now) this.#onSilence();
+    if (this.#dueAt <= now) this.#onTimeout();
     else if (this.#dueAt !== Number.POSITIVE_INFINITY) this.#watch();
   }
 

@@ -58,7 +58,7 @@ export function isReplayable(requests: unknown): boolean {
 
 /** Records that a call has used these requests, unless they can be sent again. */
 export function markUsed(requests: object): void {
-  if (isIterable(requests) && !isReplayable(requests)) USED.add(Object(sourceOf(requests)));
+  if (isIterable(requests) && !isReplayable(requests)) USED_SOURCES.add(Object(sourceOf(requests)));
 }
 
 /**
@@ -67,7 +67,7 @@ export function markUsed(requests: object): void {
  * whole stream.
  */
 export function isUsedUp(requests: unknown): boolean {
-  return USED.has(Object(sourceOf(requests)));
+  return USED_SOURCES.has(Object(sourceOf(requests)));
 }
 
 /** Compares two streams of requests without reading them. */
@@ -104,7 +104,7 @@ export function openRequests<T>(requests: Items<T>): AsyncIterator<T> | Iterator
       `The stream of requests was closed when an earlier call with it ended: ${advice}`,
     );
   }
-  OPENED.add(requests);
+  OPENED_STREAMS.add(requests);
   // A web stream gets a custom iterator, because the built-in one cancels the stream only after a
   // pending read has settled.
   return requests instanceof ReadableStream ? responsesOf<T>(requests) : iteratorOf(requests);
@@ -119,7 +119,7 @@ export function releaseRequests(requests: unknown): void {
     if (!isIterable(requests)) return undefined;
     const isWeb = requests instanceof ReadableStream;
     // An iterator that was opened is closed by its reader.
-    if (OPENED.has(requests) || (isWeb && requests.locked)) return undefined;
+    if (OPENED_STREAMS.has(requests) || (isWeb && requests.locked)) return undefined;
     // A closed web stream or generator looks like an empty stream. It is remembered, so that a
     // later call with it fails instead of sending nothing.
     if (isWeb || /Generator\]$/u.test(Object.prototype.toString.call(requests))) CLOSED_UNREAD.add(requests);
@@ -127,8 +127,8 @@ export function releaseRequests(requests: unknown): void {
   });
 }
 
-const USED = new WeakSet<object>();
-const OPENED = new WeakSet<object>();
+const USED_SOURCES = new WeakSet<object>();
+const OPENED_STREAMS = new WeakSet<object>();
 const CLOSED_UNREAD = new WeakSet<object>();
 
 /**
@@ -149,7 +149,7 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
   #opening: Promise<void> | undefined;
   #items: Items<T> | undefined;
   #iterator: AsyncIterator<T> | Iterator<T> | undefined;
-  #isOver = false;
+  #isEnded = false;
 
   constructor(open: () => Items<T> | PromiseLike<Items<T>>, onEnd?: () => void) {
     this.#open = open;
@@ -157,7 +157,7 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
   }
 
   async next(): Promise<IteratorResult<T>> {
-    if (this.#isOver) return DONE;
+    if (this.#isEnded) return DONE;
     this.#opening ??= this.#begin();
     if (this.#iterator === undefined) await this.#opening;
     return this.#iterator?.next() ?? DONE;
@@ -165,7 +165,7 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
 
   async return(): Promise<IteratorResult<T>> {
     const iterator = this.#iterator;
-    this.#isOver = true;
+    this.#isEnded = true;
     this.#iterator = undefined;
     settleQuietly(() => iterator?.return?.());
     // A source that can be sent again stays open, because other attempts may still be reading it.
@@ -181,7 +181,7 @@ export class SourcePass<T> implements AsyncIterableIterator<T> {
   async #begin(): Promise<void> {
     const opened = this.#open();
     this.#items = toRequests(isIterable(opened) ? opened : await opened);
-    if (this.#isOver) releaseRequests(this.#items);
+    if (this.#isEnded) releaseRequests(this.#items);
     else this.#iterator = openRequests(this.#items);
   }
 }
@@ -240,7 +240,7 @@ function useOnce<T extends object>(stream: T): T {
       'INVALID_ARGUMENT',
       'The function that opens the requests returned the same stream twice: open a new one each time',
     );
-  USED.add(Object(sourceOf(stream)));
+  USED_SOURCES.add(Object(sourceOf(stream)));
   return stream;
 }
 

@@ -149,10 +149,11 @@ class Transcoder {
   }
 
   async toBytes(value: unknown): Promise<Uint8Array> {
-    const last = this.#lastBytes;
+    const lastBytes = this.#lastBytes;
     // The original bytes are decoded again for the comparison, because an interceptor may have
     // modified the first decoded value in place.
-    if (last !== undefined && isDeepStrictEqual(value, await this.#decode(new ByteReader(last)))) return last;
+    if (lastBytes !== undefined && isDeepStrictEqual(value, await this.#decode(new ByteReader(lastBytes))))
+      return lastBytes;
     const writer = new ByteWriter(256);
     this.#codec.encode(this.#codec.prepare === undefined ? value : await this.#codec.prepare(value), writer);
     return writer.take();

@@ -20,15 +20,15 @@ import { DONE, iteratorOf, streamsResponses } from '../streams/iteration.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { CRASHED_KEY } from '../wire/payloads.ts';
-import { type StartMark, StartMarks } from './start-marks.ts';
+import { type StartFlag, StartFlags } from './start-marks.ts';
 import { StuckWatch } from './stuck-watch.ts';
 import {
+  type ControlToServer,
+  type ControlToThread,
   createLinkEnvironment,
-  isNote,
+  isControlMessage,
   linkSettings,
-  type NoteToServer,
-  type NoteToThread,
-  type Parcel,
+  type MessageBatch,
   PortConnection,
   processNow,
   type ServiceSource,
@@ -70,7 +70,7 @@ export interface ThreadRequest {
  * The state of a call that was forwarded to the thread. It is kept until the call's handler has
  * ended or can no longer start.
  */
-interface Relay extends StartMark {
+interface RelayedCall extends StartFlag {
   readonly call: OutgoingCall;
   readonly context: HandlerContext;
   /** The concurrency limit of the service, in which the call holds a slot. */
@@ -94,7 +94,7 @@ interface Relay extends StartMark {
    * Whether the call was withdrawn before it started in this thread, and is to be sent to another
    * thread.
    */
-  isHandedBack: boolean;
+  isReassigned: boolean;
   isLogged: boolean;
 }
 
@@ -114,31 +114,31 @@ interface Relay extends StartMark {
 export class ServiceThread {
   readonly #options: ThreadOptions;
   readonly #worker: Worker;
-  readonly #connection: PortConnection<NoteToThread>;
+  readonly #connection: PortConnection<ControlToThread>;
   readonly #calls: ClientCalls;
   readonly #holder: CallHolder;
   readonly #events: ThreadEvents;
-  readonly #marks = new StartMarks();
+  readonly #startFlags = new StartFlags();
   readonly #outputBacklog = createBacklog();
-  readonly #watch: StuckWatch;
+  readonly #watchdog: StuckWatch;
   readonly #exited = new Deferred<void>();
   /** The calls that were forwarded to the thread, by call id. */
-  readonly #relays = new Map<number, Relay>();
+  readonly #relays = new Map<number, RelayedCall>();
   #cancelledCount = 0;
   readonly #callerIds = new WeakMap<CallOwner, number>();
   /**
    * Tells the thread to forget a client connection when the connection has been garbage-collected.
    * Calls keep their connection in memory, so no call needs it by then.
    */
-  readonly #goneCallers = new FinalizationRegistry<number>((callerId) =>
+  readonly #collectedCallers = new FinalizationRegistry<number>((callerId) =>
     this.#connection.post({ kind: 'callerRemoved', callerId }),
   );
   #lastCallerId = 0;
-  #crash: unknown;
+  #crashReason: unknown;
   #isEnding = false;
   #isBlocked = false;
-  #stuckCalls: readonly Relay[] = [];
-  #hasAnswered = false;
+  #stuckCalls: readonly RelayedCall[] = [];
+  #hasResponded = false;
   #isReplaced = false;
 
   constructor(options: ThreadOptions, events: ThreadEvents) {
@@ -150,11 +150,11 @@ export class ServiceThread {
     const environment = createLinkEnvironment();
     this.#options = options;
     this.#events = events;
-    this.#watch = this.#createWatch();
+    this.#watchdog = this.#createWatchdog();
     this.#holder = createHolder(environment);
     this.#worker = new threads.Worker(toEntry(main), { workerData, transferList: [port2], name: source.name });
     this.#connection = new PortConnection(port, (reason) => {
-      this.#crash ??= reason;
+      this.#crashReason ??= reason;
       void this.#worker.terminate();
     });
     const onOpen = (): void => {
@@ -168,18 +168,18 @@ export class ServiceThread {
     });
     port.on('message', (message) => this.#receive(message)).unref();
     this.#worker.on('error', (error) => {
-      this.#crash ??= error;
+      this.#crashReason ??= error;
     });
     this.#worker.on('exit', (code) => {
       // Processes the messages that the thread sent before it exited, which may contain responses.
-      for (let left = threads.receiveMessageOnPort(port); left; left = threads.receiveMessageOnPort(port))
-        this.#receive(left.message);
+      for (let pending = threads.receiveMessageOnPort(port); pending; pending = threads.receiveMessageOnPort(port))
+        this.#receive(pending.message);
       this.#isEnding = true;
       port.close();
       this.#connection.end('the thread has ended');
-      for (const relay of this.#relays.values()) this.#forget(relay);
+      for (const relay of this.#relays.values()) this.#removeRelay(relay);
       this.#exited.resolve();
-      events.onEnded(this.#crash ?? `it exited with code ${code}`);
+      events.onEnded(this.#crashReason ?? `it exited with code ${code}`);
     });
   }
 
@@ -198,8 +198,8 @@ export class ServiceThread {
   }
 
   /** Whether a call has succeeded in the thread. */
-  get hasAnswered(): boolean {
-    return this.#hasAnswered;
+  get hasResponded(): boolean {
+    return this.#hasResponded;
   }
 
   /** Whether the thread was ended because it was stuck. */
@@ -212,7 +212,7 @@ export class ServiceThread {
    * encoded responses. If the thread exits or is blocked before the call has started, the result
    * comes from `callOtherThread` instead.
    */
-  call({ method, request, context }: ThreadRequest, elsewhere: () => unknown): unknown {
+  call({ method, request, context }: ThreadRequest, callOtherThread: () => unknown): unknown {
     const { ended, metadata, call: served } = context;
     if (ended !== undefined) throw ended;
     const handle: CallHandle = {
@@ -228,12 +228,14 @@ export class ServiceThread {
     const sent =
       requestsWanted === undefined
         ? request
-        : untouchedUntil(requestsWanted.promise, request as Items, itemsWanted?.promise);
+        : deferReadsUntil(requestsWanted.promise, request as Items, itemsWanted?.promise);
     const call = new (streamsResponses(method) ? RelayedStreamingCall : RelayedUnaryCall)(method, sent, options);
     const callId = this.#calls.lastId + 1;
-    const cell = this.#marks.offer(callId, (page) => this.#connection.postWithNext({ kind: 'marks', page }));
+    const cell = this.#startFlags.allocate(callId, (page) =>
+      this.#connection.postWithNext({ kind: 'startFlags', page }),
+    );
     const { limit } = served;
-    const relay: Relay = {
+    const relay: RelayedCall = {
       callId,
       cell,
       call,
@@ -242,7 +244,7 @@ export class ServiceThread {
       requestsWanted,
       itemsWanted,
       cancelled: undefined,
-      isHandedBack: false,
+      isReassigned: false,
       isLogged: false,
     };
     call.context = context;
@@ -258,17 +260,17 @@ export class ServiceThread {
     this.#relays.set(callId, relay);
     this.#worker.ref();
     const recover = (thrown: unknown): unknown => {
-      if (relay.isHandedBack) return elsewhere();
+      if (relay.isReassigned) return callOtherThread();
       const error = RpcError.from(thrown);
-      throw isUnreadable(error) ? served.takeBack(error) : this.#toHandlerError(error);
+      throw isUnreadable(error) ? served.revertHandlerStart(error) : this.#toHandlerError(error);
     };
     try {
       if (call instanceof UnaryCall) return call.run(this.#holder, this.#calls, 0).catch(recover);
-      return recovering(call.open(this.#holder, { connection: this.#calls, timeoutMs: 0 }), recover);
+      return withRecovery(call.open(this.#holder, { connection: this.#calls, timeoutMs: 0 }), recover);
     } finally {
       // If the call engine refused to send the call, `onEnded` is never called, so the call's state
       // is removed here.
-      if (call.owner === undefined) this.#forget(relay);
+      if (call.owner === undefined) this.#removeRelay(relay);
     }
   }
 
@@ -279,7 +281,7 @@ export class ServiceThread {
   async end(graceMs: number): Promise<void> {
     const clock = systemClock;
     this.#isEnding = true;
-    for (const relay of this.#relays.values()) this.#marks.withdraw(relay);
+    for (const relay of this.#relays.values()) this.#startFlags.withdraw(relay);
     this.#connection.post({ kind: 'exit' });
     if ((await waitFor(this.#exited.promise, { clock, ms: graceMs })) === 'done') return;
     // The wait is limited, because `terminate()` cannot interrupt a thread that is running native
@@ -287,38 +289,38 @@ export class ServiceThread {
     await waitFor(this.#worker.terminate(), { clock, ms: TERMINATE_MS });
   }
 
-  #receive(parcel: Parcel<NoteToServer>): void {
-    this.#connection.receive(parcel, (note) => this.#onNote(note));
-    if (this.#cancelledCount > 0 && !parcel.every(isNote)) this.#watch.noteAnswer();
+  #receive(batch: MessageBatch<ControlToServer>): void {
+    this.#connection.receive(batch, (controlMessage) => this.#onControlMessage(controlMessage));
+    if (this.#cancelledCount > 0 && !batch.every(isControlMessage)) this.#watchdog.recordResponse();
   }
 
-  #onNote(note: NoteToServer): void {
-    switch (note.kind) {
+  #onControlMessage(controlMessage: ControlToServer): void {
+    switch (controlMessage.kind) {
       case 'log':
-        return this.#options.logger[note.level](note.message, note.fields);
+        return this.#options.logger[controlMessage.level](controlMessage.message, controlMessage.fields);
       case 'output':
-        return writeOutput(note, this.#outputBacklog);
+        return writeOutput(controlMessage, this.#outputBacklog);
       case 'pong':
-        return this.#watch.notePong();
+        return this.#watchdog.recordPong();
       case 'requestsWanted':
-        return this.#relays.get(note.callId)?.requestsWanted?.resolve();
+        return this.#relays.get(controlMessage.callId)?.requestsWanted?.resolve();
       case 'itemsWanted':
-        return this.#relays.get(note.callId)?.itemsWanted?.resolve();
+        return this.#relays.get(controlMessage.callId)?.itemsWanted?.resolve();
       case 'handlerEnded': {
-        const relay = this.#relays.get(note.callId);
-        if (relay !== undefined) this.#forget(relay);
-        return this.#watch.noteAnswer();
+        const relay = this.#relays.get(controlMessage.callId);
+        if (relay !== undefined) this.#removeRelay(relay);
+        return this.#watchdog.recordResponse();
       }
       default:
-        return assertNever(note, 'note');
+        return assertNever(controlMessage, 'control message');
     }
   }
 
-  #forget(relay: Relay): void {
+  #removeRelay(relay: RelayedCall): void {
     if (!this.#relays.delete(relay.callId)) return;
-    this.#marks.release(relay);
+    this.#startFlags.release(relay);
     relay.cancelled?.resolve();
-    if (relay.cancelled !== undefined && --this.#cancelledCount === 0) this.#watch.stop();
+    if (relay.cancelled !== undefined && --this.#cancelledCount === 0) this.#watchdog.stop();
     this.#unrefIfIdle();
   }
 
@@ -326,7 +328,7 @@ export class ServiceThread {
     if (this.load === 0) this.#worker.unref();
   }
 
-  #createWatch(): StuckWatch {
+  #createWatchdog(): StuckWatch {
     const isAbandoned = (): boolean => {
       const running = this.#running();
       return running.length > 0 && running.every(({ cancelled }) => cancelled !== undefined);
@@ -349,24 +351,24 @@ export class ServiceThread {
     );
   }
 
-  #running(): Relay[] {
-    return [...this.#relays.values()].filter((relay) => this.#marks.hasBegun(relay));
+  #running(): RelayedCall[] {
+    return [...this.#relays.values()].filter((relay) => this.#startFlags.hasBegun(relay));
   }
 
   #onStuck({ silentMs, isBlocked }: { readonly silentMs: number; readonly isBlocked: boolean }): void {
     if (this.#isEnding) return;
     const { logger, source, replaceStuckAfterMs } = this.#options;
-    const isDue = silentMs >= replaceStuckAfterMs;
-    if (isBlocked || isDue) this.#handBackWaiting();
+    const shouldReplace = silentMs >= replaceStuckAfterMs;
+    if (isBlocked || shouldReplace) this.#reassignWaitingCalls();
     const running = this.#running();
     // A call may have started just before it could be withdrawn. Its caller is still waiting, so
     // the thread does not count as stuck.
     if (running.some(({ cancelled }) => cancelled === undefined)) return;
     const method = [...new Set(running.map(({ call }) => call.method.name))].join(', ');
     const fields = { service: source.name, method, silentMs: Math.round(silentMs) };
-    if (running.some(({ isLogged }) => !isLogged)) logger.error(STUCK, fields);
+    if (running.some(({ isLogged }) => !isLogged)) logger.error(STUCK_MESSAGE, fields);
     for (const relay of running) relay.isLogged = true;
-    if (isDue) {
+    if (shouldReplace) {
       logger.warn('a stuck thread is being replaced', fields);
       this.#isReplaced = true;
       void this.end(isBlocked ? 0 : EXIT_MS);
@@ -380,12 +382,12 @@ export class ServiceThread {
    * Withdraws the calls that have not started in this thread. Each of them looks for another thread
    * in a later microtask.
    */
-  #handBackWaiting(): void {
+  #reassignWaitingCalls(): void {
     for (const relay of this.#relays.values()) {
-      if (!this.#marks.withdraw(relay)) continue;
-      relay.isHandedBack = relay.cancelled === undefined;
+      if (!this.#startFlags.withdraw(relay)) continue;
+      relay.isReassigned = relay.cancelled === undefined;
       relay.call.cancel(peerError('CANCELLED', 'The call goes to another thread'));
-      this.#forget(relay);
+      this.#removeRelay(relay);
     }
   }
 
@@ -394,7 +396,7 @@ export class ServiceThread {
     if (known !== undefined) return known;
     const callerId = ++this.#lastCallerId;
     this.#callerIds.set(owner, callerId);
-    this.#goneCallers.register(owner, callerId);
+    this.#collectedCallers.register(owner, callerId);
     this.#connection.post({ kind: 'callerAdded', callerId, peer: copyPeer(peer) });
     const onClosing = (): void => this.#connection.post({ kind: 'callerClosing', callerId });
     if (owner.closing.aborted) onClosing();
@@ -406,23 +408,23 @@ export class ServiceThread {
    * Called when a forwarded call has ended. A call that the server's thread has cancelled keeps its
    * slot until its handler in the worker thread has ended.
    */
-  #onCallEnded(relay: Relay, error: RpcError | undefined): void {
+  #onCallEnded(relay: RelayedCall, error: RpcError | undefined): void {
     const { callId, call, context } = relay;
-    if (error === undefined) this.#hasAnswered = true;
-    else if (call.isConnectionLost) relay.isHandedBack = this.#marks.withdraw(relay);
+    if (error === undefined) this.#hasResponded = true;
+    else if (call.isConnectionLost) relay.isReassigned = this.#startFlags.withdraw(relay);
     else if (context.ended !== undefined || error.code === 'CANCELLED' || call.sender?.hasFailed) {
       this.#connection.post({ kind: 'cancel', callId, code: error.code, message: error.message });
-      if (!relay.isHandedBack) return this.#followHandler(relay);
+      if (!relay.isReassigned) return this.#trackCancelledHandler(relay);
     }
-    this.#forget(relay);
+    this.#removeRelay(relay);
   }
 
-  #followHandler(relay: Relay): void {
-    const hasBegun = !this.#marks.withdraw(relay);
+  #trackCancelledHandler(relay: RelayedCall): void {
+    const hasBegun = !this.#startFlags.withdraw(relay);
     relay.cancelled = new Deferred();
-    relay.context.call.followHandler(relay.cancelled.promise);
+    relay.context.call.trackHandlerWork(relay.cancelled.promise);
     this.#cancelledCount++;
-    this.#watch.noteCallerLeft(hasBegun);
+    this.#watchdog.recordCancellation(hasBegun);
   }
 
   /**
@@ -472,19 +474,19 @@ class RelayedStreamingCall extends StreamingCall {
  * then, the whole stream can still be given to another thread. The requests after the first also
  * wait for `restWanted`.
  */
-function untouchedUntil(wanted: Promise<void>, requests: Items, restWanted?: Promise<void>): AsyncIterable<unknown> {
+function deferReadsUntil(wanted: Promise<void>, requests: Items, restWanted?: Promise<void>): AsyncIterable<unknown> {
   let source: AsyncIterator<unknown> | Iterator<unknown> | undefined;
-  let isLeft = false;
+  let isClosed = false;
   const iterator: AsyncIterator<unknown> = {
     async next() {
       if (source === undefined) await wanted;
       else if (restWanted !== undefined) await restWanted;
-      if (isLeft) return DONE;
+      if (isClosed) return DONE;
       source ??= iteratorOf(requests);
       return source.next();
     },
     async return() {
-      isLeft = true;
+      isClosed = true;
       return (await source?.return?.()) ?? DONE;
     },
   };
@@ -495,23 +497,23 @@ function untouchedUntil(wanted: Promise<void>, requests: Items, restWanted?: Pro
  * Wraps a stream so that an error is passed to `recover`. Reading then continues with the stream
  * that `recover` returns or resolves to. If `recover` throws, the read fails with that error.
  */
-function recovering(
+function withRecovery(
   items: AsyncIterator<unknown>,
   recover: (error: unknown) => unknown,
 ): AsyncIterableIterator<unknown> {
   let next: Promise<AsyncIterator<unknown>> | undefined;
-  let isLeft = false;
+  let isClosed = false;
   const open = async (error: unknown): Promise<AsyncIterator<unknown>> =>
     (await recover(error)) as AsyncIterator<unknown>;
-  const goOn = async (error: unknown): Promise<IteratorResult<unknown>> => {
-    if (isLeft) return DONE;
+  const readRecovered = async (error: unknown): Promise<IteratorResult<unknown>> => {
+    if (isClosed) return DONE;
     next ??= open(error);
     return (await next).next();
   };
   return {
-    next: () => (next === undefined ? items.next().catch(goOn) : goOn(undefined)),
+    next: () => (next === undefined ? items.next().catch(readRecovered) : readRecovered(undefined)),
     async return() {
-      isLeft = true;
+      isClosed = true;
       const source = next === undefined ? items : await next.catch(() => undefined);
       return (await source?.return?.()) ?? DONE;
     },
@@ -556,4 +558,5 @@ function copyPeer({ address, certificate }: Peer): Peer {
 export const EXIT_MS = 1_000;
 const TERMINATE_MS = 1_000;
 const STUCK_MS = 10_000;
-const STUCK = 'a thread is stuck in a handler whose caller has left: make the handler end, or set replaceStuckAfterMs';
+const STUCK_MESSAGE =
+  'a thread is stuck in a handler whose caller has left: make the handler end, or set replaceStuckAfterMs';

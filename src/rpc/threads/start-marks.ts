@@ -7,23 +7,23 @@
  * the server's thread to withdraw it. A withdrawn call therefore never runs in that thread, and the
  * cell remains accurate even if the thread dies. Cells are reused, but call ids are not.
  */
-export class StartMarks {
+export class StartFlags {
   readonly #pages: Int32Array[] = [];
-  readonly #free: number[] = [];
+  readonly #freeCells: number[] = [];
 
   /**
    * Allocates the cell for a new call, on the server's thread. If a new page of shared memory is
    * needed, it is passed to `share`, which must deliver it to {@link addPage} in the worker thread.
    */
-  offer(callId: number, share: (page: Int32Array) => void): number {
-    if (this.#free.length === 0) {
+  allocate(callId: number, share: (page: Int32Array) => void): number {
+    if (this.#freeCells.length === 0) {
       const first = this.#pages.length * PAGE_CELLS;
       const page = new Int32Array(new SharedArrayBuffer(PAGE_CELLS * Int32Array.BYTES_PER_ELEMENT));
-      for (let index = 0; index < PAGE_CELLS; index++) this.#free.push(first + index);
+      for (let index = 0; index < PAGE_CELLS; index++) this.#freeCells.push(first + index);
       this.addPage(page);
       share(page);
     }
-    const cell = this.#free.pop() as number;
+    const cell = this.#freeCells.pop() as number;
     Atomics.store(this.#pageOf(cell), cell % PAGE_CELLS, callId);
     return cell;
   }
@@ -33,27 +33,28 @@ export class StartMarks {
   }
 
   /**
-   * On the service's thread: marks the call as begun. Returns false if the call was withdrawn, and
+   * Marks the call as started, in the worker thread. Returns false if the call was withdrawn and
    * must not run.
    */
-  begin({ cell, callId }: StartMark): boolean {
+  begin({ cell, callId }: StartFlag): boolean {
     return Atomics.compareExchange(this.#pageOf(cell), cell % PAGE_CELLS, callId, -callId) === callId;
   }
 
   /**
-   * On the server's thread: makes sure that the call never begins. Returns false if it has begun.
+   * Withdraws the call, on the server's thread, so that the worker thread never starts it. Returns
+   * false if the call has already started.
    */
-  withdraw({ cell, callId }: StartMark): boolean {
+  withdraw({ cell, callId }: StartFlag): boolean {
     return Atomics.compareExchange(this.#pageOf(cell), cell % PAGE_CELLS, callId, 0) !== -callId;
   }
 
-  hasBegun({ cell, callId }: StartMark): boolean {
+  hasBegun({ cell, callId }: StartFlag): boolean {
     return Atomics.load(this.#pageOf(cell), cell % PAGE_CELLS) === -callId;
   }
 
   /** On the server's thread: frees the cell of a call that has ended or was withdrawn. */
-  release({ cell }: StartMark): void {
-    this.#free.push(cell);
+  release({ cell }: StartFlag): void {
+    this.#freeCells.push(cell);
   }
 
   #pageOf(cell: number): Int32Array {
@@ -62,7 +63,7 @@ export class StartMarks {
 }
 
 /** The id of a call, and the index of its cell in shared memory. */
-export interface StartMark {
+export interface StartFlag {
   readonly callId: number;
   readonly cell: number;
 }

@@ -38,7 +38,7 @@ export class StuckWatch {
    * was later.
    */
   #silentSince = 0;
-  #unansweredPingAt: number | undefined;
+  #pendingPingSentAt: number | undefined;
   #isStuck = false;
 
   constructor(thread: WatchedThread, { clock, stuckMs }: { readonly clock: Clock; readonly stuckMs: number }) {
@@ -51,7 +51,7 @@ export class StuckWatch {
    * Records that a call was cancelled, and starts the checks if necessary. A call that had not
    * started does not reset the time for which the thread has been silent.
    */
-  noteCallerLeft(hasBegun: boolean): void {
+  recordCancellation(hasBegun: boolean): void {
     if (hasBegun || this.#timer === undefined) this.#silentSince = this.#clock.now();
     if (this.#timer !== undefined) return;
     this.#ping();
@@ -59,14 +59,14 @@ export class StuckWatch {
   }
 
   /** Records that the thread has sent data for a call, or that one of its handlers has ended. */
-  noteAnswer(): void {
+  recordResponse(): void {
     if (this.#timer === undefined) return;
     this.#silentSince = this.#clock.now();
     this.#recover();
   }
 
-  notePong(): void {
-    this.#unansweredPingAt = undefined;
+  recordPong(): void {
+    this.#pendingPingSentAt = undefined;
   }
 
   /** Stops the checks. Called when no cancelled call is left, or when the thread has ended. */
@@ -87,7 +87,7 @@ export class StuckWatch {
   #check(): void {
     const now = this.#clock.now();
     const silentMs = now - this.#silentSince;
-    const isBlocked = now - (this.#unansweredPingAt ?? now) >= this.#stuckMs;
+    const isBlocked = now - (this.#pendingPingSentAt ?? now) >= this.#stuckMs;
     this.#ping();
     this.#schedule();
     if (silentMs < this.#stuckMs || !this.#thread.isAbandoned()) return this.#recover();
@@ -96,8 +96,8 @@ export class StuckWatch {
   }
 
   #ping(): void {
-    if (this.#unansweredPingAt !== undefined) return;
-    this.#unansweredPingAt = this.#clock.now();
+    if (this.#pendingPingSentAt !== undefined) return;
+    this.#pendingPingSentAt = this.#clock.now();
     this.#thread.ping();
   }
 

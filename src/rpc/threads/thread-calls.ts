@@ -13,14 +13,14 @@ import { HandlerCall } from '../server/handler-call.ts';
 import type { CallContext, MethodRegistration } from '../service.ts';
 import { DONE, responsesOf, streamsResponses } from '../streams/iteration.ts';
 import { ThrottledLog } from '../throttled-log.ts';
-import { type StartMark, StartMarks } from './start-marks.ts';
+import { type StartFlag, StartFlags } from './start-marks.ts';
 import {
+  type ControlToServer,
+  type ControlToThread,
   createLinkEnvironment,
   linkSettings,
+  type MessageBatch,
   NO_LIMIT,
-  type NoteToServer,
-  type NoteToThread,
-  type Parcel,
   PortConnection,
   processNow,
   type ThreadSetup,
@@ -35,20 +35,20 @@ import {
  */
 export class ThreadCalls {
   readonly log: ThrottledLog;
-  readonly #connection: PortConnection<NoteToServer>;
+  readonly #connection: PortConnection<ControlToServer>;
   readonly #calls: ServerCalls;
   readonly #callers = new Map<number, Caller>();
   /** The caller and deadline of each call that has not started yet, by call id. */
-  readonly #origins = new Map<number, Origin>();
-  readonly #marks = new StartMarks();
-  readonly #starts = new Queue<() => void>();
+  readonly #origins = new Map<number, CallOrigin>();
+  readonly #startFlags = new StartFlags();
+  readonly #startQueue = new Queue<() => void>();
 
   constructor({ port, maxMetadataBytes }: ThreadSetup, methods: readonly MethodRegistration[]) {
     const clock = systemClock;
     const table = new MethodTable();
     for (const registration of methods.map(withPacedStreams))
       table.set(registration.method, (incoming) => new ThreadCall(incoming, registration, this));
-    this.log = new ThrottledLog({ clock, logger: createLogger((note) => this.post(note)) });
+    this.log = new ThrottledLog({ clock, logger: createLogger((controlMessage) => this.post(controlMessage)) });
     this.#connection = new PortConnection(port, (reason) =>
       process.nextTick(() => {
         throw new Error(`The connection to the server's thread was closed: ${reason}`);
@@ -70,52 +70,55 @@ export class ThreadCalls {
   }
 
   /** Processes a message from the server's thread. */
-  receive(parcel: Parcel<NoteToThread>): void {
-    this.#connection.receive(parcel, (note) => this.#onNote(note));
+  receive(batch: MessageBatch<ControlToThread>): void {
+    this.#connection.receive(batch, (controlMessage) => this.#onControlMessage(controlMessage));
   }
 
-  #onNote(note: NoteToThread): void {
-    switch (note.kind) {
+  #onControlMessage(controlMessage: ControlToThread): void {
+    switch (controlMessage.kind) {
       case 'callerAdded':
-        return void this.#callers.set(note.callerId, { peer: note.peer, closing: new AbortController() });
+        return void this.#callers.set(controlMessage.callerId, {
+          peer: controlMessage.peer,
+          closing: new AbortController(),
+        });
       case 'callerClosing':
-        return this.#callers.get(note.callerId)?.closing.abort(closingError());
+        return this.#callers.get(controlMessage.callerId)?.closing.abort(closingError());
       case 'callerRemoved':
-        return void this.#callers.delete(note.callerId);
+        return void this.#callers.delete(controlMessage.callerId);
       case 'call':
-        return void this.#origins.set(note.callId, {
-          callId: note.callId,
-          cell: note.cell,
-          caller: this.#callers.get(note.callerId) as Caller,
-          deadlineAt: note.deadlineAt,
+        return void this.#origins.set(controlMessage.callId, {
+          callId: controlMessage.callId,
+          cell: controlMessage.cell,
+          caller: this.#callers.get(controlMessage.callerId) as Caller,
+          deadlineAt: controlMessage.deadlineAt,
         });
       case 'cancel':
-        return this.#cancel(note.callId, peerError(note.code, note.message));
-      case 'marks':
-        return this.#marks.addPage(note.page);
+        return this.#cancel(controlMessage.callId, peerError(controlMessage.code, controlMessage.message));
+      case 'startFlags':
+        return this.#startFlags.addPage(controlMessage.page);
       case 'ping':
         return this.post({ kind: 'pong' });
       case 'exit':
         return process.exit();
       default:
-        return assertNever(note, 'note');
+        return assertNever(controlMessage, 'control message');
     }
   }
 
-  post(note: NoteToServer): void {
-    this.#connection.post(note);
+  post(controlMessage: ControlToServer): void {
+    this.#connection.post(controlMessage);
   }
 
   /**
    * Calls `start` in an event-loop iteration of its own, unless the call is cancelled or withdrawn
    * first.
    */
-  enqueue(callId: number, start: (origin: Origin) => void): void {
-    if (this.#starts.length === 0) setImmediate(this.#startNext);
-    this.#starts.push(() => {
+  enqueue(callId: number, start: (origin: CallOrigin) => void): void {
+    if (this.#startQueue.length === 0) setImmediate(this.#startNext);
+    this.#startQueue.push(() => {
       const origin = this.#origins.get(callId);
       this.#origins.delete(callId);
-      if (origin !== undefined && this.#marks.begin(origin)) start(origin);
+      if (origin !== undefined && this.#startFlags.begin(origin)) start(origin);
     });
   }
 
@@ -123,8 +126,8 @@ export class ThreadCalls {
     // A large response is sent in parts, as flow-control credit arrives. The next handler waits
     // until all parts are sent, because it may block the thread.
     if (this.#calls.connection.sending.unaryQueuedBytes > 0) return void setTimeout(this.#startNext, 1);
-    const start = this.#starts.shift();
-    if (this.#starts.length > 0) setImmediate(this.#startNext);
+    const start = this.#startQueue.shift();
+    if (this.#startQueue.length > 0) setImmediate(this.#startNext);
     start?.();
   };
 
@@ -144,7 +147,7 @@ interface Caller {
   readonly closing: AbortController;
 }
 
-interface Origin extends StartMark {
+interface CallOrigin extends StartFlag {
   readonly caller: Caller;
   readonly deadlineAt: number;
 }
@@ -176,7 +179,7 @@ class ThreadCall extends HandlerCall {
    * Always true, so that an undecodable request is reported as a refusal. The server's thread then
    * decides which error the original caller receives.
    */
-  protected override get hasOtherWorkers(): boolean {
+  protected override get callerCanTryOtherWorkers(): boolean {
     return true;
   }
 
@@ -249,8 +252,13 @@ type Items = AsyncIterable<unknown> | Iterable<unknown>;
  * Returns a logger that sends warnings and errors, such as handler failures, to the server's
  * logger.
  */
-function createLogger(post: (note: NoteToServer) => void): Logger {
-  const at = (level: 'warn' | 'error') => (message: string, fields?: LogFields) =>
+function createLogger(post: (controlMessage: ControlToServer) => void): Logger {
+  const createLogMethod = (level: 'warn' | 'error') => (message: string, fields?: LogFields) =>
     post({ kind: 'log', level, message, fields });
-  return { debug: () => undefined, info: () => undefined, warn: at('warn'), error: at('error') };
+  return {
+    debug: () => undefined,
+    info: () => undefined,
+    warn: createLogMethod('warn'),
+    error: createLogMethod('error'),
+  };
 }

@@ -22,7 +22,7 @@ import { Scheduler } from '../../base/util/scheduler.ts';
 import { type CallEnvironment, type CallSettings, DEFAULT_CALL_SETTINGS } from '../engine/call-settings.ts';
 import { resolveRuntime } from '../runtime.ts';
 import type { HelloMethod } from '../wire/hello.ts';
-import type { OutputNote } from './thread-output.ts';
+import type { OutputMessage } from './thread-output.ts';
 
 /** The `workerData` of a thread. */
 export interface ThreadSetup {
@@ -48,7 +48,7 @@ export interface ServiceSource {
  * that the frames lack, because a network connection has one caller, while the link carries the
  * calls of many. A "caller" here is a client connection of the server.
  */
-export type NoteToThread =
+export type ControlToThread =
   | { readonly kind: 'callerAdded'; readonly callerId: number; readonly peer: Peer }
   | { readonly kind: 'callerClosing' | 'callerRemoved'; readonly callerId: number }
   /**
@@ -64,7 +64,7 @@ export type NoteToThread =
       readonly deadlineAt: number;
     }
   /** Adds a page of shared memory to the thread's `StartFlags`. */
-  | { readonly kind: 'marks'; readonly page: Int32Array }
+  | { readonly kind: 'startFlags'; readonly page: Int32Array }
   /** Checks whether the thread's event loop is running. The thread responds with `pong`. */
   | { readonly kind: 'ping' }
   /** Tells the thread to call `process.exit()`. */
@@ -76,8 +76,8 @@ export type NoteToThread =
   | { readonly kind: 'cancel'; readonly callId: number; readonly code: ErrorCode; readonly message: string };
 
 /** A control message from a worker thread to the server's thread. */
-export type NoteToServer =
-  | OutputNote
+export type ControlToServer =
+  | OutputMessage
   | { readonly kind: 'pong' }
   /**
    * The thread has started a call with a stream of requests, so the server's thread may send the
@@ -100,10 +100,10 @@ export type NoteToServer =
  * The contents of one `postMessage`: frames and control messages, in the order in which they were
  * sent.
  */
-export type Parcel<TNote> = readonly (Frames | TNote)[];
+export type MessageBatch<TControl> = readonly (Frames | TControl)[];
 
 /** Returns whether a part of a message batch is a control message, as opposed to frames. */
-export function isNote<TNote>(part: Frames | TNote): part is TNote {
+export function isControlMessage<TControl>(part: Frames | TControl): part is TControl {
   return typeof part !== 'string' && !ArrayBuffer.isView(part);
 }
 
@@ -118,13 +118,13 @@ type Frames = Uint8Array | string;
  * report backpressure, because flow control already limits the streams, and the server's memory
  * budget counts the waiting requests.
  */
-export class PortConnection<TNote> implements Connection {
+export class PortConnection<TControl> implements Connection {
   readonly peer: Peer = { address: 'thread' };
   readonly usefulLanes = 1;
   readonly usefulBurstBytes: number = LINK_CREDIT_BYTES;
   readonly #port: MessagePort;
   readonly #onClose: (reason: string) => void;
-  #parcel: (Frames | TNote)[] = [];
+  #batch: (Frames | TControl)[] = [];
   #handler: ConnectionHandler | undefined;
   #laneHandler: LaneHandler | undefined;
   readonly #lane: Lane = {
@@ -153,18 +153,18 @@ export class PortConnection<TNote> implements Connection {
   }
 
   /** Posts a control message or frames immediately, together with any queued control messages. */
-  post(part: Frames | TNote): void {
-    this.#parcel.push(part);
-    this.#port.postMessage(this.#parcel);
-    this.#parcel = [];
+  post(part: Frames | TControl): void {
+    this.#batch.push(part);
+    this.#port.postMessage(this.#batch);
+    this.#batch = [];
   }
 
   /**
    * Queues a control message, to be posted together with the next frames or control message.
    * Batching pays off because most of the cost of `postMessage` is waking the other thread.
    */
-  postWithNext(note: TNote): void {
-    this.#parcel.push(note);
+  postWithNext(controlMessage: TControl): void {
+    this.#batch.push(controlMessage);
   }
 
   /**
@@ -172,12 +172,12 @@ export class PortConnection<TNote> implements Connection {
    * to `onControl`.
    */
   receive<TReceived extends { readonly kind: string }>(
-    parcel: Parcel<TReceived>,
-    onNote: (note: TReceived) => void,
+    batch: MessageBatch<TReceived>,
+    onControl: (controlMessage: TReceived) => void,
   ): void {
     if (this.#laneHandler === undefined) this.#handler?.onLane(this.#lane);
-    for (const part of parcel) {
-      if (isNote(part)) onNote(part);
+    for (const part of batch) {
+      if (isControlMessage(part)) onControl(part);
       else this.#laneHandler?.onData(typeof part === 'string' ? Buffer.from(part, 'latin1') : part);
     }
   }

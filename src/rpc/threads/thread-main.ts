@@ -9,26 +9,32 @@ import { workerData } from 'node:worker_threads';
 import { describe } from '../../base/errors/expect.ts';
 import type { MethodRegistration, ServiceRegistration } from '../service.ts';
 import { ThreadCalls } from './thread-calls.ts';
-import { isNote, type NoteToThread, type Parcel, type ServiceSource, type ThreadSetup } from './thread-link.ts';
+import {
+  type ControlToThread,
+  isControlMessage,
+  type MessageBatch,
+  type ServiceSource,
+  type ThreadSetup,
+} from './thread-link.ts';
 import { redirectOutput } from './thread-output.ts';
 
 const setup = workerData as ThreadSetup;
 const { port } = setup;
-redirectOutput(setup.outputBacklog, (note) => port.postMessage([note]));
+redirectOutput(setup.outputBacklog, (controlMessage) => port.postMessage([controlMessage]));
 
-const early: Parcel<NoteToThread>[] = [];
+const earlyBatches: MessageBatch<ControlToThread>[] = [];
 // The port is unreferenced while the module loads. If the module awaits a promise that can never
 // settle, the thread then exits instead of hanging.
 port.on('message', receiveWhileLoading).unref();
 await registerTsx();
 const calls = new ThreadCalls(setup, await loadMethods(setup.source));
 port.off('message', receiveWhileLoading);
-port.on('message', (parcel) => calls.receive(parcel)).ref();
-for (const parcel of early.splice(0)) calls.receive(parcel);
+port.on('message', (batch) => calls.receive(batch)).ref();
+for (const batch of earlyBatches.splice(0)) calls.receive(batch);
 
-function receiveWhileLoading(parcel: Parcel<NoteToThread>): void {
-  if (parcel.some((part) => isNote(part) && part.kind === 'exit')) process.exit();
-  early.push(parcel);
+function receiveWhileLoading(batch: MessageBatch<ControlToThread>): void {
+  if (batch.some((part) => isControlMessage(part) && part.kind === 'exit')) process.exit();
+  earlyBatches.push(batch);
 }
 
 /**

@@ -6,7 +6,7 @@
 import type { Writable } from 'node:stream';
 
 /** The control message that carries one write of a thread to stdout or stderr. */
-export interface OutputNote {
+export interface OutputMessage {
   readonly kind: 'output';
   readonly stream: 'stdout' | 'stderr';
   readonly bytes: Uint8Array;
@@ -24,7 +24,7 @@ export function createBacklog(): Int32Array {
  * Called in the worker thread to post every write to stdout or stderr immediately. The thread
  * blocks while the backlog is too large, like a process that writes to a full pipe.
  */
-export function redirectOutput(backlog: Int32Array, post: (note: OutputNote) => void): void {
+export function redirectOutput(backlog: Int32Array, post: (message: OutputMessage) => void): void {
   for (const stream of ['stdout', 'stderr'] as const) {
     const send = (chunk: string | Uint8Array, encoding: BufferEncoding): void => {
       // The bytes are copied, because posting a view would clone its whole underlying buffer.
@@ -49,7 +49,7 @@ export function redirectOutput(backlog: Int32Array, post: (note: OutputNote) => 
 }
 
 /** On the server's thread: writes what a thread has printed. */
-export function writeOutput({ stream, bytes }: OutputNote, backlog: Int32Array): void {
+export function writeOutput({ stream, bytes }: OutputMessage, backlog: Int32Array): void {
   const onWritten = (): void => {
     Atomics.sub(backlog, 0, bytes.length + WRITE_OVERHEAD_BYTES);
     Atomics.notify(backlog, 0);
@@ -59,15 +59,15 @@ export function writeOutput({ stream, bytes }: OutputNote, backlog: Int32Array):
   // function that may never call it.
   writable.write(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
   if (!writable.writableNeedDrain) return onWritten();
-  DRAINS.set(writable, DRAINS.get(writable) ?? nextDrain(writable));
-  void DRAINS.get(writable)?.then(onWritten);
+  DRAIN_PROMISES.set(writable, DRAIN_PROMISES.get(writable) ?? nextDrain(writable));
+  void DRAIN_PROMISES.get(writable)?.then(onWritten);
 }
 
 function nextDrain(writable: Writable): Promise<void> {
   return new Promise((resolve) => {
     const end = (): void => {
       writable.off('drain', end).off('close', end);
-      DRAINS.delete(writable);
+      DRAIN_PROMISES.delete(writable);
       resolve();
     };
     writable.on('drain', end).on('close', end);
@@ -78,7 +78,7 @@ function nextDrain(writable: Writable): Promise<void> {
  * The promise of each stream's next `drain` event. All writes that wait for a stream share it, so
  * that the stream needs only one listener.
  */
-const DRAINS = new WeakMap<Writable, Promise<void>>();
+const DRAIN_PROMISES = new WeakMap<Writable, Promise<void>>();
 
 const MAX_BACKLOG_BYTES = 1_048_576;
 /** The approximate memory that a posted message takes in addition to its bytes. */

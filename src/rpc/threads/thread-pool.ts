@@ -9,7 +9,7 @@ import type { MethodOwner } from '../service.ts';
 import { EXIT_MS, ServiceThread, type ThreadRequest } from './service-thread.ts';
 import type { ServiceSource } from './thread-link.ts';
 
-export interface PoolOptions {
+export interface ThreadPoolOptions {
   readonly threads: number;
   /**
    * How long a stuck thread may stay silent before it is replaced. Infinity means that it is never
@@ -32,7 +32,7 @@ export interface PoolOptions {
  * The pool always uses the real clock, even if the server has a fake one.
  */
 export class ThreadPool {
-  readonly #options: PoolOptions;
+  readonly #options: ThreadPoolOptions;
   readonly #server: Pick<MethodOwner, 'runtime' | 'settings'>;
   readonly #onChange: () => void;
   readonly #threads = new Set<ServiceThread>();
@@ -47,24 +47,24 @@ export class ThreadPool {
   #isClosed = false;
 
   /** `onChange` is called whenever {@link notReadyReason} may have changed. */
-  constructor(options: PoolOptions, server: Pick<MethodOwner, 'runtime' | 'settings'>, onChange: () => void) {
+  constructor(options: ThreadPoolOptions, server: Pick<MethodOwner, 'runtime' | 'settings'>, onChange: () => void) {
     this.#options = options;
     this.#server = server;
     this.#onChange = onChange;
-    for (let left = options.threads; left > 0; left--) this.#start(0);
+    for (let remaining = options.threads; remaining > 0; remaining--) this.#start(0);
   }
 
   /** The reason why the service is not ready, or undefined if it is ready. */
-  get obstacle(): 'loading' | 'stuck' | undefined {
+  get notReadyReason(): 'loading' | 'stuck' | undefined {
     const threads = [...this.#threads];
     if (this.#choose() === undefined)
       return threads.some(({ stuckCalls }) => stuckCalls.length > 0) ? 'stuck' : 'loading';
     // A handler that awaits forever does not block its thread, but it keeps its slot. The service
     // is stuck if such handlers hold its whole capacity.
-    const held = new Map<CallLimit, number>();
+    const stuckSlotsByLimit = new Map<CallLimit, number>();
     for (const { limit } of threads.flatMap(({ stuckCalls }) => stuckCalls))
-      if (limit) held.set(limit, (held.get(limit) ?? 0) + 1);
-    return [...held].some(([limit, slots]) => slots >= limit.capacity) ? 'stuck' : undefined;
+      if (limit) stuckSlotsByLimit.set(limit, (stuckSlotsByLimit.get(limit) ?? 0) + 1);
+    return [...stuckSlotsByLimit].some(([limit, slots]) => slots >= limit.capacity) ? 'stuck' : undefined;
   }
 
   /**
@@ -73,11 +73,11 @@ export class ThreadPool {
    * @throws RpcError
    */
   call(request: ThreadRequest): unknown {
-    const again = (): unknown => this.call(request);
+    const retry = (): unknown => this.call(request);
     const thread = this.#choose();
-    if (thread !== undefined) return thread.call(request, again);
+    if (thread !== undefined) return thread.call(request, retry);
     if (this.#failure !== undefined) throw this.#failure;
-    return this.#waitForChange(request.context.signal).then(again);
+    return this.#waitForChange(request.context.signal).then(retry);
   }
 
   /**
@@ -94,9 +94,9 @@ export class ThreadPool {
     this.#isClosed = true;
     this.#failure = relayRefusal('The server is closing', { retryAfterMs: RESTART_BACKOFF.firstMs });
     for (const restart of this.#restarts) restart.cancel();
-    const restMs = Math.max(EXIT_MS, Math.min(exitsAt - clock.now(), MAX_EXIT_MS));
+    const remainingExitMs = Math.max(EXIT_MS, Math.min(exitsAt - clock.now(), MAX_EXIT_MS));
     const ended = Promise.all(
-      [...this.#threads].map((thread) => thread.end(thread.isReady && thread.load === 0 ? restMs : EXIT_MS)),
+      [...this.#threads].map((thread) => thread.end(thread.isReady && thread.load === 0 ? remainingExitMs : EXIT_MS)),
     );
     this.#changed();
     await ended;
@@ -112,15 +112,15 @@ export class ThreadPool {
   #waitForChange(signal: AbortSignal): Promise<void> {
     signal.throwIfAborted();
     return new Promise((resolve, reject) => {
-      const wake = (): void => {
-        leaveSignal();
+      const retryCall = (): void => {
+        removeAbortListener();
         resolve();
       };
-      const leaveSignal = onAbort(signal, () => {
-        this.#waiting.delete(wake);
+      const removeAbortListener = onAbort(signal, () => {
+        this.#waiting.delete(retryCall);
         reject(signal.reason);
       });
-      this.#waiting.add(wake);
+      this.#waiting.add(retryCall);
     });
   }
 
@@ -144,7 +144,7 @@ export class ThreadPool {
         onEnded: (reason) => {
           this.#threads.delete(thread);
           const hasLoaded = readyAt !== undefined;
-          const hasServed = thread.hasAnswered || (readyAt !== undefined && systemClock.now() - readyAt >= STABLE_MS);
+          const hasServed = thread.hasResponded || (readyAt !== undefined && systemClock.now() - readyAt >= STABLE_MS);
           if (this.#isClosed) this.#logFailedExit(reason);
           else if (thread.isReplaced) this.#startAfter(0, { failures: 0, hasLoaded });
           else this.#restart(reason, { failures: hasServed ? 1 : failures + 1, hasLoaded });
@@ -194,7 +194,7 @@ export class ThreadPool {
 
   #changed(): void {
     this.#onChange();
-    for (const wake of this.#waiting) wake();
+    for (const retryCall of this.#waiting) retryCall();
     this.#waiting.clear();
   }
 }

@@ -14,7 +14,7 @@ import type { MethodOwner, MethodRegistration, RegisterOptions, ServiceRegistrat
 import { type AnyMethod, bytesCodec, rawMethod } from '../wire/method.ts';
 import { withDecodedMessages } from './decoded-messages.ts';
 import { findModule, findThreadMain } from './find-module.ts';
-import { type PoolOptions, ThreadPool } from './thread-pool.ts';
+import { ThreadPool, type ThreadPoolOptions } from './thread-pool.ts';
 
 /** The options of a service that runs in worker threads. */
 export interface ThreadedOptions extends RegisterOptions {
@@ -102,11 +102,11 @@ export function threaded(
  * service registered, and the health status of those servers follows the pool's readiness.
  */
 class ThreadedService {
-  readonly #options: PoolOptions;
-  readonly #users = new Set<User>();
+  readonly #options: ThreadPoolOptions;
+  readonly #attachedServers = new Set<AttachedServer>();
   #pool: ThreadPool | undefined;
 
-  constructor(options: PoolOptions) {
+  constructor(options: ThreadPoolOptions) {
     this.#options = options;
   }
 
@@ -119,37 +119,37 @@ class ThreadedService {
   }
 
   attach(server: MethodOwner): (graceMs: number, exitMs?: number) => Promise<void> {
-    const user: User = { server, obstacle: undefined, releaseHealth: undefined };
+    const attached: AttachedServer = { server, notReadyReason: undefined, releaseHealth: undefined };
     this.#pool ??= new ThreadPool(this.#options, server, () => this.#updateHealth());
-    this.#users.add(user);
+    this.#attachedServers.add(attached);
     this.#updateHealth();
     return async (graceMs, exitMs) => {
       const pool = this.#pool;
-      this.#users.delete(user);
-      user.releaseHealth?.();
-      if (this.#users.size > 0) return;
+      this.#attachedServers.delete(attached);
+      attached.releaseHealth?.();
+      if (this.#attachedServers.size > 0) return;
       this.#pool = undefined;
       await pool?.close(graceMs, exitMs);
     };
   }
 
   #updateHealth(): void {
-    const obstacle = this.#pool?.obstacle;
-    for (const user of this.#users) {
-      if (user.obstacle === obstacle) continue;
-      const releaseFormer = user.releaseHealth;
-      user.obstacle = obstacle;
-      user.releaseHealth = obstacle && user.server.health.hold(this.#options.source.name, obstacle);
+    const notReadyReason = this.#pool?.notReadyReason;
+    for (const attached of this.#attachedServers) {
+      if (attached.notReadyReason === notReadyReason) continue;
+      const releaseFormer = attached.releaseHealth;
+      attached.notReadyReason = notReadyReason;
+      attached.releaseHealth = notReadyReason && attached.server.health.hold(this.#options.source.name, notReadyReason);
       releaseFormer?.();
     }
   }
 }
 
 /** A server on which a method of the threaded service is registered. */
-interface User {
+interface AttachedServer {
   readonly server: MethodOwner;
   /** The reason for not being ready that was last reported to the server's health. */
-  obstacle: ThreadPool['obstacle'];
+  notReadyReason: ThreadPool['notReadyReason'];
   releaseHealth: (() => void) | undefined;
 }
 

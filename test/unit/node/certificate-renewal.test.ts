@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { followRenewals } from '../../../src/node/certificate-renewal.ts';
+import { watchCertificateRenewals } from '../../../src/node/certificate-renewal.ts';
 import type { Server } from '../../../src/node/server.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 import { createDevelopmentAuthority } from '../../../src/transports/certs/development-certificates.ts';
@@ -11,7 +11,7 @@ import { TestCluster } from '../../support/test-cluster.ts';
 const FIRST: Identity = { cert: 'first', key: 'key', ca: 'ca' };
 
 describe('a server whose certificate files are renewed', () => {
-  it('uses them within a minute, and goes on with the former ones while the new ones cannot be used', async () => {
+  it('uses the new files within a minute, and keeps the previous certificate while they cannot be used', async () => {
     const network = new TestNetwork();
     const warnings: string[] = [];
     const silent = { debug: () => undefined, info: () => undefined, error: () => undefined };
@@ -32,7 +32,7 @@ describe('a server whose certificate files are renewed', () => {
     } as unknown as Server;
 
     let files: Identity | RpcError = { ...FIRST, ca: 'old and new ca' };
-    const stop = followRenewals(server, async () => {
+    const stop = watchCertificateRenewals(server, async () => {
       if (files instanceof RpcError) throw files;
       return files;
     });
@@ -57,7 +57,7 @@ describe('a server whose certificate files are renewed', () => {
     assert.equal(settings.cert, 'from the application');
   });
 
-  it('does not take a certificate that names another node, or has expired', async () => {
+  it('does not install a certificate that names another node, or has expired', async () => {
     const network = new TestCluster();
     const { server } = await network.node('a');
     const authority = await createDevelopmentAuthority();
@@ -65,7 +65,7 @@ describe('a server whose certificate files are renewed', () => {
     const used: unknown[] = [];
     const { runtime, settings, cluster } = server;
     let files = foreign;
-    followRenewals(
+    watchCertificateRenewals(
       { runtime, settings, cluster, updateCertificate: async ({ cert }) => void used.push(cert) },
       async () => files,
     );
@@ -79,7 +79,7 @@ describe('a server whose certificate files are renewed', () => {
     assert.deepEqual(used, [own.cert]);
   });
 
-  it('waits with a certificate of another authority until that is in ca', async () => {
+  it('does not install a certificate of another authority until that authority is in ca', async () => {
     const network = new TestCluster();
     const { runtime, settings, cluster } = (await network.node('a')).server;
     const identity = async (): Promise<Required<Identity>> => {
@@ -90,7 +90,10 @@ describe('a server whose certificate files are renewed', () => {
     const used: unknown[] = [];
     let files = { ...other, cert: other.cert + own.ca, ca: own.ca };
     const server = { runtime, settings: { ...settings, ...own }, cluster };
-    followRenewals({ ...server, updateCertificate: async ({ cert }) => void used.push(cert) }, async () => files);
+    watchCertificateRenewals(
+      { ...server, updateCertificate: async ({ cert }) => void used.push(cert) },
+      async () => files,
+    );
     await network.advance(61_000);
     assert.match(network.logs.join(), /cannot use the certificate files.*No authority in ca has issued/);
     files = { ...other, ca: own.ca + other.ca };

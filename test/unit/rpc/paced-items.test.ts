@@ -92,7 +92,7 @@ describe('the pace of items', () => {
   const clock = { ms: 0, now: () => clock.ms };
   const after = (pace: ItemPace, ms: number) => {
     clock.ms += ms;
-    return pace.noteItem();
+    return pace.recordItem();
   };
 
   it('is slow for the first item, and for those that took a millisecond', () => {
@@ -105,7 +105,7 @@ describe('the pace of items', () => {
 
   it('leaves out the time for which the handler was held back', () => {
     const pace = new ItemPace(clock, {});
-    pace.noteItem();
+    pace.recordItem();
     clock.ms += 50;
     pace.restart();
     assert.equal(after(pace, 0), false);
@@ -114,7 +114,7 @@ describe('the pace of items', () => {
   it('is slow again within 32 items after a burst of any length', () => {
     for (let length = 20; length < 100; length++) {
       const pace = new ItemPace(clock, {});
-      for (let index = 0; index < length; index++) pace.noteItem();
+      for (let index = 0; index < length; index++) pace.recordItem();
       const verdicts = Array.from({ length: 37 }, () => after(pace, 20));
       assert.deepEqual(verdicts.slice(32), [true, true, true, true, true]);
     }
@@ -122,9 +122,9 @@ describe('the pace of items', () => {
 
   it('is slow at once when the handler has waited after a burst', () => {
     const pace = new ItemPace(clock, {});
-    for (let index = 0; index < 40; index++) pace.noteItem();
+    for (let index = 0; index < 40; index++) pace.recordItem();
     clock.ms += 20;
-    assert.deepEqual([pace.noteItem(true), after(pace, 20)], [true, true]);
+    assert.deepEqual([pace.recordItem(true), after(pace, 20)], [true, true]);
   });
 
   it('judges the first item by its own time only while the streams of its method are bursts or take no time', () => {
@@ -132,8 +132,8 @@ describe('the pace of items', () => {
     const firstOfStream = (length: number, ms = 0) => {
       const pace = new ItemPace(clock, method);
       const isSlow = after(pace, ms);
-      for (let index = 1; index < length; index++) pace.noteItem();
-      pace.noteEnd();
+      for (let index = 1; index < length; index++) pace.recordItem();
+      pace.recordEnd();
       return isSlow;
     };
     const verdicts = [
@@ -149,25 +149,25 @@ describe('the pace of items', () => {
   const isNextFirstItemSlow = (run: (pace: ItemPace) => void) => {
     const method = {};
     const quick = new ItemPace(clock, method);
-    quick.noteItem();
-    quick.noteEnd();
+    quick.recordItem();
+    quick.recordEnd();
     const pace = new ItemPace(clock, method);
-    assert.equal(pace.noteItem(), false, 'the method is trusted');
+    assert.equal(pace.recordItem(), false, 'the method is expected to burst');
     clock.ms += 20;
     run(pace);
-    return new ItemPace(clock, method).noteItem();
+    return new ItemPace(clock, method).recordItem();
   };
 
   for (const [what, run] of [
-    ['has a slow item, and goes on', (pace) => pace.noteItem()],
+    ['has a slow item, and goes on', (pace) => pace.recordItem()],
     [
       'blocks after its header, and ends in a burst',
       (pace) => {
-        for (let row = 0; row < 100; row++) pace.noteItem();
-        pace.noteEnd();
+        for (let row = 0; row < 100; row++) pace.recordItem();
+        pace.recordEnd();
       },
     ],
-    ['ends late', (pace) => pace.noteEnd()],
+    ['ends late', (pace) => pace.recordEnd()],
     ['fails, is left or waits for ever', () => undefined],
   ] as [string, (pace: ItemPace) => void][])
     it(`lets only one first item wait if a stream of a quick method ${what}`, () => {
@@ -176,8 +176,8 @@ describe('the pace of items', () => {
 
   it('learns nothing from an empty stream', () => {
     const method = {};
-    new ItemPace(clock, method).noteEnd();
-    assert.equal(new ItemPace(clock, method).noteItem(), true);
+    new ItemPace(clock, method).recordEnd();
+    assert.equal(new ItemPace(clock, method).recordItem(), true);
   });
 });
 

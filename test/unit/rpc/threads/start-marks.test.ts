@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { type StartMark, StartMarks } from '../../../../src/rpc/threads/start-marks.ts';
+import { type StartFlag, StartFlags } from '../../../../src/rpc/threads/start-marks.ts';
 
-describe('the start mark of a call', () => {
-  it('lets it either begin or be withdrawn, for any number of calls', () => {
+describe('the start flag of a call', () => {
+  it('lets the call either begin or be withdrawn, for any number of calls', () => {
     const { server, thread, offer } = pair();
     for (const mark of Array.from({ length: 1_000 }, (_, index) => offer(index + 1))) {
       if (mark.callId % 2 === 0)
@@ -26,7 +26,10 @@ describe('the start mark of a call', () => {
 });
 
 function pair() {
-  const [server, thread] = [new StartMarks(), new StartMarks()];
-  const offer = (callId: number): StartMark => ({ callId, cell: server.offer(callId, (page) => thread.addPage(page)) });
+  const [server, thread] = [new StartFlags(), new StartFlags()];
+  const offer = (callId: number): StartFlag => ({
+    callId,
+    cell: server.allocate(callId, (page) => thread.addPage(page)),
+  });
   return { server, thread, offer };
 }
