@@ -1,5 +1,5 @@
-//! Tokens with which a client that comes back shows that it has received datagrams at its IP address (RFC 9000, 8.1.3). Without one, its
-//! early data waits until the handshake has shown that.
+//! Address validation tokens (RFC 9000, 8.1.3). A returning client presents a token to prove that it has received datagrams at its IP
+//! address before. Without a token, its early data waits until the handshake has validated the address.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ pub fn config() -> ValidationTokenConfig {
     config
 }
 
-/// The newest tokens that were used. Once it is full, older ones are refused, so that none is accepted twice (RFC 9000, 8.1.4).
+/// Remembers the newest used tokens. Once the set is full, older tokens are refused, so that none is accepted twice (RFC 9000, 8.1.4).
 #[derive(Default)]
 struct UsedTokens(Mutex<BTreeSet<(SystemTime, u128)>>);
 
@@ -27,9 +27,9 @@ impl TokenLog for UsedTokens {
     }
 }
 
-/// On each connection, as many as session tickets.
+/// The number of tokens that a server sends on each connection. It equals the number of session tickets.
 const SENT: u32 = 2;
-/// As long as a client keeps its session tickets.
+/// A token is valid for as long as a client keeps its session tickets.
 const LIFETIME: Duration = Duration::from_secs(3_600);
 const REMEMBERED: usize = 16_384;
 

@@ -1,15 +1,15 @@
-//! What a peer's chain of certificates may cost.
+//! Limits the CPU time that verifying a peer's certificate chain can take.
 //!
-//! A verifier tries intermediates in every order, and checks the signatures of each order anew, from the authority down to the first bad
-//! one. Four made-up intermediates with the name of the authority have 65 orders. So each result is kept while a chain is searched. A limit
-//! on checks would not do: an honest chain needs many when authorities share a name or have signed each other.
+//! The verifier tries the intermediate certificates in every order, and checks the signatures of each order again, from the CA down to the
+//! first bad one. Four forged intermediates with the CA's name give 65 orders. So the results are cached during a search. Limiting the
+//! number of checks would not work, because a valid chain needs many checks when CAs share a name or have cross-signed each other.
 
 use std::cell::RefCell;
 use std::sync::OnceLock;
 
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm};
 
-/// Lets `verify` search a chain among the first few intermediates. Its verifier must use the algorithms of `remembering`.
+/// Calls `verify` with the first few intermediates, then clears the cache. Its verifier must use the algorithms from `remembering`.
 pub fn search<T>(intermediates: &[CertificateDer<'_>], verify: impl FnOnce(&[CertificateDer<'_>]) -> T) -> T {
     let mut bytes = 0;
     let fitting = intermediates.iter().take(MAX_INTERMEDIATES).take_while(|intermediate| {
@@ -21,7 +21,7 @@ pub fn search<T>(intermediates: &[CertificateDer<'_>], verify: impl FnOnce(&[Cer
     outcome
 }
 
-/// The same algorithms, which check each signature once in a `search`. Every call must pass the same ones.
+/// Wraps the algorithms so that each signature is checked only once per `search`. Every call must pass the same algorithms.
 pub fn remembering(algorithms: Algorithms) -> Algorithms {
     static WRAPPED: OnceLock<Vec<Remembering>> = OnceLock::new();
     static LIST: OnceLock<Vec<&dyn SignatureVerificationAlgorithm>> = OnceLock::new();
@@ -67,14 +67,14 @@ struct Check {
 }
 
 thread_local! {
-    /// Those of the search that is running.
+    /// The cached signature checks of the current search.
     static CHECKS: RefCell<Vec<Check>> = const { RefCell::new(Vec::new()) };
     /// How many signatures this thread has really checked.
     #[cfg(test)]
     pub static CHECKED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// Ten with the same name have so many orders that any peer could block the event loop for seconds.
+/// Further intermediates are ignored. Ten with the same name have so many orders that a peer could block the event loop for seconds.
 const MAX_INTERMEDIATES: usize = 4;
-/// Together. They are parsed again for each order, and an ordinary one has 0.5 to 2 KB.
+/// The limit on the total size of the intermediates, which are parsed again for each order. A typical one has 0.5 to 2 KB.
 const MAX_INTERMEDIATE_BYTES: usize = 16_384;

@@ -6,11 +6,11 @@ use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// IDs of three parts: the number of the process among those that share the port, random bytes, and a signature by which the server knows
-/// an ID as its own, even one from before a restart. An observer can see from it which process serves a client, and not more.
+/// Generates IDs of three parts: the number of the process among those that share the port, random bytes, and a signature by which the
+/// server recognizes its own IDs, even after a restart. An observer learns only which process serves a client.
 ///
-/// The generator of `quinn_proto` has three random bytes. That is too few for retries, whose IDs are not compared with those in use: with
-/// 10,000 connections, one client in 200 would get the ID of another connection and never an answer.
+/// The generator of `quinn_proto` uses three random bytes. That is too few for Retry packets, whose IDs are not checked against those in
+/// use: with 10,000 connections, one client in 200 would get the ID of another connection and never receive a response.
 pub struct ServerIds {
     pub number: u8,
     pub key: hmac::Key,
@@ -46,7 +46,7 @@ impl ConnectionIdGenerator for ServerIds {
     }
 }
 
-/// After the number and eight random bytes.
+/// The offset of the signature, which follows the process number and eight random bytes.
 const SIGNATURE_AT: usize = 9;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! All QUIC connections of one UDP socket. `quinn_proto` implements the protocol; this file connects it to the socket, the clock and
 //! JavaScript's events.
 //!
-//! Nothing here waits or runs by itself. `receive` is called when the socket is readable, `expire` at `next_deadline`, and `flush` after
-//! anything else: it sends what is due and collects events.
+//! The engine never blocks and has no thread. Its owner calls `receive` when the socket is readable, `expire` at `next_deadline`, and
+//! `flush` after any other call. `flush` sends the pending datagrams and collects events. A lane is a bidirectional QUIC stream.
 
 mod admission;
 mod endings;
@@ -43,24 +43,24 @@ pub struct Engine {
     /// The other processes on the same port.
     siblings: Option<Siblings>,
     endpoint: Endpoint,
-    /// Signs retry tokens. Processes with the same secret accept them too.
+    /// Signs retry tokens. Other processes with the same secret accept these tokens too.
     token_key: Option<Arc<hkdf::Prk>>,
-    /// By the handle that `endpoint` gave.
+    /// Indexed by the connection handle that `endpoint` assigned.
     connections: Vec<Option<Conn>>,
     handles: HashMap<u32, usize>,
     lanes: HashMap<u32, Lane>,
     deadlines: BTreeSet<(Instant, usize)>,
     /// Connections that may have datagrams or events. Served round-robin while the socket is full.
     changed: VecDeque<usize>,
-    /// Lanes with more input than was read at once.
+    /// Lanes that still have unread input, because one read is limited to `READ_BYTES` or the lane was paused.
     unread: VecDeque<u32>,
     input: Budget,
     output: Budget,
     last_id: u32,
     max_connections: usize,
-    /// Advertised to peers; larger datagrams are dropped. A datagram full of tiny frames takes quadratic time.
+    /// Advertised to peers. Larger datagrams are dropped, because processing one that is full of tiny frames takes quadratic time.
     max_datagram_bytes: u16,
-    /// Clients that have finished their handshakes.
+    /// The number of connected clients that have finished their handshakes.
     accepted: usize,
     handshakes: Handshakes,
     transmit: Vec<u8>,
@@ -73,38 +73,38 @@ struct Conn {
     inner: Connection,
     lanes: BTreeMap<StreamId, u32>,
     large_writes: LargeWrites,
-    /// Flow control within the memory budget. Only at a server.
+    /// The flow control windows, which are kept within the server's memory budget. `None` at a client.
     windows: Option<Windows>,
     deadline: Option<Instant>,
-    /// A peer that has not finished the handshake by then is dropped.
+    /// The deadline of the handshake. A client that has not finished its handshake by this time is dropped.
     handshake_until: Option<Instant>,
-    /// The address of the handshake. The peer may claim another one right after it, which is not validated yet.
+    /// The peer's address during the handshake. Its current address may be unvalidated, because it can migrate right afterwards.
     first_address: SocketAddr,
-    /// A token or the handshake has shown that the peer receives what is sent there.
+    /// Whether a token or the handshake has shown that the peer receives datagrams at `first_address`.
     is_address_proven: bool,
     closed_port: Option<ClosedPort>,
-    /// Datagrams received from the peer when its port was last reported as closed.
+    /// The number of datagrams that had been received from the peer when its port was last reported as closed.
     reported_at: Option<u64>,
-    /// Frames of lanes that were sent until now.
+    /// The number of STREAM frames sent so far. `probe_tail` uses it to detect that more data was sent.
     sent_frames: u64,
-    /// When the peer is asked for an acknowledgment, unless more is sent before.
+    /// When to send the tail loss probe, a ping that asks for an acknowledgment. Sending more data postpones it.
     tail_probe: Option<Instant>,
     /// Counts the calls of `find_abuse`.
     checks: u8,
-    /// It counts in `accepted`.
+    /// Whether this connection is counted in `Engine::accepted`.
     has_slot: bool,
-    /// It counts in `handshakes`. One that fails does so until it is removed, because it keeps its memory.
+    /// Whether this connection is counted in `Engine::handshakes`. A failed handshake counts until its memory is freed.
     has_handshake_slot: bool,
     is_changed: bool,
     is_peer_told: bool,
     is_end_told: bool,
-    /// Code and reason of a close that waits for the handshake: until then, QUIC hides them from the peer (RFC 9000, 10.2.3).
+    /// Code and reason of a close that is postponed until the handshake ends. Before that, QUIC would hide them (RFC 9000, 10.2.3).
     closing: Option<(u32, Bytes)>,
 }
 
 impl Conn {
-    /// Tail loss probe. `quinn_proto` detects the loss of the last datagram of a message after two round trips. A ping shortly after the
-    /// message saves one of them. With short round trips, there is little to save.
+    /// Schedules a tail loss probe. If the last datagram of a message is lost, `quinn_proto` needs two round trips to detect that. A ping
+    /// shortly after the message saves one of them. The probe is skipped if round trips are so short that it would save little.
     fn probe_tail(&mut self, now: Instant) {
         if self.inner.rtt() < TAIL_PROBE_DELAY * 2 {
             return;
@@ -128,7 +128,7 @@ impl Engine {
         let socket = Socket::bind(address, sharing)?;
         let siblings = match sharing {
             Sharing::Always => Some(Siblings::join(socket.local_address()?)?),
-            // Without a loopback interface a server works as well, but alone.
+            // If the loopback socket cannot be bound, the server still works, but cannot forward datagrams to other processes.
             Sharing::Later if cfg!(target_os = "linux") => Siblings::join(socket.local_address()?).ok(),
             _ => None,
         };
@@ -148,7 +148,7 @@ impl Engine {
         // After a crash, every client needs its own stateless reset, and the default allows 50 a second. A reset is smaller than the
         // datagram that causes it, so it cannot amplify (RFC 9000, 10.3.3).
         config.min_reset_interval(Duration::ZERO);
-        // Leaves the second bit of a datagram to tell QUIC from everything else.
+        // Keeps the second bit of every datagram set, because `on_datagram` uses that bit to tell QUIC from other traffic.
         config.grease_quic_bit(false);
         Ok(Engine {
             events: Events::default(),
@@ -178,13 +178,13 @@ impl Engine {
         &self.socket
     }
 
-    /// The sockets whose readiness calls for `receive`.
+    /// Returns the sockets that the event loop must watch: the main socket, then the socket for forwarded datagrams, if any.
     pub fn raw_sockets(&self) -> Vec<RawSocket> {
         let siblings = self.siblings.iter().map(|siblings| siblings.socket.raw());
         std::iter::once(self.socket.raw()).chain(siblings).collect()
     }
 
-    /// Accepts connections from now on, with this identity.
+    /// Accepts connections from now on, with the certificate and settings in `config`.
     pub fn serve(&mut self, mut config: ServerConfig, max_connections: usize, max_buffered_bytes: usize) {
         if let Some(key) = &self.token_key {
             config.token_key(Arc::<hkdf::Prk>::clone(key));
@@ -210,7 +210,7 @@ impl Engine {
     }
 
     pub fn connect(&mut self, id: u32, remote: SocketAddr, server_name: &str, config: ClientConfig, now: Instant) {
-        // JavaScript forgets what it has closed a little earlier than the engine does.
+        // JavaScript frees the id of a closed connection a little earlier than the engine does, so the id may still be in use here.
         if self.has_connection(id) {
             return self.events.push(Kind::Closed, id, end(By::Network, 0, b"the id of the connection is still in use"));
         }
@@ -244,7 +244,7 @@ impl Engine {
         }
     }
 
-    /// Reads the datagrams that siblings have forwarded. They are never forwarded again, so they cannot loop.
+    /// Reads the datagrams that other processes on this port have forwarded. They are never forwarded again, so they cannot loop.
     pub fn receive_forwarded(&mut self, now: Instant) {
         let forwarded = self.siblings.as_mut().map(Siblings::receive).unwrap_or_default();
         self.on_batch(forwarded, now);
@@ -262,7 +262,7 @@ impl Engine {
         }
         let mut response = Vec::new();
         let Origin { remote, local_ip, ecn } = origin;
-        // Whatever a peer sends must not end the process, even if it finds a mistake in the protocol code.
+        // Catches panics, so that a datagram that triggers a bug in `quinn_proto` cannot crash the process.
         let event = catch_unwind(AssertUnwindSafe(|| self.endpoint.handle(now, remote, local_ip, ecn, datagram, &mut response)));
         match event.unwrap_or(None) {
             Some(DatagramEvent::ConnectionEvent(ConnectionHandle(handle), event)) => {
@@ -275,7 +275,7 @@ impl Engine {
         }
     }
 
-    /// When `expire` is due.
+    /// Returns the time at which `expire` must be called next.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.handshakes.deadline().into_iter().chain(self.deadlines.first().map(|&(deadline, _)| deadline)).min()
     }
@@ -324,7 +324,7 @@ impl Engine {
         }
     }
 
-    /// Whether the socket's send buffer is full: `flush` is due when it is writable.
+    /// Whether the socket's send buffer is full. If so, call `flush` when the socket becomes writable.
     pub fn is_send_blocked(&self) -> bool {
         self.socket.is_full()
     }
@@ -336,7 +336,7 @@ impl Engine {
             }
             let mut has_news = false;
             while let Some(event) = self.connection(handle).inner.poll_endpoint_events() {
-                // The state of the connection is no proof: a late packet can take it back from drained to closed.
+                // Waits for the event instead of checking the state, because a late packet can change the state from drained to closed.
                 if event.is_drained() {
                     return self.remove_ended(handle, now);
                 }
@@ -366,7 +366,7 @@ impl Engine {
             return self.drop_broken(handle);
         }
         if self.connection(handle).inner.is_drained() {
-            // Sending has ended it, and its last events wait.
+            // The connection ended while sending. Queue it again, so that its last events are processed.
             return self.mark(handle);
         }
         let conn = self.connections[handle].as_mut().expect("an open connection");
@@ -383,7 +383,7 @@ impl Engine {
         }
     }
 
-    /// Returns false when the protocol code sends more than any window allows: it is in an endless loop.
+    /// Sends a connection's datagrams. Returns false if `quinn_proto` produces more than any window allows, which means an endless loop.
     fn send(&mut self, handle: usize, now: Instant) -> bool {
         let mut contents = std::mem::take(&mut self.transmit);
         let mut bytes_left = 2 * windows::MAX_SEND_BYTES;
@@ -424,7 +424,7 @@ impl Engine {
             Event::Stream(StreamEvent::Readable { id }) => self.read_some(handle, id, now),
             Event::Stream(StreamEvent::Writable { id }) => {
                 let conn = self.connection(handle);
-                // A held lane waits for its turn in `resume_held`.
+                // A lane that waits for credit for a large write is resumed by `resume_held` instead, in round-robin order.
                 if let Some(&lane) = conn.lanes.get(&id)
                     && !conn.large_writes.is_held(lane)
                 {
@@ -436,7 +436,7 @@ impl Engine {
         }
     }
 
-    /// An id for a connection or lane that the peer has opened. Any client can make the counter wrap around within hours.
+    /// Returns an unused id for a connection or lane that the peer opened. A client can make the counter wrap around within hours.
     fn new_id(&mut self) -> u32 {
         loop {
             self.last_id = self.last_id.checked_add(1).unwrap_or(ENGINE_IDS + 1);
@@ -498,21 +498,21 @@ impl Engine {
     }
 }
 
-/// RFC 9000, 17.2 and 17.3: set in every QUIC datagram.
+/// This bit is set in the first byte of every QUIC datagram (RFC 9000, 17.2 and 17.3).
 const QUIC_BIT: u8 = 0x40;
-/// Ids from here on are given by the engine, those below by JavaScript.
+/// The engine assigns the connection and lane ids from this number upwards. JavaScript assigns the lower ones.
 const ENGINE_IDS: u32 = 1 << 31;
-/// Further datagrams of a client that waits for its handshake, such as early data. What does not fit is sent again.
+/// The buffer for further datagrams, such as early data, of a client whose handshake is queued. The client resends what does not fit.
 const WAITING_BYTES: u64 = 16 << 10;
 const ALL_WAITING_BYTES: u64 = 1 << 20;
 const MAX_BATCHES: usize = 4;
 /// After this long, the engine yields to the event loop. The remaining work waits for the next iteration.
 const TIME_SLICE: Duration = Duration::from_millis(5);
 const ETHERNET_DATAGRAM_BYTES: u16 = 1_472;
-/// As in `mtuOf` in `src/transports/quic/quic-engine.ts`.
+/// Must match `mtuOf` in `src/transports/quic/quic-engine.ts`.
 const LOOPBACK_DATAGRAM_BYTES: u16 = 16_383;
 const MAX_SEND_BYTES: usize = 65_000;
-/// A system call takes its time, however few bytes it sends.
+/// `send` counts each transmission as at least this many bytes, because a system call takes time even if it sends very little.
 const MIN_TRANSMIT_COST: usize = 1_200;
 const TAIL_PROBE_DELAY: Duration = Duration::from_millis(2);
 

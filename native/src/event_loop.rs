@@ -1,5 +1,5 @@
-//! The little of libuv that the engine needs: sockets and a timer in the event loop of Node.js. The functions are looked up in the running
-//! program at run time, so that a runtime without them gets an error instead of a crash.
+//! Minimal libuv bindings, which add sockets and a timer to the event loop of Node.js. The functions are looked up in the running program,
+//! so that a runtime without them gets an error instead of a crash.
 
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -20,7 +20,7 @@ pub type RawSocket = std::os::fd::RawFd;
 #[cfg(windows)]
 pub type RawSocket = std::os::windows::io::RawSocket;
 
-/// Node.js itself, to look up the functions of the libraries inside it.
+/// Opens the running executable, in which the libuv functions are looked up.
 fn this_program() -> Option<Library> {
     #[cfg(unix)]
     return Some(Library::this());
@@ -30,12 +30,12 @@ fn this_program() -> Option<Library> {
 
 /// Gets the callbacks of the sockets and the timer.
 pub trait Owner {
-    /// Something can be read or sent, at the first socket or another one. With `has_errors`, the system also reports what happened to
-    /// earlier datagrams.
+    /// Called when a socket is readable or writable. `is_first` says whether it is the first of the watched sockets. `has_errors` means
+    /// that the operating system has error reports about datagrams that were sent earlier.
     fn on_socket(&self, is_first: bool, has_errors: bool);
-    /// Must call `Watch::note_timer`.
+    /// Called when the timer fires. The implementation must call `Watch::note_timer`.
     fn on_timer(&self);
-    /// One of the sockets or the timer is gone from the event loop.
+    /// Called once for each socket and for the timer, when the event loop has closed its handle.
     fn on_closed(&self);
 }
 
@@ -87,14 +87,14 @@ fn uv() -> &'static Uv {
 
 static UV: OnceLock<Result<Uv, String>> = OnceLock::new();
 
-/// Sockets and a timer in an event loop. Each holds the owner until it is closed.
+/// The libuv handles of the sockets and the timer. Each handle keeps the owner alive until the handle is closed.
 pub struct Watch<T: Owner> {
     polls: Vec<Handle>,
     timer: Handle,
-    /// If there is one, `timer` watches it instead of being a timer itself.
+    /// If this is set, `timer` is a poll handle that watches this descriptor, instead of a libuv timer.
     #[cfg(target_os = "linux")]
     timer_fd: Option<TimerFd>,
-    /// What the event loop waits for; 0 when it has stopped.
+    /// The poll events that the event loop waits for, or 0 if it has stopped watching.
     watched: Cell<c_int>,
     owner: PhantomData<Rc<T>>,
 }
@@ -146,10 +146,10 @@ impl<T: Owner> Watch<T> {
         }
     }
 
-    /// Tells the owner when something can be read; with `wants_writable` also when the first socket can send.
+    /// Calls the owner when a socket is readable, and with `wants_writable` also when the first socket is writable.
     pub fn watch_sockets(&self, wants_writable: bool) {
         let events = if wants_writable { READABLE | WRITABLE } else { READABLE };
-        // Asking again for the same would cost two system calls.
+        // Restarting the poll handles with the same events would cost two needless system calls.
         if self.watched.replace(events) == events {
             return;
         }
@@ -164,18 +164,18 @@ impl<T: Owner> Watch<T> {
         }
     }
 
-    /// After errors of the socket, the event loop has stopped watching it.
+    /// Records that libuv has stopped watching a socket after an error, so that `watch_sockets` starts it again.
     pub fn note_errors(&self) {
         self.watched.set(0);
     }
 
-    /// The owner has been told that the time has come.
+    /// Disarms the timerfd after it has fired. Otherwise it would stay readable and fire again.
     pub fn note_timer(&self) {
         #[cfg(target_os = "linux")]
         self.timer_fd.iter().for_each(|timer_fd| timer_fd.set(0));
     }
 
-    /// Tells the owner once after this many milliseconds, at least one, instead of the time set before.
+    /// Calls the owner once after `ms` milliseconds, which must be at least 1. Replaces the time that was set before.
     pub fn set_timer(&self, ms: u64) {
         #[cfg(target_os = "linux")]
         if let Some(timer_fd) = &self.timer_fd {
@@ -185,7 +185,7 @@ impl<T: Owner> Watch<T> {
         unsafe { (uv().timer_start)(self.timer, on_timer::<T>, ms, 0) };
     }
 
-    /// Stops all at once, so that the sockets may be closed right after this. The owner is released in the next event-loop iteration.
+    /// Stops all handles at once, so the sockets may be closed right afterwards. The owner is released in the next event-loop iteration.
     pub fn close(self) {
         // SAFETY: as above; the callback frees the memory.
         unsafe {
@@ -198,7 +198,7 @@ impl<T: Owner> Watch<T> {
     }
 }
 
-/// Memory for a handle of either kind, which holds the owner.
+/// Allocates memory for a poll or timer handle, and stores a reference to the owner in it.
 fn new_handle<T: Owner>(owner: &Rc<T>) -> Handle {
     let handle = Box::into_raw(vec![0_u128; words()].into_boxed_slice()).cast::<c_void>();
     // SAFETY: the memory has the size and alignment that libuv asks for.
@@ -212,7 +212,7 @@ fn words() -> usize {
     size(POLL).max(size(TIMER)).div_ceil(size_of::<u128>())
 }
 
-/// The owner, kept alive while it is told something: it may close the watch meanwhile.
+/// Returns a new reference to the owner. It keeps the owner alive during a callback, in which the owner may close the watch.
 ///
 /// # Safety
 /// `handle` was made by `new_handle` with the same `T` and is not closed.
@@ -250,7 +250,7 @@ unsafe extern "C" fn on_closed<T: Owner>(handle: Handle) {
     }
 }
 
-// Kinds and events of uv.h.
+// Handle types and poll events, as defined in uv.h.
 const POLL: c_int = 8;
 const TIMER: c_int = 13;
 const READABLE: c_int = 1;

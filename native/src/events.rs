@@ -1,10 +1,10 @@
-//! What the engine has to tell JavaScript. Events cross the boundary in batches: numbers in one array, bytes in another.
+//! The events that the engine reports to JavaScript. They are passed in batches: numbers in one array, and bytes in another (the slab).
 
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-/// What happened. The numbers are shared with `src/transports/quic/quic-engine.ts`.
+/// The type of an event. The numbers are shared with `src/transports/quic/quic-engine.ts`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Kind {
@@ -18,7 +18,7 @@ pub enum Kind {
     Data = 4,
     /// A lane that was full is writable again.
     Drained = 5,
-    /// The peer ended a lane while the connection lives. Bytes: the reason.
+    /// The peer ended a lane while the connection is still open. Bytes: the reason.
     LaneEnded = 6,
     /// A session ticket allows data to be sent before the handshake is complete.
     Early = 7,
@@ -31,14 +31,14 @@ struct Event {
     bytes: Bytes,
 }
 
-/// Numbers per record: kind, id, and either value and 0, or where the bytes are and how many.
+/// The numbers in one record: kind, id, and then either `value` and 0, or the offset and length of the event's bytes in the slab.
 pub const RECORD: usize = 4;
 
 /// Events in the order in which they happened.
 #[derive(Default)]
 pub struct Events {
     waiting: VecDeque<Event>,
-    /// Connections and lanes that the engine has forgotten. JavaScript uses their ids until it has handled the event that ends them.
+    /// The ids of removed connections and lanes. They must not be reused until JavaScript has handled the events that end them.
     forgotten: BTreeSet<u32>,
 }
 
@@ -55,12 +55,12 @@ impl Events {
         self.waiting.is_empty()
     }
 
-    /// The engine has forgotten a connection or a lane.
+    /// Records that the engine has removed a connection or a lane, so that its id is not reused too early.
     pub fn forget(&mut self, id: u32) {
         self.forgotten.insert(id);
     }
 
-    /// Whether JavaScript may still use the id of something that the engine has forgotten.
+    /// Whether JavaScript may still use this id, although the engine has removed its connection or lane.
     pub fn remembers(&self, id: u32) -> bool {
         self.forgotten.contains(&id)
     }
@@ -68,7 +68,7 @@ impl Events {
     /// Moves as many events as fit into `records` and `slab`, and returns how many records there are. Successive data of one lane becomes
     /// one record.
     pub fn take(&mut self, records: &mut [u32], slab: &mut [u8]) -> usize {
-        // JavaScript asks again only when it has handled all that it took before.
+        // JavaScript calls again only after handling the previous batch. So with an empty queue, it no longer uses the removed ids.
         if self.waiting.is_empty() && !self.forgotten.is_empty() {
             self.forgotten.clear();
         }
@@ -79,10 +79,10 @@ impl Events {
             let joins =
                 is_data && count > 0 && records[previous - RECORD] == Kind::Data as u32 && records[previous - RECORD + 1] == event.id;
             if !is_data {
-                // An event that never fits would hold up all others for good.
+                // An event that is larger than the slab would block all later events forever.
                 event.bytes.truncate(slab.len());
             }
-            // Data may be cut; everything else must fit whole.
+            // Data may be split across batches. Every other event must fit completely.
             let length = if is_data { event.bytes.len().min(slab.len() - used) } else { event.bytes.len() };
             let has_free_slot = used + length <= slab.len() && (joins || previous + RECORD <= records.len());
             if !has_free_slot || (is_data && length == 0) {

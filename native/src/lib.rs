@@ -1,7 +1,7 @@
 //! The QUIC engine of RpcNet as a module for Node.js. This file is the boundary: everything JavaScript can call, and the one callback.
 //!
-//! The engine runs in Node's own event loop. A call from JavaScript only notes what is wanted; `flush`, at the end of the tick, sends it.
-//! What has happened waits in `Events` until JavaScript takes it.
+//! The engine runs in Node's own event loop. A call from JavaScript only queues its work, and `flush` sends the datagrams at the end of the
+//! tick. Events wait in `Events` until JavaScript fetches them with `take`.
 
 mod address_tokens;
 mod chains;
@@ -41,7 +41,7 @@ pub struct TlsOptions {
     pub alpn: String,
     /// For servers: `none`, `recognize`, `request` or `require`.
     pub client_auth: Option<String>,
-    /// Certificates that are trusted themselves.
+    /// Pinned certificates, which are trusted directly, whoever signed them.
     pub pins: Option<Vec<PinnedCertificate>>,
     pub idle_timeout_ms: u32,
     pub mtu: u32,
@@ -76,7 +76,7 @@ impl TlsOptions {
     }
 }
 
-/// What a client shows and trusts. Session tickets are kept with it, so it may outlive the sockets that use it.
+/// A client's certificate and trust settings. It also stores the session tickets, so it may outlive the sockets that use it.
 #[napi]
 pub struct QuicIdentity {
     config: ClientConfig,
@@ -101,8 +101,8 @@ pub struct QuicEngine {
 
 #[napi]
 impl QuicEngine {
-    /// Binds the socket. With `is_shared`, others with the same port may do so too; that needs a secret. `on_events` is called whenever
-    /// there is something to `take`.
+    /// Binds the socket. With `is_shared`, which requires a secret, other processes may bind the same port. `on_events` is called whenever
+    /// there are events to `take`.
     #[napi(constructor, catch_unwind)]
     pub fn new(
         env: Env,
@@ -114,7 +114,7 @@ impl QuicEngine {
     ) -> Result<Self> {
         let ip: IpAddr = host.parse().map_err(fail)?;
         let engine = Engine::bind(SocketAddr::new(ip, port), is_shared, secret.as_deref()).map_err(|error| {
-            // The code of the system error decides what the user is told.
+            // The message starts with the OS error number, from which JavaScript chooses the error for the user.
             Error::from_reason(format!("{}: {error}", error.raw_os_error().unwrap_or(0)))
         })?;
         let port = engine.socket().local_address().map_err(fail)?.port();
@@ -139,7 +139,7 @@ impl QuicEngine {
         self.port
     }
 
-    /// Accepts connections from now on. Called again, it gives later connections another identity.
+    /// Accepts connections from now on. A further call replaces the certificate and settings for later connections.
     #[napi(catch_unwind)]
     pub fn serve(&mut self, options: TlsOptions) -> Result<()> {
         let client_auth = match options.client_auth.as_deref() {
@@ -169,19 +169,19 @@ impl QuicEngine {
         Ok(())
     }
 
-    /// False when the peer allows no more lanes.
+    /// Opens a lane. Returns false if the peer allows no more lanes.
     #[napi(catch_unwind)]
     pub fn open_lane(&mut self, connection: u32, lane: u32) -> bool {
         self.inner.with(|engine| engine.open_lane(connection, lane)).unwrap_or(false)
     }
 
-    /// Copies the bytes. False when the lane is full.
+    /// Copies the bytes to a lane. Returns false if the lane is full.
     #[napi(catch_unwind)]
     pub fn write(&mut self, lane: u32, bytes: &[u8]) -> bool {
         self.inner.with(|engine| engine.write(lane, bytes)).unwrap_or(true)
     }
 
-    /// Stops reading a lane, so that the peer has to wait, or reads on.
+    /// Pauses or resumes reading from a lane. While the lane is paused, flow control makes the peer wait.
     #[napi(catch_unwind)]
     pub fn pause(&mut self, lane: u32, is_paused: bool) {
         self.inner.with(|engine| engine.pause(lane, is_paused));
@@ -192,7 +192,7 @@ impl QuicEngine {
         self.inner.with(|engine| engine.close(connection, code, reason.into(), Instant::now()));
     }
 
-    /// Sends what was written. True when there are events, for which no callback comes then.
+    /// Sends what was written. Returns true if there are events, which the caller must `take`: `on_events` is not called for them.
     #[napi(catch_unwind)]
     pub fn flush(&self) -> bool {
         self.inner.run(|engine, now| engine.flush(now))
@@ -209,7 +209,7 @@ impl QuicEngine {
         self.inner.with(|engine| engine.events.take(records, slab) as u32).unwrap_or(0)
     }
 
-    /// Ends what is still open and frees the port at once.
+    /// Closes all open connections and frees the port at once.
     #[napi(catch_unwind)]
     pub fn close(&self, code: u32, reason: String) {
         let reason = Bytes::from(reason);
@@ -219,7 +219,7 @@ impl QuicEngine {
     }
 }
 
-/// What the event loop holds. JavaScript runs only while nothing here is borrowed.
+/// The state that is shared with the event loop's callbacks. JavaScript runs only while none of these fields is borrowed.
 struct Inner {
     engine: RefCell<Option<Engine>>,
     watch: RefCell<Option<Watch<Inner>>>,
@@ -230,7 +230,7 @@ struct Inner {
 }
 
 impl Inner {
-    /// Undefined results after `close`.
+    /// Runs `action` on the engine. Returns `None` after `close`.
     fn with<T>(&self, action: impl FnOnce(&mut Engine) -> T) -> Option<T> {
         self.engine.borrow_mut().as_mut().map(action)
     }
@@ -239,7 +239,7 @@ impl Inner {
     fn run(&self, work: impl FnOnce(&mut Engine, Instant)) -> bool {
         let now = Instant::now();
         self.with(|engine| {
-            // A panic that reached the event loop would end the process. Rust has printed it, and the next run does what is left.
+            // A panic must not reach the event loop, or the process would end. Rust has printed it, and the next run does the rest.
             drop(catch_unwind(AssertUnwindSafe(|| work(engine, now))));
             if let Some(watch) = &*self.watch.borrow() {
                 watch.watch_sockets(engine.is_send_blocked());
@@ -250,7 +250,7 @@ impl Inner {
         .unwrap_or(false)
     }
 
-    /// A timer that is early does no harm, so it is set again only when it would be late.
+    /// Moves the timer only if it would fire after `deadline`. A timer that fires too early does no harm.
     fn set_timer(&self, watch: &Watch<Inner>, deadline: Option<Instant>, now: Instant) {
         let Some(deadline) = deadline else { return };
         if self.timer_at.get().is_some_and(|at| at <= deadline) {
@@ -268,7 +268,7 @@ impl Inner {
         }
     }
 
-    /// A worker thread may end at any moment: its event loop then has to wait until sockets and timer are out of it.
+    /// Adds a cleanup hook. A worker thread may end at any time, and its event loop must then wait until sockets and timer are closed.
     fn add_cleanup(self: &Rc<Self>, env: sys::napi_env) {
         unsafe extern "C" fn on_cleanup(_: sys::napi_async_cleanup_hook_handle, data: *mut c_void) {
             // SAFETY: the hook is removed before the last reference is gone, see `on_closed`.
@@ -327,19 +327,19 @@ impl Owner for Inner {
 /// A JavaScript function that is called from the event loop.
 struct Callback {
     env: sys::napi_env,
-    /// Null once it is not called any more.
+    /// Null after `forget`.
     function: Cell<sys::napi_ref>,
 }
 
 impl Callback {
     fn new(env: sys::napi_env, function: sys::napi_value) -> Callback {
         let mut reference = null_mut();
-        // SAFETY: both come from the call that is running.
+        // SAFETY: `env` and `function` come from the current call from JavaScript.
         unsafe { sys::napi_create_reference(env, function, 1, &raw mut reference) };
         Callback { env, function: Cell::new(reference) }
     }
 
-    /// Lets the function go. It holds the object that holds this engine, so that neither could be collected otherwise.
+    /// Releases the function. It references the object that owns this engine, so neither could be garbage collected otherwise.
     fn forget(&self) {
         let function = self.function.replace(null_mut());
         if !function.is_null() {
@@ -348,7 +348,7 @@ impl Callback {
         }
     }
 
-    /// Runs the function, and after it what it put off to the end of the tick.
+    /// Calls the function, and then the `process.nextTick` callbacks and microtasks that it has queued.
     fn call(&self) {
         if self.function.get().is_null() {
             return;

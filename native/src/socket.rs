@@ -1,5 +1,5 @@
-//! One UDP socket, with the extras that make QUIC fast: many datagrams in one system call, the address that was asked, and reports of
-//! closed ports.
+//! One UDP socket with the features that QUIC needs to be fast: many datagrams per system call, the destination address of each received
+//! datagram, and ICMP reports of closed ports.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSliceMut};
@@ -19,7 +19,7 @@ pub struct Origin {
 pub struct Socket {
     io: UdpSocket,
     state: UdpSocketState,
-    /// The system has refused to send several datagrams in one call.
+    /// Whether segmentation offload (GSO), which sends several datagrams in one system call, has failed on this socket.
     lacks_offload: bool,
     buffer: Vec<u8>,
     /// Datagrams that did not fit into the socket's send buffer.
@@ -28,12 +28,12 @@ pub struct Socket {
     pub tap: Option<Tap>,
 }
 
-/// Replaces the system in tests, and keeps what is sent.
+/// Replaces the operating system's socket in tests, and records the datagrams that are sent.
 #[cfg(test)]
 pub struct Tap {
     pub sent: std::cell::RefCell<Vec<(SocketAddr, Vec<u8>)>>,
     pub max_segments: usize,
-    /// With so many datagrams in `sent`, the socket is full.
+    /// The socket counts as full when `sent` holds this many datagrams.
     pub capacity: usize,
 }
 
@@ -42,7 +42,7 @@ pub struct Tap {
 #[derive(Clone, Copy, PartialEq)]
 pub enum Sharing {
     Never,
-    /// From `Socket::share` on.
+    /// The port is shared once `Socket::share` has been called.
     Later,
     Always,
 }
@@ -58,8 +58,8 @@ impl Socket {
         if sharing == Sharing::Always {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        // The system wants it of both: one that shares later can only bind beside another, which shares by then, if it shares for this
-        // moment too. Where the system chooses the port, it would choose one that others share.
+        // Linux needs SO_REUSEPORT on both sockets. So a `Later` socket sets it just while binding, in order to bind next to a server that
+        // is shutting down. It does not do so for port 0, because the kernel could then choose a port that others already share.
         #[cfg(target_os = "linux")]
         socket.set_reuse_port(sharing == Sharing::Always || (sharing == Sharing::Later && address.port() != 0))?;
         socket.bind(&address.into())?;
@@ -69,7 +69,7 @@ impl Socket {
         let state = UdpSocketState::new((&io).into())?;
         let _ = state.set_recv_buffer_size((&io).into(), SYSTEM_BUFFER_BYTES);
         let _ = state.set_send_buffer_size((&io).into(), SYSTEM_BUFFER_BYTES);
-        // Windows always reports them.
+        // Enables reports of ICMP errors. Windows always reports them.
         #[cfg(unix)]
         let _ = state.enable_transport_errors((&io).into());
         Ok(Socket {
@@ -83,7 +83,7 @@ impl Socket {
         })
     }
 
-    /// Lets others bind the same port from now on, where the system can.
+    /// Lets other processes bind the same port from now on. Has an effect only on Linux.
     pub fn share(&self) {
         #[cfg(target_os = "linux")]
         let _ = socket2::SockRef::from(&self.io).set_reuse_port(true);
@@ -114,7 +114,7 @@ impl Socket {
         !self.unsent.is_empty()
     }
 
-    /// Reads one batch and hands out each datagram. Returns whether there may be more.
+    /// Reads one batch and calls `on_datagram` for each datagram. Returns whether there may be more.
     pub fn receive(&mut self, mut on_datagram: impl FnMut(Origin, &[u8])) -> bool {
         let mut metas = [RecvMeta::default(); BATCH_SIZE];
         let mut slices: Vec<IoSliceMut<'_>> = self.buffer.chunks_mut(RECEIVE_BYTES).map(IoSliceMut::new).collect();
@@ -138,15 +138,15 @@ impl Socket {
         }
     }
 
-    /// Sends a response that belongs to no connection, unless the socket is full. Any host can cause these without end, so they never
-    /// queue.
+    /// Sends a response that belongs to no connection, or drops it if the socket is full. Such responses are never queued, because any host
+    /// can trigger an unlimited number of them.
     pub fn send_or_drop(&mut self, transmit: &quinn_proto::Transmit, contents: &[u8]) {
         if !self.is_full() {
             self.try_send(transmit, contents);
         }
     }
 
-    /// Sends what had to wait. Returns whether all of it has left.
+    /// Sends the queued datagrams. Returns whether all of them were sent.
     pub fn send_waiting(&mut self) -> bool {
         while let Some((transmit, contents)) = self.unsent.pop_front() {
             if self.try_send(&transmit, &contents) == Sent::WouldBlock {
@@ -174,7 +174,7 @@ impl Socket {
             segment_size: transmit.segment_size,
             src_ip: transmit.src_ip,
         };
-        // The error of an earlier datagram may be reported instead of sending this one: then it is sent again.
+        // A send can fail with the ICMP error of an earlier datagram. This datagram was not sent then, so try once more.
         for _ in 0..2 {
             match self.state.try_send((&self.io).into(), &datagram) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Sent::WouldBlock,
@@ -190,9 +190,9 @@ impl Socket {
         Sent::Done
     }
 
-    /// After these errors, `quinn_udp` turns off segmentation offload and ECN for good. But any host can cause them with any address that
-    /// the system does not send to or from, such as port 0 or a multicast address. Offload is to blame only if one of the datagrams can be
-    /// sent alone.
+    /// After EINVAL or EIO, `quinn_udp` turns off segmentation offload and ECN permanently, so this function turns them on again. Any host
+    /// can cause these errors with an address that the kernel refuses, such as port 0 or a multicast address. Offload stays off only if the
+    /// first of the datagrams can be sent alone, which shows that offload was the cause.
     #[cfg(target_os = "linux")]
     fn restore_extras(&mut self, refused: &Transmit<'_>) {
         if let Some(size) = refused.segment_size.filter(|&size| size < refused.contents.len()) {
@@ -204,7 +204,7 @@ impl Socket {
         }
     }
 
-    /// Addresses whose machines reported, since the last call, that nobody listens on the port. Anybody can forge such a report.
+    /// Returns the addresses for which ICMP "port unreachable" has arrived since the last call. Any host can forge such a report.
     pub fn closed_ports(&self) -> Vec<SocketAddr> {
         #[cfg(target_os = "linux")]
         return closed_ports::read(&self.io);
@@ -223,7 +223,7 @@ const SYSTEM_BUFFER_BYTES: usize = 8 << 20;
 const RECEIVE_BYTES: usize = 65_536;
 const RECEIVE_BATCH: usize = if BATCH_SIZE < 8 { BATCH_SIZE } else { 8 };
 
-/// The error queue of a Linux socket. `quinn_udp` reads it too, but leaves out the port.
+/// Reads the error queue of a Linux socket. `quinn_udp` can read it too, but leaves out the port.
 #[cfg(target_os = "linux")]
 mod closed_ports {
     use std::net::{SocketAddr, UdpSocket};
@@ -233,7 +233,7 @@ mod closed_ports {
 
     pub fn read(socket: &UdpSocket) -> Vec<SocketAddr> {
         let mut found = Vec::new();
-        // Reports can be forged faster than they are read. The system tells of the rest again.
+        // Reads a limited number, because reports can be forged faster than they are read. The event loop signals the rest again.
         for (address, error) in std::iter::from_fn(|| next(socket)).take(1_024) {
             if error == libc::ECONNREFUSED {
                 found.extend(address.as_socket());
@@ -242,7 +242,7 @@ mod closed_ports {
         found
     }
 
-    /// Where the datagram of the oldest report was sent, and its error number.
+    /// Takes the oldest report from the queue. Returns the destination of the failed datagram and the error number.
     fn next(socket: &UdpSocket) -> Option<(SockAddr, i32)> {
         let mut name = SockAddrStorage::zeroed();
         let mut control = [0_u64; 64];

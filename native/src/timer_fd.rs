@@ -1,7 +1,7 @@
-//! A timer that the event loop watches like a socket. Only Linux has these.
+//! A timerfd: a timer that the event loop watches like a socket. It exists only on Linux.
 //!
-//! A busy connection always has a deadline within a few milliseconds. With a timer of libuv, the system would set the hardware's timer
-//! before each wait for a datagram and reset it afterwards. In a virtual machine that adds a fifth to the time of a call.
+//! A busy connection always has a deadline within a few milliseconds. With a libuv timer, the kernel would set the hardware timer before
+//! each wait for a datagram and reset it afterwards. In a virtual machine, that makes an RPC call 20% slower.
 
 use std::ffi::c_int;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -22,7 +22,7 @@ impl TimerFd {
         self.0.as_raw_fd()
     }
 
-    /// Makes it readable after this many milliseconds, and not before, even if it is readable now. 0 means never.
+    /// Makes the descriptor readable after `ms` milliseconds, and clears its current readiness. 0 disarms the timer.
     pub fn set(&self, ms: u64) {
         let it_value = libc::timespec { tv_sec: (ms / 1_000) as _, tv_nsec: (ms % 1_000 * 1_000_000) as _ };
         let times = libc::itimerspec { it_value, it_interval: libc::timespec { tv_sec: 0, tv_nsec: 0 } };

@@ -16,7 +16,7 @@ use crate::chains;
 
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Who this side is and whom it trusts, as PEM; empty where absent.
+/// This side's certificate, private key and trusted CAs, as PEM. An absent part is empty.
 pub struct Identity<'a> {
     pub cert: &'a [u8],
     pub key: &'a [u8],
@@ -27,7 +27,7 @@ pub struct Identity<'a> {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum ClientAuth {
     None,
-    /// Asks, and lets every client in. The caller must ignore each certificate that it has not pinned: those are not verified.
+    /// Asks for a certificate but accepts every client. The caller must ignore certificates that it has not pinned: they are unverified.
     Recognize,
     Request,
     Require,
@@ -63,20 +63,20 @@ pub fn server(identity: &Identity<'_>, alpn: &str, client_auth: ClientAuth, pins
     };
     let mut config = builder.with_single_cert(certificates(identity.cert)?, PrivateKeyDer::from_pem_slice(identity.key)?)?;
     config.alpn_protocols = vec![alpn.into()];
-    // Sessions are kept here and each ticket is good for once, so that early data cannot be replayed.
+    // Sessions are stored at the server and each ticket can be used only once, so that early data cannot be replayed.
     config.session_storage = ServerSessionMemoryCache::new(SESSIONS);
     config.max_early_data_size = u32::MAX;
     Ok(quinn_proto::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(config)?)))
 }
 
-/// `ring` builds for every platform without tools of its own. It has no post-quantum key exchange, which is all that the deprecation is
-/// about.
+/// Uses `ring`, which builds on every platform without extra tools. It is deprecated only because it has no post-quantum key
+/// exchange.
 #[allow(deprecated)]
 pub fn provider() -> Arc<CryptoProvider> {
     use rustls::crypto::ring::{cipher_suite, default_provider, kx_group};
-    // Without P-384, with which a single datagram costs a server more than a millisecond.
+    // P-384 is left out, because with it a single datagram could cost a server more than a millisecond of CPU time.
     let mut provider = CryptoProvider { kx_groups: vec![kx_group::X25519, kx_group::SECP256R1], ..default_provider() };
-    // As strong as the key exchange, and faster than AES-256.
+    // Prefers AES-128, which is as strong as the key exchange and faster than AES-256.
     provider.cipher_suites.sort_by_key(|&suite| suite != cipher_suite::TLS13_AES_128_GCM_SHA256);
     provider.signature_verification_algorithms.all = chains::remembering(provider.signature_verification_algorithms.all);
     Arc::new(provider)
@@ -92,14 +92,14 @@ fn roots(pem: &[u8]) -> Result<Arc<RootCertStore>, Failure> {
     Ok(Arc::new(store))
 }
 
-/// A certificate that is trusted itself, whoever signed it, while it is valid.
+/// A pinned certificate. It is trusted during its validity period, whoever signed it.
 #[derive(Debug)]
 pub struct Pin {
     pub der: Vec<u8>,
     /// Milliseconds since 1970.
     pub valid_from: f64,
     pub valid_to: f64,
-    /// A self-signed one is trusted whatever names it has.
+    /// A self-signed certificate is trusted without checking the server name.
     pub is_self_signed: bool,
 }
 
@@ -205,5 +205,5 @@ impl ClientCertVerifier for ClientVerifier {
     delegate_signatures!();
 }
 
-/// Sessions that can be resumed; one takes about a kilobyte.
+/// The number of TLS sessions that are kept for resumption. Each takes about a kilobyte.
 const SESSIONS: usize = 4_096;

@@ -1,5 +1,5 @@
-//! Flow control at a server. A client can fill its receive window with data behind a gap, and its send window by acknowledging nothing.
-//! JavaScript sees neither, so the windows of all clients come out of one budget: each gets a part of what is free, at least `MIN_BYTES`.
+//! Flow control at a server. A client can tie up memory that JavaScript cannot see, by sending data behind a gap or by acknowledging
+//! nothing. So the windows of all clients come out of one budget: each gets a share of the free memory, and at least `MIN_BYTES`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-/// The memory of a server for one direction.
+/// A server's memory budget for either incoming or outgoing data.
 #[derive(Clone, Default)]
 pub struct Budget {
     pub limit: usize,
@@ -41,7 +41,7 @@ impl Drop for Reservation {
 /// The windows of one connection.
 pub struct Windows {
     receive_bytes: usize,
-    /// What the client may send ahead, beyond `MIN_BYTES`. Credit cannot be revoked, so after a shrink this falls only as bytes are read.
+    /// The client's credit beyond `MIN_BYTES`. Credit cannot be revoked, so after the window shrinks, this falls only as bytes are read.
     credit: Reservation,
     /// Bytes read in the period that ends at `period_end`.
     recent_bytes: usize,
@@ -61,9 +61,9 @@ impl Windows {
         }
         self.recent_bytes += bytes;
         let allowed = (MIN_BYTES + self.credit.bytes).saturating_sub(bytes).max(self.receive_bytes);
-        // `quinn_proto` adds any growth to the credit, even while an earlier shrink is incomplete.
+        // Resize only after an earlier shrink has taken full effect, because `quinn_proto` adds any growth to the credit at once.
         if allowed == self.receive_bytes {
-            // Powers of two make changes rare: each growth costs a frame.
+            // Rounding to powers of two makes changes rare. Each increase costs a frame to the client.
             let max = MAX_RECEIVE_BYTES.min(1 << self.credit.budget.share(self.credit.bytes).ilog2());
             self.receive_bytes = (self.recent_bytes * 2).next_power_of_two().max(self.receive_bytes).min(max);
         }
@@ -74,12 +74,12 @@ impl Windows {
         self.receive_bytes
     }
 
-    /// How much may be unacknowledged now.
+    /// Returns the current send window: how many bytes may be unacknowledged.
     pub fn send_bytes(&self) -> usize {
         self.output.share(0).min(MAX_SEND_BYTES)
     }
 
-    /// Copies bytes to send. They count until they are acknowledged or the connection ends.
+    /// Copies bytes to send. The copy counts against the budget until it is acknowledged or the connection ends.
     pub fn copy(&self, bytes: &[u8]) -> Bytes {
         Bytes::from_owner(Output { bytes: bytes.into(), _reservation: self.output.reserve(bytes.len() + WRITE_OVERHEAD_BYTES) })
     }
@@ -97,11 +97,11 @@ impl AsRef<[u8]> for Output {
 }
 
 pub const MIN_BYTES: usize = 64 << 10;
-/// A client's own windows are always the largest.
+/// The largest receive window. A client has no memory budget, and always uses this size and `MAX_SEND_BYTES`.
 pub const MAX_RECEIVE_BYTES: usize = 4 << 20;
 pub const MAX_SEND_BYTES: usize = 2 << 20;
 const SHARES: usize = 32;
-/// On a local network, an event-loop iteration can take longer than a round trip.
+/// The shortest period for measuring throughput. On a local network, an event-loop iteration can take longer than a round trip.
 const MIN_PERIOD: Duration = Duration::from_millis(2);
 const WRITE_OVERHEAD_BYTES: usize = 128;
 

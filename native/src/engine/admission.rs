@@ -1,4 +1,4 @@
-//! Admission: which clients a server accepts, and what JavaScript learns of a new peer.
+//! Admission control: decides which clients a server accepts, and reports new peers to JavaScript.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,7 +14,7 @@ use crate::windows::Windows;
 impl Engine {
     pub(super) fn accept(&mut self, incoming: Incoming, now: Instant) {
         let mut response = Vec::new();
-        // A full server still accepts a few, so that JavaScript can tell them why they are refused.
+        // A full server still accepts a few more clients, so that JavaScript can tell them why they are refused.
         let is_overfull = self.accepted + self.handshakes.total >= self.max_connections + REFUSED_WITH_REASON;
         if self.max_connections == 0 || (self.accepted >= self.max_connections && is_overfull) {
             let transmit = self.endpoint.refuse(incoming, &mut response);
@@ -33,7 +33,7 @@ impl Engine {
         } else if self.handshakes.may_wait(network) {
             self.handshakes.wait(network, incoming, now);
         } else {
-            // An honest client tries again a little later.
+            // The queue is full, so the datagram is dropped. A real client retransmits it a little later.
             self.endpoint.ignore(incoming);
         }
     }
@@ -41,7 +41,7 @@ impl Engine {
     /// Gives the slots of finished and slow handshakes to waiting clients. Yields after `TIME_SLICE`.
     pub(super) fn admit_waiting(&mut self, now: Instant) {
         for handle in self.handshakes.find_slow(now) {
-            // The close is sent once. Staying to respond to late datagrams would keep the memory in use.
+            // Sends the close once and removes the connection at once. Keeping it to respond to late datagrams would hold its memory.
             drop(catch_unwind(AssertUnwindSafe(|| {
                 self.lose(handle, "the handshake took too long", now);
                 self.send(handle, now);
@@ -68,7 +68,7 @@ impl Engine {
         let network = network_of(incoming.remote_address());
         let is_address_proven = incoming.remote_address_validated();
         match self.endpoint.accept(incoming, now, &mut response, None) {
-            // Closed by its first packet, it would stay until the idle timeout.
+            // The client's first packet has already closed the connection. Free it now, or it would stay until the idle timeout.
             Ok((handle, inner)) if inner.is_closed() => {
                 self.handshakes.failed(now);
                 self.endpoint.handle_event(handle, EndpointEvent::drained());
@@ -90,7 +90,7 @@ impl Engine {
 
     pub(super) fn tell_peer(&mut self, handle: usize, now: Instant) {
         let conn = self.connections[handle].as_mut().expect("an open connection");
-        // A handshake can finish in the iteration in which it times out. No `Closed` event would follow `Connected` then.
+        // A handshake can finish in the iteration in which it times out. Do not report `Connected` then, as no `Closed` would follow.
         if conn.is_end_told || std::mem::replace(&mut conn.is_peer_told, true) {
             return;
         }
@@ -102,7 +102,7 @@ impl Engine {
         self.events.push(Kind::Connected, conn.id, peer.into());
     }
 
-    /// Returns whether a handshake was under way that this side waited for, as servers do.
+    /// Frees the handshake's slot and clears its deadline. Returns whether a deadline was set, which is only the case at a server.
     pub(super) fn end_handshake(&mut self, handle: usize) -> bool {
         let conn = self.connection(handle);
         let was_waiting = conn.handshake_until.take().is_some();
@@ -113,7 +113,7 @@ impl Engine {
         was_waiting
     }
 
-    /// Counts failed handshakes from unvalidated addresses: they end too quickly to show in the number under way.
+    /// Removes a connection. A failed handshake from an unvalidated address is recorded, as it ends too quickly to count as pending.
     pub(super) fn remove_ended(&mut self, handle: usize, now: Instant) {
         let conn = self.connection(handle);
         if conn.has_handshake_slot && !conn.is_address_proven {
@@ -128,7 +128,7 @@ impl Engine {
         self.accepted += 1;
     }
 
-    /// A closed connection drains for up to two seconds. It must not keep new clients out meanwhile.
+    /// Stops counting a closed connection against `max_connections`. It drains for up to two seconds and must not keep new clients out.
     pub(super) fn free_slot(&mut self, handle: usize) {
         self.accepted -= usize::from(std::mem::take(&mut self.connection(handle).has_slot));
     }
@@ -138,7 +138,7 @@ fn certificate_of(connection: &Connection) -> Option<CertificateDer<'static>> {
     connection.crypto_session().peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
 }
 
-/// An IPv4 address, or the /64 network of an IPv6 address, because one host usually has all of it.
+/// Returns the key for per-network limits: an IPv4 address, or the /64 prefix of an IPv6 address, which one host usually owns.
 fn network_of(address: SocketAddr) -> IpAddr {
     match address.ip().to_canonical() {
         IpAddr::V6(ip) => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),
@@ -151,5 +151,5 @@ fn describe_address(address: SocketAddr) -> String {
 }
 
 const REFUSED_WITH_REASON: usize = 256;
-/// From the arrival of the first datagram, so waiting for a slot counts.
+/// The handshake timeout. It counts from the arrival of the client's first datagram, so it includes the wait for a slot.
 pub(super) const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! How a connection ends, and what JavaScript is told: a close, a closed port, a peer that costs too much, or a panic.
+//! Ends connections and reports why to JavaScript: a regular close, a closed port, a peer that uses too much memory, or a panic.
 
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,7 +24,7 @@ impl Engine {
         self.mark(handle);
     }
 
-    /// Ends all connections, those included that JavaScript has not heard of yet.
+    /// Closes all connections, including those that have not been reported to JavaScript yet.
     pub fn close_all(&mut self, code: u32, reason: &Bytes, now: Instant) {
         for handle in self.handles.values().copied().collect::<Vec<_>>() {
             self.connection(handle).inner.close(now, VarInt::from_u32(code), reason.clone());
@@ -33,12 +33,12 @@ impl Engine {
         self.flush(now);
     }
 
-    /// Reads what the system reports about datagrams that were sent.
+    /// Reads the ICMP errors that the operating system has received for sent datagrams.
     pub fn receive_errors(&mut self, now: Instant) {
         self.on_closed_ports(self.socket.closed_ports(), now);
     }
 
-    /// Reports can be forged in bulk, so all of them share one pass over the connections.
+    /// Handles ICMP "port unreachable" reports. They can be forged in bulk, so one pass over the connections handles all of them.
     pub(super) fn on_closed_ports(&mut self, mut addresses: Vec<SocketAddr>, now: Instant) {
         addresses.sort_unstable();
         for handle in 0..self.connections.len() {
@@ -55,7 +55,7 @@ impl Engine {
                 known => {
                     let may_migrate = conn.inner.side().is_server() && !self.is_closing;
                     let until = now + conn.inner.rtt() * 3 + if may_migrate { MIGRATION_LIMIT } else { ACK_LIMIT };
-                    // While the congestion window is full, the ping is not sent, and the next report needs a retransmission.
+                    // A full congestion window holds back the ping, so a second report needs a retransmission. Count an earlier one too.
                     let earlier = u32::from(conn.reported_at.replace(received) == Some(received));
                     *known = Some(ClosedPort { reports: reports + earlier, received, until });
                     conn.inner.ping();
@@ -65,7 +65,7 @@ impl Engine {
         }
     }
 
-    /// Finds the clients that are gone when a server begins to close: pings all, and stops waiting for migrations from closed ports.
+    /// Detects dead clients when a server begins to close. Pings all clients, and stops waiting for those with closed ports to migrate.
     pub(super) fn probe_clients(&mut self) {
         for handle in 0..self.connections.len() {
             let Some(conn) = self.connections[handle].as_mut().filter(|conn| conn.has_slot) else { continue };
@@ -124,24 +124,24 @@ impl Engine {
     }
 }
 
-/// ICMP reports that the port of the peer is closed. They can be forged, so the peer is pinged.
+/// Records ICMP reports that the peer's port is closed. Reports can be forged, so the peer is pinged before the connection is given up.
 pub(super) struct ClosedPort {
     pub(super) reports: u32,
-    /// Datagrams received from the peer when it was pinged.
+    /// The number of datagrams that had been received from the peer when it was pinged.
     pub(super) received: u64,
-    /// If nothing has come by then, the connection is lost.
+    /// The connection is lost if the port was reported more than once and no datagram has arrived by this time.
     pub(super) until: Instant,
 }
 
 impl Conn {
-    /// Why the peer costs too much memory, if it does: windows limit only the bytes of lanes.
+    /// Returns a reason to disconnect the peer if it uses too much memory in ways that flow control, which covers only lane data, allows.
     pub(super) fn find_abuse(&mut self) -> Option<&'static str> {
-        // JavaScript limits lanes, unless it has not heard of the client yet or has refused it.
+        // JavaScript enforces the lane limit, except for a client that has not been reported to it yet or that it has refused.
         let is_unwatched = self.inner.is_handshaking() && (!self.is_peer_told || self.is_end_told);
         if is_unwatched && self.inner.streams().remote_open_streams(Dir::Bi) > MAX_EARLY_LANES {
             return Some("the peer has opened too many lanes during the handshake");
         }
-        // The rest takes longer to count, so it is checked every 256th time.
+        // The remaining checks are more expensive, so they run only on every 256th call.
         self.checks = self.checks.wrapping_add(1);
         if self.checks != 0 {
             return None;
@@ -157,11 +157,11 @@ impl Conn {
 /// Who ended a connection. The numbers are shared with `src/transports/quic/quic-engine.ts`.
 #[repr(u8)]
 pub(super) enum By {
-    /// The program of the peer, with its own code and reason.
+    /// The peer's application closed the connection, with its own code and reason.
     Application = 0,
-    /// The engine of the peer, with a code of QUIC.
+    /// The peer's QUIC engine closed the connection, with a QUIC error code.
     Peer = 1,
-    /// This engine, with a code of QUIC.
+    /// The local engine closed the connection, with a QUIC error code.
     Engine = 2,
     Network = 3,
 }
@@ -180,7 +180,7 @@ pub(super) fn describe_end(reason: &ConnectionError) -> Bytes {
 }
 
 pub(super) fn end(by: By, code: u64, reason: &[u8]) -> Bytes {
-    // Errors of TLS quote the peer's certificate.
+    // The reason is truncated because TLS errors quote the peer's certificate, which can be large.
     let reason = &reason[..reason.len().min(MAX_REASON_BYTES)];
     let mut bytes = BytesMut::with_capacity(9 + reason.len());
     bytes.put_u8(by as u8);
@@ -189,17 +189,17 @@ pub(super) fn end(by: By, code: u64, reason: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// Twice the default of `maxLanes`.
+/// The most lanes that a client may open during its handshake before JavaScript limits them: twice the default of `maxLanes`.
 const MAX_EARLY_LANES: u64 = 16;
 const MAX_UNACKED_PACKETS: usize = 1 << 16;
-/// More than the messages that a peer gives credit for by default.
+/// The limit on unacknowledged pieces of written data. It exceeds the number of messages that a peer's default credit allows.
 pub(super) const MAX_UNACKED_PIECES: usize = 1 << 17;
-/// An honest peer retires one when it changes its address. Each one's replacement is kept until it is acknowledged.
+/// A normal peer retires a connection ID only when it migrates. Each replacement ID uses memory until the peer acknowledges it.
 const MAX_RETIRED_IDS: u64 = 4_096;
 const MAX_REASON_BYTES: usize = 1_024;
-/// How long a peer may take to respond besides three round trips: acknowledgments may be 25 ms late.
+/// How long a peer may take to respond to a ping, in addition to three round trips. It may delay its acknowledgment by 25 ms.
 const ACK_LIMIT: Duration = Duration::from_millis(30);
-/// A client whose port is closed may have migrated. If it only reads, its keep-alive ping shows that, by default within five seconds.
+/// How long to wait for a client with a closed port to show up at a new address. By default it sends a keep-alive ping within 5 s.
 const MIGRATION_LIMIT: Duration = Duration::from_secs(7);
 pub(super) const CLOSED_PORT: &str = "nothing listens on the peer's port";
 pub(super) const FAR_BEHIND: &str = "the peer has left too many packets unacknowledged";

@@ -1,7 +1,7 @@
-//! Limits concurrent handshakes: each holds up to 100 KB for 10 s. The rest queue by source network, and the queues are served round-robin.
+//! Limits concurrent handshakes, as each holds up to 100 KB for 10 s. Further clients wait in one queue per network, served round-robin.
 //!
-//! Ignoring them instead would make a burst of clients retransmit together after one, three and seven seconds, and few would get in.
-//! While clients of a network wait, its slow handshakes lose their slots, or one host behind a NAT could keep out all the others.
+//! If waiting clients were ignored instead, a burst of them would retransmit together after 1, 3 and 7 seconds, and few would connect.
+//! While a network has waiting clients, its slow handshakes are aborted. Otherwise one host behind a NAT could keep out all the others.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
@@ -13,24 +13,24 @@ use quinn_proto::Incoming;
 /// The clients that have not finished their handshakes.
 #[derive(Default)]
 pub(super) struct Handshakes {
-    /// Those that have begun.
+    /// The number of handshakes in progress.
     pub(super) total: usize,
-    /// Their handles and when they began, the oldest first.
+    /// The connection handles and start times of the handshakes in progress, by source network, oldest first.
     by_network: HashMap<IpAddr, VecDeque<(usize, Instant)>>,
     pub(super) total_waiting: usize,
-    /// With the times of their arrival. No queue is empty.
+    /// The queued clients and their arrival times, by source network. Empty queues are removed.
     waiting: BTreeMap<IpAddr, VecDeque<(Incoming, Instant)>>,
     last_served: Option<IpAddr>,
     /// A slot may have become free since `next_waiting` last found no client.
     has_free_slot: bool,
-    /// When `find_slow` looks again, if clients wait.
+    /// When `find_slow` next checks for slow handshakes. Set when clients are waiting.
     next_check: Option<Instant>,
-    /// When the latest ones failed, at their first datagram or with an unvalidated address. Each has cost a key exchange.
+    /// The times of the latest handshakes that failed at the first datagram or with an unvalidated address. Each cost a key exchange.
     failed_at: VecDeque<Instant>,
 }
 
 impl Handshakes {
-    /// Whether so many are under way, or have failed within a second, that further clients must prove their address.
+    /// Whether so many handshakes are pending, or have failed within a second, that new clients must validate their address first.
     pub(super) fn are_many(&self, now: Instant) -> bool {
         let many_failed = self.failed_at.len() == UNCHECKED_HANDSHAKES && now < self.failed_at[0] + Duration::from_secs(1);
         many_failed || self.total + self.total_waiting >= UNCHECKED_HANDSHAKES
@@ -80,33 +80,33 @@ impl Handshakes {
         self.waiting.entry(network).or_insert_with(|| VecDeque::with_capacity(1)).push_back((incoming, now));
     }
 
-    /// When `find_slow` is due, or a time in the past if `next_waiting` is.
+    /// Returns when `find_slow` must be called next, or a time in the past if `next_waiting` must be called now.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.waiting.values().next().filter(|_| self.has_free_slot).map(|queue| queue[0].1).or(self.next_check)
     }
 
-    /// The handles of the handshakes that must give their slots to waiting clients of their own network.
+    /// Returns the handles of the slow handshakes that must give up their slots to waiting clients of the same network.
     pub(super) fn find_slow(&mut self, now: Instant) -> Vec<usize> {
         let Some(due) = self.next_check.take_if(|due| *due <= now) else { return Vec::new() };
         self.next_check = (self.total_waiting > 0).then_some(now + CHECK_INTERVAL);
-        // The event loop was blocked, so the responses may be unread.
+        // This check is very late, so the event loop was blocked. The clients may have responded with datagrams that are still unread.
         if now > due + SLOW_HANDSHAKE / 2 {
             return Vec::new();
         }
         let mut slow = Vec::new();
         for (&network, queue) in &self.waiting {
             let Some(own) = self.by_network.get(&network).filter(|_| !self.may_begin(network)) else { continue };
-            // The clients of one busy process fall silent together. So while no further client arrives, handshakes get twice the time.
+            // The clients of one busy process all fall silent at once. So handshakes get twice the time unless new clients keep arriving.
             let latest = queue.back().map_or(now, |&(_, arrived)| arrived);
             let is_slow = |begun| begun + SLOW_HANDSHAKE <= latest || begun + SLOW_HANDSHAKE * 2 <= now;
-            // The oldest eighth stays, so that some finish even when all are slow.
+            // The oldest eighth of the handshakes is never aborted, so that some finish even if all are slow.
             let others = own.iter().skip(own.len() / 8).take(queue.len());
             slow.extend(others.take_while(|&&(_, begun)| is_slow(begun)).map(|&(handle, _)| handle));
         }
         slow
     }
 
-    /// The next waiting client that has a slot, and when it arrived.
+    /// Dequeues the next waiting client whose handshake may begin, and returns it with its arrival time.
     pub(super) fn next_waiting(&mut self) -> Option<(Incoming, Instant)> {
         if !std::mem::take(&mut self.has_free_slot) || self.total >= MAX_HANDSHAKES {
             return None;
@@ -126,18 +126,18 @@ impl Handshakes {
     }
 }
 
-/// A network may have a quarter of what the others leave, so about thirty networks can use up the limit.
+/// A network may use a quarter of the capacity that other networks leave free, so it takes about thirty networks to exhaust `limit`.
 fn is_within_share(own: usize, total: usize, limit: usize) -> bool {
     own * 4 < limit.saturating_sub(total - own)
 }
 
 pub(super) const UNCHECKED_HANDSHAKES: usize = 64;
-/// A network alone gets 256, which are 2,500 a second if a round trip takes 100 ms.
+/// The slots that all networks share. A single network gets 256, enough for 2,500 handshakes a second at a round trip of 100 ms.
 const SHARED_HANDSHAKES: usize = 1_024;
-/// Above `SHARED_HANDSHAKES`, each network has only one. It takes a thousand networks to keep another one out.
+/// Beyond `SHARED_HANDSHAKES`, each network gets only one slot, so it takes a thousand networks to keep another network out.
 const MAX_HANDSHAKES: usize = 2_048;
-/// Enough for a round trip of 300 ms and a lost datagram.
+/// A handshake counts as slow after this time, which is enough for a round trip of 300 ms and a lost datagram.
 const SLOW_HANDSHAKE: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// One takes about 5 KB.
+/// The limit on queued clients. Each takes about 5 KB of memory.
 const MAX_WAITING: usize = 8_192;

@@ -15,13 +15,13 @@ use crate::events::Kind;
 pub(super) struct Lane {
     handle: usize,
     pub(super) stream: StreamId,
-    /// Nothing is read, so that the peer has to wait.
+    /// While a lane is paused, the engine does not read it, so flow control makes the peer wait.
     is_paused: bool,
-    /// It waits in `unread`.
+    /// Whether the lane is queued in `Engine::unread`.
     has_unread: bool,
-    /// What did not fit into the stream's buffer. While there is anything, the lane is full.
+    /// Writes that did not fit into the stream's buffer. The lane counts as full while this queue is not empty.
     pub(super) waiting: VecDeque<Bytes>,
-    /// What was written before the handshake was complete. The peer may reject it, and then it is sent again.
+    /// The writes made before the handshake was complete (0-RTT data). They are kept to be sent again if the server rejects them.
     early: Option<Vec<Bytes>>,
 }
 
@@ -54,15 +54,15 @@ impl Engine {
         self.write_waiting(lane)
     }
 
-    /// Stops reading a lane, or reads on.
+    /// Pauses or resumes reading from a lane.
     pub fn pause(&mut self, lane: u32, is_paused: bool) {
         let Some(entry) = self.lanes.get_mut(&lane) else { return };
         entry.is_paused = is_paused;
         self.read_later(lane);
     }
 
-    /// Whether JavaScript has taken all events, so that `read_on` is due. Until then it can pause a lane, whose input then stays within its
-    /// window.
+    /// Whether to call `read_on` now: there is unread input, and JavaScript has taken all events. Waiting for JavaScript gives it the
+    /// chance to pause a lane, so that the lane's buffered input stays within its flow control window.
     pub fn can_read_on(&self) -> bool {
         self.events.is_empty() && !self.unread.is_empty()
     }
@@ -78,14 +78,14 @@ impl Engine {
             if catch_unwind(AssertUnwindSafe(|| self.read_some(handle, stream, now))).is_err() {
                 self.drop_broken(handle);
             }
-            // The peer may send more now.
+            // Reading has freed credit, which the next flush must send to the peer.
             self.mark(handle);
         }
         self.flush(now);
     }
 
-    /// Before the handshake is complete, only early data opens lanes. Its session ticket authenticates the peer and its token validates the
-    /// address, so the response need not wait.
+    /// Reports the lanes that the peer has opened. During the handshake, only early data (0-RTT) can open lanes. If a token has validated
+    /// the address, they are accepted at once, because the session ticket has already authenticated the peer.
     pub(super) fn accept_lanes(&mut self, handle: usize, now: Instant) {
         if !self.connection(handle).is_address_proven {
             return;
@@ -100,12 +100,12 @@ impl Engine {
         }
     }
 
-    /// The handshake of a client is complete: what it wrote before that has arrived, or is sent again.
+    /// Called when a client's handshake completes. Discards the copy of its early data, or sends it again if the server rejected it.
     pub(super) fn settle_early(&mut self, handle: usize) {
         let conn = self.connection(handle);
         let is_rejected = conn.inner.has_0rtt() && !conn.inner.accepted_0rtt();
         for (stream, id) in conn.lanes.clone() {
-            // After a rejection all streams are gone. New ones get the same numbers.
+            // A rejection discards all streams. Reopening them in the same order gives them the same stream ids.
             let inner = &mut self.connection(handle).inner;
             if is_rejected && inner.streams().open(Dir::Bi).is_none() && !inner.is_closed() {
                 self.end_lane(handle, stream, "the peer allows no more lanes");
@@ -120,7 +120,7 @@ impl Engine {
         }
     }
 
-    /// What came before the end of a connection is told before it.
+    /// Reads all remaining input of a connection, so that JavaScript receives the data before the `Closed` event.
     pub(super) fn read_rest(&mut self, handle: usize, now: Instant) {
         for lane in self.connection(handle).lanes.values().copied().collect::<Vec<_>>() {
             self.read(lane, usize::MAX, now);
@@ -186,14 +186,14 @@ impl Engine {
         }
     }
 
-    /// Writes what waits on a full lane, and reports `Drained` if all of it went.
+    /// Writes the queued data of a full lane, and reports `Drained` if all of it fit.
     pub(super) fn resume_writing(&mut self, id: u32) {
         if self.lanes.get(&id).is_some_and(|lane| !lane.waiting.is_empty()) && self.write_waiting(id) {
             self.events.push(Kind::Drained, id, Bytes::new());
         }
     }
 
-    /// Moves what waits into the stream's buffer. Returns whether all of it went.
+    /// Moves a lane's queued data into the stream's buffer. Returns whether all of it fit.
     fn write_waiting(&mut self, id: u32) -> bool {
         let Some(lane) = self.lanes.get_mut(&id) else { return true };
         let conn = self.connections[lane.handle].as_mut().expect("an open connection");
@@ -207,7 +207,7 @@ impl Engine {
                 conn.large_writes.write(&mut conn.inner, (id, lane.stream), bytes)
             };
             match written {
-                // The chunk keeps what did not fit. Only a blocked write is resumed.
+                // `bytes` now holds the part that did not fit. Write again, because only a `Blocked` result leads to a later resume.
                 Ok(_) if !bytes.is_empty() => {}
                 Ok(_) => drop(lane.waiting.pop_front()),
                 Err(WriteError::Blocked) => return false,
@@ -238,5 +238,5 @@ pub(super) fn reset_reason(code: VarInt) -> String {
     format!("the peer reset the lane with code {code}")
 }
 
-/// How much of a lane's input JavaScript gets at once: `SLAB_BYTES` in `src/transports/quic/quic-engine.ts`.
+/// The most input of one lane that JavaScript gets at once. Equals `SLAB_BYTES` in `src/transports/quic/quic-engine.ts`.
 pub(super) const READ_BYTES: usize = 256 << 10;

@@ -1,5 +1,5 @@
-//! Keeps large writes from delaying small ones. All lanes share the connection's credit, and the peer returns none for bytes behind a lost
-//! packet. So large writes leave the last `RESERVED_BYTES` of it to small ones, and their lanes are held until there is more.
+//! Keeps large writes from delaying small ones. All lanes share the connection's flow control credit, and the peer returns none for bytes
+//! behind a lost packet. So the last `RESERVED_BYTES` of credit are kept for small writes, and large writes are held until there is more.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use quinn_proto::{Connection, StreamId, WriteError, Written};
 pub(super) struct LargeWrites {
     /// Lanes that wait for credit, in the order in which they get it.
     held: VecDeque<u32>,
-    /// Each `Piece` has a clone, so the reference count shows whether any is unacknowledged.
+    /// Each `Piece` holds a clone, so the reference count shows whether any part of a large write is still unacknowledged.
     pieces: Arc<()>,
 }
 
@@ -30,7 +30,7 @@ impl LargeWrites {
                 self.held.push_back(lane);
             }
             if inner.write_limit() == 0 {
-                // Only a refused write tells the peer that its limit is reached (RFC 9000, 19.12).
+                // An empty write fails too, which makes `quinn_proto` tell the peer that this side is blocked (RFC 9000, 19.12).
                 inner.send_stream(stream).write(&[])?;
             }
             return Err(WriteError::Blocked);
@@ -50,24 +50,24 @@ impl LargeWrites {
         self.held.contains(&lane)
     }
 
-    /// The lane has ended, and its id may be used again.
+    /// Removes a lane that has ended from the queue, because its id may be reused.
     pub(super) fn forget(&mut self, lane: u32) {
         self.held.retain(|&other| other != lane);
     }
 
-    /// How many bytes large writes may take now.
+    /// Returns how many bytes of the connection's credit large writes may use now.
     fn credit(&self, inner: &Connection) -> usize {
         match inner.write_limit() as usize {
             limit if limit > RESERVED_BYTES => limit - RESERVED_BYTES,
-            // The peer's window may be tiny, or grow only when it is used up. Unacknowledged small writes do not count: a steady flow of
-            // them would hold large ones forever.
+            // The peer's window may be tiny, or grow only when it is used up. So large writes may use the reserve once all earlier large
+            // writes are acknowledged. Small writes are ignored here, or a steady flow of them would hold large ones forever.
             limit if Arc::strong_count(&self.pieces) == 1 => limit,
             _ => 0,
         }
     }
 }
 
-/// A part of a large write. `quinn_proto` drops it when the peer has acknowledged it and all before it.
+/// A part of a large write. `quinn_proto` drops it when the peer has acknowledged this part and all earlier bytes.
 struct Piece {
     bytes: Bytes,
     _counted: Arc<()>,
@@ -79,7 +79,7 @@ impl AsRef<[u8]> for Piece {
     }
 }
 
-/// A longer write is large until only this much of it is left.
+/// The size of the largest write that counts as small. The remainder of a large write also counts as small once it is this short.
 pub(super) const MAX_SMALL_BYTES: usize = 2 << 10;
-/// A quarter of `windows::MIN_BYTES`.
+/// The connection credit that is reserved for small writes: a quarter of `windows::MIN_BYTES`.
 pub(super) const RESERVED_BYTES: usize = 16 << 10;
