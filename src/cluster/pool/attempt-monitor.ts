@@ -11,7 +11,7 @@ import type { Route } from './route.ts';
 import type { CallTimes } from './routing/call-times.ts';
 import type { Worker } from './routing/worker.ts';
 
-/** What the monitor sees of an attempt. */
+/** The part of an `Attempt` that {@link AttemptMonitor} uses. */
 interface MonitoredAttempt extends Pick<CallHandle, 'call' | 'cancelled'> {
   readonly owner: {
     readonly route: Route;
@@ -22,22 +22,22 @@ interface MonitoredAttempt extends Pick<CallHandle, 'call' | 'cancelled'> {
   readonly worker: Worker;
   readonly startedAt: number;
   readonly window: { readonly inUse: number };
-  /** Begins a second attempt at another worker, and charges it to `budget`. */
+  /** Starts a parallel attempt at another worker, and charges it to `budget`. */
   hedge(budget: RetryBudget): void;
-  /** Queues a second attempt, because the worker of this one is gone. */
+  /** Queues a parallel attempt for another worker, because this attempt's worker is gone. */
   replace(): void;
 }
 
 /**
- * Outlier detection for one attempt: records its latency and outcome for the worker, and asks for a
- * hedge when it is overdue.
+ * Feeds outlier detection from one attempt: records the attempt's latency and outcome for its
+ * worker, and requests a hedge (a parallel attempt at another worker) when the attempt is too slow.
  *
- * A quiet stream may be healthy. So silence alone sends no stream to a second worker, unless the
- * caller has chosen `hedging` or `itemTimeoutMs`, and the time to the first item of a resumed
- * stream says nothing about its worker.
+ * A stream that sends nothing may still be healthy. So silence alone never sends a stream to a
+ * second worker, unless the caller has set `hedging` or `itemTimeoutMs`. For the same reason, the
+ * time to the first item of a resumed stream is not held against its worker.
  *
- * A relayed request takes as long as its prompt and its answer need. So its delay counts against a
- * server only until the answer is complete.
+ * The duration of a model gateway's request depends on the length of its prompt and its response.
+ * So a slow request counts against its server only until the response is complete.
  */
 export class AttemptMonitor implements DeadlineEntry {
   /** When to check the attempt next. */
@@ -48,26 +48,29 @@ export class AttemptMonitor implements DeadlineEntry {
   readonly #nodeId: string;
   readonly #times: CallTimes;
   readonly #isResumed: boolean;
-  /** Since when the reader of a stream has waited for an item after the first. */
+  /**
+   * When the stream's reader began to wait for the next item. Undefined if the reader is not
+   * waiting. The wait for the first item is not tracked here.
+   */
   #waitingSince: number | undefined;
   /**
-   * How long the reader had waited before. The time that the reader takes itself says nothing about
-   * the worker.
+   * The total time that the reader spent waiting for earlier items. Only waiting time is measured,
+   * because the time that the reader spends processing items says nothing about the worker.
    */
   #waitedMs = 0;
-  /** How many requests had been sent when the last item came. */
+  /** How many request messages had been sent when the last response item arrived. */
   #answeredCount = 0;
   /**
-   * The age of the attempt when its delay last counted as a failure of the worker; 0 if it never
-   * has.
+   * The age of the attempt when its slowness was last counted as a failure of the worker, or 0 if
+   * that has not happened.
    */
   #overdueAtMs = 0;
   /**
-   * Whether the attempt is overdue, but has used up one of its worker's excuses: see
-   * {@link CallTimes.tryExcuse}.
+   * Whether the attempt is overdue, but is covered by its worker's allowance of overdue calls. See
+   * {@link CallTimes.tryUseAllowance}.
    */
   #isExcused = false;
-  /** Another worker began later and responded first. */
+  /** Whether a parallel attempt at another worker began later and still responded first. */
   #isOvertaken = false;
 
   constructor(attempt: MonitoredAttempt) {
@@ -80,7 +83,7 @@ export class AttemptMonitor implements DeadlineEntry {
     this.#schedule(attempt.startedAt);
   }
 
-  /** The response or the first item of a stream has come. */
+  /** Records that the response, or the first item of a stream, has arrived. */
   responded(now: number): void {
     const { worker, window, startedAt } = this.#attempt;
     const { context, stats, method } = this.#route;
@@ -97,16 +100,16 @@ export class AttemptMonitor implements DeadlineEntry {
     stats.noteSlow(this.#nodeId, this.#overdueAtMs > 0 || this.#isExcused);
   }
 
-  /** The reader of a stream asks for a further item. */
+  /** Records that the stream's reader asks for the next item. */
   itemRequested(): void {
     if (!this.#attempt.call?.inbound?.queue.length) this.#waitingSince = this.#route.context.runtime.clock.now();
   }
 
-  /** An item of the stream has come. */
+  /** Records that the stream's reader has received an item. */
   itemReceived(): void {
     const { connections, runtime } = this.#route.context;
     this.#answeredCount = this.#attempt.call?.sender?.sentCount ?? 0;
-    // An item that has waited for its reader says nothing about the worker now.
+    // If the item was already buffered, it does not prove that the worker is still alive now.
     if (this.#waitingSince === undefined) return;
     const now = runtime.clock.now();
     connections.noteContact(this.#attempt.worker, now);
@@ -115,8 +118,8 @@ export class AttemptMonitor implements DeadlineEntry {
   }
 
   /**
-   * A hedge that began later has won. The time so far counts as a latency, or hedging would hide
-   * all slow calls from the estimate.
+   * Records that a hedged attempt that began later has won. The time so far counts as a latency
+   * sample, because hedging would otherwise hide all slow calls from the latency estimate.
    */
   overtaken(now: number): void {
     if (this.#isResumed) return;
@@ -124,14 +127,14 @@ export class AttemptMonitor implements DeadlineEntry {
     this.#times.noteAnswer(now - this.#attempt.startedAt);
   }
 
-  /** The worker no longer has the call. */
+  /** Stops the periodic checks, because the call is no longer running at the worker. */
   released(): void {
     if (this.heapIndex !== NOT_IN_HEAP) this.#route.context.runtime.deadlines.remove(this);
   }
 
   /**
-   * The attempt has ended with a response. An attempt reports one of `succeeded`, `abandoned` and
-   * `failed`, and then frees its slot.
+   * Records that the attempt has ended successfully. Each attempt calls exactly one of `succeeded`,
+   * `abandoned` and `failed`, and then frees its slot.
    */
   succeeded(now: number): void {
     if (this.#waitingSince !== undefined) this.#times.noteStream(this.#totalWaitMs(now));
@@ -140,20 +143,27 @@ export class AttemptMonitor implements DeadlineEntry {
     if (this.#overdueAtMs > 0 && this.#isRelayed) this.#route.stats.cleared(this.#nodeId, now);
   }
 
-  /** The caller has given the attempt up. */
+  /**
+   * Records that the caller has given up on the attempt, which says nothing about the worker's
+   * health.
+   */
   abandoned(now: number): void {
     this.#recordRate(false);
     this.#route.stats.dropped(this.#nodeId, now);
   }
 
-  /** The attempt has ended with an error. Records what that shows about the worker, if anything. */
+  /**
+   * Records that the attempt has ended with an error, and updates the worker's health if the error
+   * says anything about it.
+   */
   failed(failure: Failure, now: number): void {
     const { kind, error } = failure;
     const { stats, context } = this.#route;
     if (error.code === 'DEADLINE_EXCEEDED') stats.timedOut(now);
     if (provesMethod(failure)) stats.noteTaken(this.#nodeId);
     if (kind !== 'full' && kind !== 'shutdown') this.#recordRate(true);
-    // What a process did before its restart says nothing about the new one.
+    // If the worker has left or restarted since the attempt began, the failure must not count
+    // against the new process.
     const verdict = context.registry.isCurrent(this.#attempt.worker) ? this.#judge(failure, now) : 'none';
     if (verdict === 'none') return stats.dropped(this.#nodeId, now);
     if (verdict === 'healthy') return this.#recordHealthy(now);
@@ -173,7 +183,8 @@ export class AttemptMonitor implements DeadlineEntry {
         return 'none';
       case 'unreachable':
       case 'lost':
-        // Many calls on one connection that breaks are one fault.
+        // When a connection breaks, all calls on it fail. Count only the first of them against the
+        // worker.
         return context.connections.lost(this.#attempt.worker, error) ? 'unhealthy' : 'none';
       case 'unfit':
       case 'full':
@@ -192,8 +203,8 @@ export class AttemptMonitor implements DeadlineEntry {
 
   #recordRate(hasFailed: boolean): void {
     const { cancelled, owner, worker } = this.#attempt;
-    // Calls that choose their worker do not count: a request that fails anywhere would always count
-    // against the same one.
+    // Skip calls with an affinity or an address. They always go to the same worker, so a request
+    // that would fail at any worker would raise only that worker's error rate.
     if (cancelled !== undefined || owner.options.affinity !== undefined || this.#route.address !== undefined) return;
     if (this.#route.context.registry.isCurrent(worker)) this.#route.stats.errorRates.note(this.#nodeId, hasFailed);
   }
@@ -216,22 +227,24 @@ export class AttemptMonitor implements DeadlineEntry {
   }
 
   /**
-   * Checks an attempt that takes long. Asks for a second one if the worker is gone or in trouble,
-   * or with hedging if the call is late.
+   * Called periodically while the attempt has no response. Requests a parallel attempt if the
+   * worker is gone or ejected, or if hedging is on and the call is late.
    */
   onDeadline(now: number): void {
     const attempt = this.#attempt;
     const { stats, context } = this.#route;
     const { registry } = context;
     const { retries, hedges } = this.#route.budgets;
-    // A worker that has left finishes its calls. If it dies first, their connection breaks.
+    // A worker that has left gracefully still finishes its calls, so no second attempt is needed.
+    // If the worker dies first, the broken connection fails the attempt.
     if (registry.hasDeparted(attempt.worker)) return this.#schedule(now);
     const isGone = !registry.isCurrent(attempt.worker);
     const ageMs = now - attempt.startedAt;
-    // A worker that lacks the method would have refused the call by now.
+    // A worker that lacked the method would have refused the call by now, so this worker has it.
     if (!isGone && attempt.call !== undefined && ageMs >= CHECK_MS) stats.noteTaken(this.#nodeId);
     if (!isGone && !this.#isResumed && this.#isTroubling(now)) this.#recordUnhealthy(now, true);
-    // A short ejection can begin and end between two checks.
+    // Also check whether the worker is half-open, because a short ejection can begin and end
+    // between two checks.
     const isStuck = this.#overdueAtMs > 0 && stats.isDistrusted(this.#nodeId, now);
     if (isGone) attempt.replace();
     else if (!this.#mayBeQuiet && (isStuck || stats.isAvoided(this.#nodeId, now))) attempt.hedge(retries);
@@ -243,16 +256,20 @@ export class AttemptMonitor implements DeadlineEntry {
     return this.#attempt.owner.policy.rules.isRelayed;
   }
 
-  /** Whether the call is a stream whose caller has not asked to act on silence. */
+  /**
+   * Whether the call is a stream that may be silent without being hedged, because its caller has
+   * set neither `hedging` nor `itemTimeoutMs`.
+   */
   get #mayBeQuiet(): boolean {
     const { method, budgets } = this.#route;
     return method.kind !== 'unary' && budgets.hedges === undefined && !hasItemTimeout(this.#attempt.owner.options);
   }
 
   /**
-   * Whether the delay of the attempt counts as a failure of its worker now. Some calls just take
-   * long, so an overdue call counts once, and only if the worker has no excuse left. A call that
-   * hangs always counts, and again whenever its age has doubled.
+   * Decides whether the attempt's slowness should now be counted as a failure of its worker. Some
+   * calls simply take long, so an overdue call counts only once, and only if the worker has used up
+   * its allowance of overdue calls. A hanging call always counts, and counts again each time its
+   * age doubles.
    */
   #isTroubling(now: number): boolean {
     const ms = this.#workerMs(now);
@@ -266,13 +283,17 @@ export class AttemptMonitor implements DeadlineEntry {
     return true;
   }
 
-  /** Checks again when the call is late, then when it is overdue, and then ever more rarely. */
+  /**
+   * Schedules the next check: when the call becomes late, then when it becomes overdue, and after
+   * that at growing intervals of up to {@link CHECK_MS}.
+   */
   #schedule(now: number): void {
     const { context, stats } = this.#route;
     const { overdueMs } = this.#times;
     const ms = now - this.#attempt.startedAt;
     let waitMs = ms < overdueMs ? Math.min(overdueMs - ms, CHECK_MS) : Math.min(Math.max(overdueMs, ms / 4), CHECK_MS);
-    // Without hedging, a late call is tried elsewhere only if its worker is on trial.
+    // Being late only matters if hedging is on or the worker is ejected or being probed. Otherwise,
+    // skip the check at that threshold.
     if (this.#route.budgets.hedges !== undefined || stats.isAvoided(this.#nodeId, now)) {
       const { lateMs } = this.#times;
       if (ms < lateMs) waitMs = Math.min(waitMs, lateMs - ms);
@@ -281,7 +302,10 @@ export class AttemptMonitor implements DeadlineEntry {
     context.runtime.deadlines.add(this);
   }
 
-  /** The age of the call, without the time in which the worker may have waited for requests. */
+  /**
+   * Returns how long the attempt has been waiting for the worker. For a call with a stream of
+   * requests, this excludes time in which the worker may have been waiting for the next request.
+   */
   #workerMs(now: number): number {
     const sender = this.#attempt.call?.sender;
     if (sender === undefined || (this.#route.method.kind === 'bidirectional' && sender.sentCount > this.#answeredCount))
@@ -290,8 +314,9 @@ export class AttemptMonitor implements DeadlineEntry {
   }
 
   /**
-   * An untrusted client may have chosen the timeout or the affinity key, and must not get healthy
-   * workers avoided with them.
+   * Whether a failure is due to the call's timeout being too short or to its affinity key, rather
+   * than to the worker. An untrusted client may have chosen either value, and must not be able to
+   * get healthy workers ejected that way.
    */
   #isCallersFault({ code }: RpcError, now: number): boolean {
     const { lateMs } = this.#times;
@@ -302,8 +327,9 @@ export class AttemptMonitor implements DeadlineEntry {
   }
 
   /**
-   * Whether a stream reached its deadline before its worker had the usual time. Earlier workers
-   * have used up some of a resumed stream's.
+   * Whether a stream reached its deadline before its worker had had the time that streams usually
+   * need. This is always assumed for a resumed stream, because earlier workers have used up part of
+   * its time.
    */
   #isCutShort(now: number): boolean {
     if (now < this.#attempt.owner.deadlineAt - 1) return false;
@@ -314,7 +340,10 @@ export class AttemptMonitor implements DeadlineEntry {
     return this.#waitedMs + (this.#waitingSince === undefined ? 0 : now - this.#waitingSince);
   }
 
-  /** The call's affinity as a hash, because the affinity may be a whole prompt. */
+  /**
+   * A hash of the call's affinity or owner key. It is hashed because an affinity may be a whole
+   * prompt.
+   */
   get #affinityKey(): string | undefined {
     const { address } = this.#route;
     const affinity = address?.kind === 'owner' ? address.key : this.#attempt.owner.options.affinity;
@@ -330,13 +359,16 @@ function hasItemTimeout({ itemTimeoutMs = 0 }: CallOptions): boolean {
 }
 
 /**
- * Whether the error shows that the worker has the method. A worker looks the method up before it
- * refuses a call for being full.
+ * Whether a failure proves that the worker has the method. Even a refusal by a full worker does,
+ * because a worker looks up the method before it checks its capacity.
  */
 function provesMethod({ kind, error: { code, notTaken, retryAfterMs } }: Failure): boolean {
   if (notTaken) return kind === 'callError' || (kind === 'full' && retryAfterMs !== undefined);
   return kind !== 'lost' && kind !== 'shutdown' && code !== 'CANCELLED' && code !== 'DEADLINE_EXCEEDED';
 }
 
-/** How often a call is checked whose usual time is long or unknown: its worker may be gone. */
+/**
+ * The longest interval between two checks of an attempt. Even a call whose usual latency is long or
+ * unknown has to be checked, because its worker may be gone.
+ */
 const CHECK_MS = 2_000;

@@ -15,18 +15,21 @@ import type { Worker } from './routing/worker.ts';
 import type { CallToken } from './routing/worker-loads.ts';
 import type { WorkerWindow } from './service-capacity.ts';
 
-/** What the attempts of one call share. */
+/** The state that all attempts of one call share. */
 export interface AttemptedCall {
   readonly route: Route;
   readonly options: CallOptions;
-  /** Aborts when the caller gives up. It takes the place of the signal of `options`. */
+  /** Aborts when the caller gives up. Use this signal instead of `options.signal`. */
   readonly signal: AnySignal | undefined;
   readonly policy: RetryPolicy;
-  /** When the time of the whole call is up. */
+  /** The deadline of the whole call, including all attempts, on the monotonic clock. */
   readonly deadlineAt: number;
   /** How many attempts the call has made. */
   readonly made: number;
-  /** Absent if the call may not run twice at once. */
+  /**
+   * Coordinates parallel (hedged) attempts. Undefined if the call must not run at two workers at
+   * once.
+   */
   readonly race:
     | {
         hedge(attempt: Attempt, budget: RetryBudget): void;
@@ -37,8 +40,8 @@ export interface AttemptedCall {
 }
 
 /**
- * One call at one worker. It holds a slot there until it ends. {@link AttemptMonitor} judges the
- * worker by it.
+ * One attempt of a call at one worker. The attempt occupies a slot at the worker until it ends. Its
+ * {@link AttemptMonitor} uses the outcome to assess the worker's health.
  */
 export class Attempt implements CallHandle {
   readonly owner: AttemptedCall;
@@ -49,11 +52,11 @@ export class Attempt implements CallHandle {
   readonly monitor: AttemptMonitor;
   call: CallHandle['call'] = undefined;
   onEnded: CallHandle['onEnded'] = undefined;
-  /** Set when another attempt has won. */
+  /** The cancellation error, which is set when a parallel attempt has won. */
   cancelled: RpcError | undefined = undefined;
   /**
-   * Whether the caller has received this attempt's response metadata. No second attempt may run
-   * beside it then.
+   * Whether the caller has received this attempt's response metadata. After that, no parallel
+   * attempt may run, because the response has to come from the same worker.
    */
   isCommitted = false;
   readonly #load: CallToken;
@@ -78,10 +81,14 @@ export class Attempt implements CallHandle {
     if (this.#followsKey) context.keyedStreams.add(this);
   }
 
-  /** The options for the worker, with the time that is left. */
+  /**
+   * The options with which the call is sent to the worker. Their timeout is the time that remains
+   * until the call's deadline.
+   */
   get callOptions(): CallOptions {
     const { route, deadlineAt, options: given, signal } = this.owner;
-    // A stream of requests has waited for its connection.
+    // A call with a stream of requests may have waited for its connection since the attempt began,
+    // so only a unary call can reuse `startedAt` as the current time.
     const sentAt = route.method.kind === 'unary' ? this.startedAt : this.#now();
     // The deadline may have passed while the worker was chosen, and 0 would mean no timeout.
     const timeoutMs = deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - sentAt, 1);
@@ -110,12 +117,16 @@ export class Attempt implements CallHandle {
     this.#release(undefined, now);
   }
 
-  /** Ends the attempt with an error, perhaps after some items. */
+  /**
+   * Ends the attempt with an error, and returns the classified failure. A stream may have delivered
+   * items before.
+   */
   fail(error: RpcError): Failure {
     const { registry, connections } = this.owner.route.context;
     const { worker, call } = this;
     const now = this.#now();
-    // An abort reason, or what the stream of requests throws, can have any code.
+    // The error code alone does not show that the caller ended the call, because an abort reason or
+    // an error thrown by the request stream can have any code.
     const isAborted = error.code !== 'DEADLINE_EXCEEDED' && this.owner.signal?.aborted === true;
     const kind = classifyFailure(error, {
       isConnected: connections.isOpen(worker),
@@ -128,13 +139,16 @@ export class Attempt implements CallHandle {
     const hasCrashed = kind === 'lost' || this.#hasLeftFailedOwner || error.metadata[CRASHED_KEY] !== undefined;
     const failure = { kind, error, nodeId: worker.nodeId, hasCrashed };
     this.#isEnded = true;
-    // The next call that gets the slot must already know what is wrong with the worker.
+    // Update the worker's health before freeing the slot. Freeing it may start a waiting call
+    // immediately, and that call must see the update.
     this.monitor.failed(failure, now);
     this.#release(error, now, kind === 'full');
     return failure;
   }
 
-  /** Ends the attempt because the caller gave up. False if it had ended already. */
+  /**
+   * Ends the attempt because the caller gave up. Returns false if the attempt had already ended.
+   */
   abandon(): boolean {
     if (this.#isEnded) return false;
     const now = this.#now();
@@ -152,7 +166,7 @@ export class Attempt implements CallHandle {
     this.owner.race?.replace(this);
   }
 
-  /** Cancels this attempt, because its rival in a hedge has won. */
+  /** Cancels this attempt, because a parallel (hedged) attempt has responded first. */
   cancel(faster: Attempt): void {
     if (faster.startedAt > this.startedAt) this.monitor.overtaken(this.#now());
     this.cancelled = SLOWER;
@@ -160,9 +174,9 @@ export class Attempt implements CallHandle {
   }
 
   /**
-   * Ends a stream whose worker has failed and whose key has a new owner. The call goes on at once,
-   * as after any move of its key. The failure counts as a crash, because the call may have caused
-   * it.
+   * Ends a stream whose worker has failed and whose key has a new owner. The call continues
+   * immediately, as it does whenever its key moves. The failure still counts as a crash, because
+   * the call may have caused it.
    */
   leaveFailedOwner(error: RpcError): void {
     this.#hasLeftFailedOwner = true;
@@ -170,8 +184,9 @@ export class Attempt implements CallHandle {
   }
 
   /**
-   * Frees the slot at the worker. Idempotent. A stream may be read, and its worker judged, much
-   * later or never.
+   * Frees the slot at the worker without recording an outcome for the worker's health. A stream
+   * needs this when its call has ended, because its reader may reach the end much later or never.
+   * Idempotent.
    */
   release(error: RpcError | undefined): void {
     this.#release(error, this.#now());
@@ -181,7 +196,7 @@ export class Attempt implements CallHandle {
     if (this.#isReleased) return;
     this.#isReleased = true;
     const { route, options } = this.owner;
-    // Being slower than another worker is no failure.
+    // An attempt that was cancelled because a parallel attempt won is not counted as an error.
     this.#meter?.end(
       now - this.startedAt,
       this.cancelled === undefined ? countedError(route.method, error) : undefined,
@@ -194,8 +209,8 @@ export class Attempt implements CallHandle {
   }
 
   /**
-   * Turns any error that kept the connection from opening, such as an odd address or a broken
-   * handshake, into `UNAVAILABLE`.
+   * Converts any error that prevented the connection from opening, such as an invalid address or a
+   * failed handshake, into `UNAVAILABLE`. Other errors are returned unchanged.
    */
   translate(error: RpcError): RpcError {
     const { code, notTaken, message } = error;

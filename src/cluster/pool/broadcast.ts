@@ -1,6 +1,6 @@
 /**
- * A call at every worker that has its service. Each worker gets an ordinary call that names it, and
- * so waits for a slot there.
+ * Broadcast (scatter-gather): sends a call to every worker that has the call's service. Each worker
+ * gets an ordinary call with the option `nodeId`, so the call waits for a free slot at that worker.
  */
 import { passedOn } from '../../base/errors/failed-call.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
@@ -17,16 +17,16 @@ import { expectNoAddress } from './call-options.ts';
 import type { Worker } from './routing/worker.ts';
 
 /**
- * What one worker answered to a call that went to all: its response, one item of its stream, or its
- * error.
+ * One worker's result in a call that went to all workers: its response, one item of its stream, or
+ * its error.
  */
 export type WorkerOutcome<T = Uint8Array> =
   | { readonly worker: Worker; readonly ok: true; readonly value: T }
   | { readonly worker: Worker; readonly ok: false; readonly error: RpcError };
 
 /**
- * The methods of a client, each of which calls every worker. A response becomes a list of outcomes,
- * and a stream a stream of outcomes.
+ * A client whose methods each call every worker. A method that returns a response returns a list of
+ * outcomes instead, and a method that returns a stream returns a stream of outcomes.
  */
 export type Broadcast<TClient> = {
   readonly [Name in keyof TClient as Exclude<Name, symbol | OwnMethod<TClient>>]: TClient[Name] extends (
@@ -41,16 +41,22 @@ type Outcomes<TResult> =
     ? AsyncIterableIterator<WorkerOutcome<Item>>
     : Promise<WorkerOutcome<Awaited<TResult>>[]>;
 
-/** The `close` of a generated client is no method of its service. */
+/**
+ * Names the `close` method of a generated client, which is not a method of the service and so is
+ * not broadcast.
+ */
 type OwnMethod<TClient> = TClient extends AsyncDisposable ? 'close' : never;
 
-/** What a broadcast needs of its cluster client. */
+/** The functions of a `ClusterClient` that a broadcast uses. */
 export interface BroadcastPool {
-  /** Makes the call to one worker. It waits for a slot, but not for a worker that is gone. */
+  /**
+   * The channel for the call to each worker. Such a call waits for a free slot, but not for a
+   * worker that is gone.
+   */
   readonly channel: Channel;
   /**
-   * Runs `task` with the workers that have the method's service, and with the options that have the
-   * remaining time.
+   * Runs `task` once the workers are known. The task gets the workers that have the method's
+   * service, and options whose timeout is reduced by the time spent waiting.
    */
   withWorkers<T>(
     method: AnyMethod,
@@ -60,8 +66,9 @@ export interface BroadcastPool {
 }
 
 /**
- * Returns a client on a channel that turns each call into one for each worker. @throws RpcError
- * `INVALID_ARGUMENT` for anything but a client.
+ * Returns a client whose channel turns each call into one call for each worker.
+ * @throws RpcError `INVALID_ARGUMENT` if `source` is neither a client class nor a service
+ * definition.
  */
 export function createBroadcast<TClient>(source: ClientSource<TClient>, pool: BroadcastPool): Broadcast<TClient> {
   const channel = {
@@ -108,7 +115,10 @@ function streamFromEach(pool: BroadcastPool, call: BroadcastCall): AsyncIterable
   return new DeferredStream(method, open, call.options.signal);
 }
 
-/** A mistake of the caller fails the whole broadcast, and is not reported once for each worker. */
+/**
+ * Validates the arguments before any worker is called, so that a caller's mistake fails the whole
+ * broadcast instead of being reported once for each worker.
+ */
 function expectBroadcastable({ method, request, options }: BroadcastCall): void {
   const requests = streamsRequests(method) ? toRequests(request as StreamSource<unknown>) : [];
   if (!isReplayable(requests)) {
@@ -125,8 +135,8 @@ function expectBroadcastable({ method, request, options }: BroadcastCall): void 
 }
 
 /**
- * The streams of several workers as one, in the order of arrival. It reads at most one item ahead
- * in each.
+ * Merges the streams of several workers into one, in the order in which their items arrive. At most
+ * one item is read ahead from each stream.
  */
 class MergedStreams {
   readonly #method: AnyMethod;
@@ -135,13 +145,13 @@ class MergedStreams {
   readonly #arrived = new Queue<{ readonly items: AsyncIterator<unknown>; readonly outcome: WorkerOutcome<unknown> }>();
   #change = new Deferred<void>();
 
-  /** The streams must end when `signal` aborts. */
+  /** The caller must make sure that the added streams end when `signal` aborts. */
   constructor(method: AnyMethod, signal: AbortSignal) {
     this.#method = method;
     this.#signal = signal;
   }
 
-  /** Starts the call of a stream. */
+  /** Adds a worker's stream and reads its first item, which starts the call. */
   add(worker: Worker, items: AsyncIterator<unknown>): void {
     this.#open.add(items);
     void this.#read(worker, items);

@@ -20,19 +20,23 @@ import type { Worker } from './routing/worker.ts';
 import { WorkerSearch } from './worker-search.ts';
 import { WorkerWait } from './worker-wait.ts';
 
-/** How a call is sent to one worker. */
+/**
+ * Sends an attempt to its worker. Calls with one response and calls with a response stream have
+ * different implementations.
+ */
 export interface Sender<T> {
-  /** Takes the place of the signal of the call's options. */
+  /** If present, this signal is used instead of the signal in the call's options. */
   readonly signal?: AnySignal;
   /** Resolves with the response, or the first item of a stream. */
   send(attempt: Attempt, request: unknown): Promise<T>;
-  /** Disposes of the response of an attempt that has lost a hedge. */
+  /** Disposes of the response of an attempt that lost the race against a parallel attempt. */
   discard?(response: T): void;
 }
 
 /**
- * What a call makes of its outcome. It runs inside the retry loop, because a second promise would
- * cost as much as choosing a worker.
+ * Converts the final outcome of a call into its result. These callbacks run inside the retry loop
+ * instead of being chained with `then`, because one more promise would cost as much time as
+ * choosing a worker.
  */
 export interface Ending<T, TResult> {
   succeeded(success: Success<T>): TResult;
@@ -40,9 +44,9 @@ export interface Ending<T, TResult> {
 }
 
 /**
- * The retry loop of one call. {@link WorkerSearch} finds a worker, or {@link WorkerWait} waits for
- * one. An {@link Attempt} runs there, in a {@link HedgeRace} if the call is idempotent. After a
- * failure, the {@link RetryPolicy} says whether and when the call goes on.
+ * The retry loop of one call. {@link WorkerSearch} finds a free worker, or {@link WorkerWait} waits
+ * for one. An {@link Attempt} then runs at that worker, inside a {@link HedgeRace} if the call is
+ * idempotent. After a failure, the {@link RetryPolicy} decides whether and when to retry.
  */
 export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   readonly route: Route;
@@ -64,17 +68,19 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   readonly #isIdempotent: boolean;
   readonly #streamsRequests: boolean;
   /**
-   * A stream of requests that can be read only once. It goes to another worker only until one has
-   * accepted it.
+   * Set if the call has a stream of requests that can be read only once. Such a call can move to
+   * another worker only until a worker has accepted it.
    */
   readonly #requests: ReplayableRequests | undefined;
   readonly #search: WorkerSearch;
-  /** Most calls never wait, so this is created at the first use. */
+  /**
+   * The state for waiting in a queue. It is created on first use, because most calls never wait.
+   */
   #lazyWait: WorkerWait | undefined;
   #failures: readonly FailedAttempt[] = NO_FAILURES;
-  /** A handler may have received the call. */
+  /** Whether a handler may have received any attempt of the call. */
   #wasTaken = false;
-  /** The last attempt ended because its worker went away. */
+  /** Whether the last attempt ended because its worker shut down or its connection broke. */
   #hasLostWorker = false;
 
   constructor(context: ClientContext, call: ClusterCall, sender: Sender<T>) {
@@ -108,9 +114,10 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   /**
-   * Sends the call to one worker after the other, until one responds. Waits while no worker can
-   * take it. `ending` gets the success or the error: the last failure, `UNAVAILABLE` if there was
-   * no worker in time, `CANCELLED` if the caller gave up.
+   * Sends the call to one worker after another until one responds, and waits whenever no worker is
+   * available. Passes the success or the final error to `ending`. The error is that of the last
+   * attempt, `UNAVAILABLE` if no worker became available in time, or `CANCELLED` if the caller gave
+   * up.
    */
   async run<TResult>(ending: Ending<T, TResult>): Promise<TResult> {
     let outcome: Success<T> | Failure;
@@ -135,19 +142,28 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     return ending.succeeded(outcome);
   }
 
-  /** The response was a stream, and broke off. Returns the error for the caller. */
+  /**
+   * Records that a response stream failed after its first item, and returns the error for the
+   * caller.
+   */
   brokeOff(attempt: Attempt, error: RpcError): RpcError {
     this.noteEarlyEnd();
     this.#record(attempt, attempt.fail(error));
     return this.#withAttempts(this.policy.explain(error));
   }
 
-  /** The call has failed, or its caller has left it. Idempotent. */
+  /**
+   * Records that the call has failed or that its caller has abandoned it, so that the queue can
+   * learn whether the call had waited too long. Idempotent.
+   */
   noteEarlyEnd(): void {
     this.#lazyWait?.noteEnd();
   }
 
-  /** Never throws, or the attempt would keep its slot. */
+  /**
+   * Sends an attempt to its worker. Errors are always returned as a rejected promise, because an
+   * exception would leave the attempt's slot occupied.
+   */
   send(attempt: Attempt): Promise<T> {
     const request = this.#requests?.forAttempt() ?? this.#request;
     if (this.#streamsRequests) return this.#connect(attempt.worker).then(() => this.#sender.send(attempt, request));
@@ -177,8 +193,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
 
   hedgeOf({ worker }: Attempt, budget: RetryBudget): Attempt | undefined {
     const now = this.#now();
-    // An upload is too costly to send twice for being late, and a call with an address has only one
-    // worker.
+    // Some calls are never hedged: an upload is too costly to send twice just for being slow, and a
+    // call with an address has no other worker to go to.
     if (this.#streamsRequests || this.route.address !== undefined || !this.#mayHedge(now) || budget.left(now) === 0)
       return undefined;
     const other = this.#search.findNow(now, worker);
@@ -196,8 +212,9 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   /**
-   * Has later attempts send this upload. Returns false if it can be read only once, since a full
-   * worker may refuse it.
+   * Makes later attempts send this upload instead of the original one. Returns false, and keeps the
+   * original, if the new upload can be read only once: a full worker may refuse an attempt, and the
+   * upload would then have to be sent again.
    */
   #switchTo(source: unknown): boolean {
     const requests = toRequests(source as Iterable<unknown>);
@@ -250,8 +267,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   /**
-   * Waits until it is time for the next attempt. @throws RpcError the failure, when it ends the
-   * call.
+   * Waits until the next attempt is due after a failure.
+   * @throws RpcError the call's final error, if the call is not retried.
    */
   async #pauseAfter(failure: Failure): Promise<void> {
     const { error } = failure;
@@ -279,8 +296,9 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   /**
-   * Interceptors may read a stream of requests ahead, so the connection has to be there first, and
-   * the worker must have the method.
+   * Opens the connection and checks that the worker has the method, before a call with a stream of
+   * requests starts. Interceptors may read ahead in that stream, and the call could then no longer
+   * move to another worker.
    */
   async #connect(worker: Worker): Promise<void> {
     const { context, method } = this.route;
@@ -289,7 +307,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
       if (await context.connections.client(worker).lacks(method.name)) throw unknownMethod(method);
     };
     try {
-      // If the wait ends early, the call fails as it starts.
+      // If the signal or the deadline ends this wait, no error is needed here: the call that
+      // follows fails immediately for the same reason.
       await waitFor(check(), { clock, signal: this.signal, ms: this.deadlineAt - clock.now() });
     } catch (thrown) {
       const error = RpcError.from(thrown);
@@ -303,7 +322,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
 
   #withAttempts(error: RpcError): RpcError {
     const { nodeId } = this.options;
-    // An error about the call itself stays as it is.
+    // Name the worker in the message only if the error concerns the worker rather than the call.
     const isAboutWorker = (error.notTaken && !isUnreadable(error)) || this.#hasLostWorker;
     const message = nodeId !== undefined && isAboutWorker ? `Worker "${nodeId}": ${error.message}` : error.message;
     return changedError(error, { message, attempts: this.#failures, notTaken: error.notTaken && !this.#wasTaken });
@@ -318,7 +337,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 }
 
-/** gRPC's cap (gRFC A6): more attempts make an overload worse. */
+/** The same cap as in gRPC (gRFC A6). More attempts would make an overload worse. */
 const MAX_ATTEMPTS = 5;
 const MAX_SHOWN_ATTEMPTS = 10;
 const NO_FAILURES: readonly FailedAttempt[] = Object.freeze([]);

@@ -1,6 +1,6 @@
 /**
- * Checks the method and the options that steer a call of a pool. Applications often take them from
- * the requests of their own callers.
+ * Validates the method name and the routing options of a call to a pool. The checks matter because
+ * applications often take these values from the requests of their own clients.
  */
 import { expectText, invalidArgument, invalidSecret } from '../../base/errors/expect.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
@@ -11,8 +11,9 @@ import type { Affinity } from './routing/affinity.ts';
 import type { Address } from './routing/pick.ts';
 
 /**
- * Returns the one worker that the options ask for, if they do. @throws RpcError `INVALID_ARGUMENT`
- * for wrong or contradictory options.
+ * Returns the address of the one worker that the options select with `nodeId` or `ownerOf`, or
+ * undefined if any worker may take the call.
+ * @throws RpcError `INVALID_ARGUMENT` for invalid or contradictory options.
  */
 export function addressOf({ priority = 0, affinity, nodeId }: CallOptions): Address | undefined {
   if (typeof priority !== 'number' || Number.isNaN(priority)) throw invalidArgument('priority', 'a number', priority);
@@ -30,8 +31,9 @@ export function addressOf({ priority = 0, affinity, nodeId }: CallOptions): Addr
 }
 
 /**
- * Returns the owner of the key in a request of a method with `ownerOf`. @throws RpcError
- * `INVALID_ARGUMENT` if the options ask for another worker.
+ * Returns the address for a call of a method with `@ownerOf`, which is the owner of the key in the
+ * request.
+ * @throws RpcError `INVALID_ARGUMENT` if the options select another worker.
  */
 export function keyedAddress(method: AnyMethod, request: unknown, options: CallOptions): Address {
   const key = keyOf(method, request);
@@ -41,7 +43,10 @@ export function keyedAddress(method: AnyMethod, request: unknown, options: CallO
   return { kind: 'owner', key };
 }
 
-/** The error for a way to call a method that contradicts its `ownerOf`. */
+/**
+ * Returns the error for calling a method with `@ownerOf` in a way that would bypass the key's
+ * owner, such as with `nodeId` or as a broadcast.
+ */
 export function keyedMethodError({ name, ownerOf }: AnyMethod, way: string): RpcError {
   return new RpcError(
     'INVALID_ARGUMENT',
@@ -49,14 +54,17 @@ export function keyedMethodError({ name, ownerOf }: AnyMethod, way: string): Rpc
   );
 }
 
-/** Returns the affinity that is only a preference, as strategies get it. */
+/**
+ * Returns the call's affinity if it is only a preference (a string or `prefixOf`), which is the
+ * kind that strategies handle. Returns undefined for `ownerOf`.
+ */
 export function preferenceOf({ affinity }: CallOptions): Affinity | undefined {
   return typeof affinity === 'string' || affinity?.prefixOf !== undefined ? (affinity as Affinity) : undefined;
 }
 
 /**
- * Throws if the options of a call to all workers ask for one worker. `name` is the function that
- * was called.
+ * Throws if the options of a call to all workers select a single worker. `name` is the name of the
+ * called function, for the error message.
  */
 export function expectNoAddress(name: string, options: CallOptions): void {
   if (addressOf(options) === undefined && options.affinity === undefined) return;
@@ -68,8 +76,9 @@ export function expectNoAddress(name: string, options: CallOptions): void {
 }
 
 /**
- * A cluster client calls with the node's certificate. If an application passes on method names from
- * its clients, those clients must not get the gossip key that way.
+ * Throws if the method is one of the cluster's internal methods. A cluster client calls with the
+ * node's certificate, so an application that forwards method names from its own clients could
+ * otherwise let those clients fetch the gossip key.
  */
 export function expectPublic(method: string): void {
   if (/^rpcnet\.(?!health\.|reflection\.|layout$)/u.test(method))

@@ -11,34 +11,38 @@ import type { CallWatcher, OwnCalls } from './own-calls.ts';
 import type { PoolHost } from './pool-host.ts';
 import type { MethodStatsTable } from './routing/method-stats.ts';
 
-/** A call as its caller made it, however many attempts and resumptions it takes. */
+/** A call as the application made it, regardless of how many attempts and resumptions it takes. */
 export interface WatchedCall {
   readonly method: AnyMethod;
   readonly request: unknown;
   readonly options: CallOptions;
 }
 
-/** Follows the calls of a cluster client for a trace. */
+/** The hooks with which a tracing library observes the calls of a cluster client. */
 export interface CallTracer {
-  /** Surrounds a whole call. */
+  /** An interceptor that wraps a whole call, including all of its attempts. */
   readonly interceptor: Interceptor;
-  /** Runs in the async context of the call. Returns what to call when the wait has ended. */
+  /**
+   * Called in the call's async context when the call starts waiting for a worker. Returns a
+   * function to call when the wait ends.
+   */
   beginWait(call: Omit<WatchedCall, 'request'>): () => void;
 }
 
 /**
- * Published on {@link CALL_WATCH_CHANNEL} when a cluster client is made. Subscribers add to the
- * list.
+ * The message that is published on {@link CALL_WATCH_CHANNEL} when a cluster client is created.
+ * Subscribers add their tracers to the list.
  */
 export interface CallWatchMessage {
   readonly tracers: CallTracer[];
 }
 
+/** The name of the diagnostics channel on which tracers attach to new cluster clients. */
 export const CALL_WATCH_CHANNEL = 'rpcnet:call-watch';
 
 /**
- * Shows the calls of one cluster client to operators, in the figures of its node and in traces, and
- * its streams to {@link OwnCalls}.
+ * Instruments the calls of one cluster client: reports them to the node's statistics and to
+ * tracers, and registers its streams with {@link OwnCalls}.
  */
 export class CallWatch {
   readonly #host: PoolHost;
@@ -47,7 +51,7 @@ export class CallWatch {
   readonly #ownCalls: OwnCalls;
   readonly #tracers: CallTracer[] = [];
 
-  /** `atWorkers` and `inTrouble` are called only when figures are read. */
+  /** `atWorkers` and `listEjected` are called only when statistics are read. */
   constructor(host: PoolHost, atWorkers: () => readonly CallsAtWorker[], inTrouble: MethodStatsTable['inTrouble']) {
     this.#ownCalls = host.ownCalls;
     this.#host = host;
@@ -59,7 +63,9 @@ export class CallWatch {
     channel(CALL_WATCH_CHANNEL).publish({ tracers: this.#tracers } satisfies CallWatchMessage);
   }
 
-  /** Makes a call with a single response through `run`. */
+  /**
+   * Runs a call that has a single response, wrapped in the tracers' interceptors if there are any.
+   */
   unary<TCall extends WatchedCall, T>(call: TCall, run: (call: TCall) => Promise<T>): Promise<T> {
     if (this.#tracers.length === 0) return run(call);
     const unary = (_: AnyMethod, request: unknown, options: CallOptions): Promise<T> =>
@@ -67,7 +73,10 @@ export class CallWatch {
     return this.#traced({ unary }).unary(call.method, call.request, call.options) as Promise<T>;
   }
 
-  /** Makes a call with a stream of responses through `run`. */
+  /**
+   * Runs a call that has a stream of responses, with tracing and with measurement of the time to
+   * its first item.
+   */
   stream<TCall extends WatchedCall, T>(
     call: TCall,
     run: (call: TCall, watcher: CallWatcher) => AsyncIterableIterator<T>,
@@ -82,8 +91,9 @@ export class CallWatch {
   }
 
   /**
-   * The call begins to wait for a worker; to be called in its async context. `since` is when it
-   * began, if no handler has had it yet. Returns what to call once when the wait has ended.
+   * Records that a call starts waiting for a worker. Must be called in the call's async context.
+   * `since` is the start time of the call, or undefined if a handler may already have received it.
+   * Returns a function to call once when the wait ends.
    */
   beginWait(call: Omit<WatchedCall, 'request'>, since: number | undefined): () => void {
     const { runtime } = this.#host;
@@ -115,7 +125,10 @@ export class CallWatch {
     return this.#traced({ stream }).stream(call.method, call.request, call.options) as AsyncIterableIterator<T>;
   }
 
-  /** `inner` has the one method of a channel that the call needs. */
+  /**
+   * Wraps `inner` in the tracers' interceptors. `inner` only has to implement the one method of
+   * `Channel` that this call uses.
+   */
   #traced(inner: Partial<Record<'unary' | 'stream', unknown>>): Channel {
     return intercept(
       inner as Channel,
@@ -125,8 +138,8 @@ export class CallWatch {
 }
 
 /**
- * Notes the time to the first item, from the first read: that starts the call. Later items pass
- * through without another promise.
+ * Wraps a stream to record the time to its first item. The time is measured from the first read,
+ * because that read starts the call. Later items pass through without an extra promise.
  */
 class TimedStream<T> implements AsyncIterableIterator<T> {
   readonly #items: AsyncIterator<T>;

@@ -16,19 +16,19 @@ import type { WaitingCalls } from './waiting-calls.ts';
 import type { WorkerConnections } from './worker-connections.ts';
 import type { WorkerRegistry } from './worker-registry.ts';
 
-/** What all calls of a cluster client share. */
+/** The components and settings that all calls of one cluster client share. */
 export interface ClientContext {
   readonly registry: WorkerRegistry;
   readonly connections: WorkerConnections;
   readonly capacities: ServiceCapacities;
   readonly methodStats: MethodStatsTable;
-  /** The `Route` of each method's last call, by the name of the method. */
+  /** The `MethodRoute` of each method's last call, by method name, cached for the next call. */
   readonly routes: Map<string, object>;
   readonly budgets: ServiceBudgets;
   readonly waiting: WaitingCalls;
   readonly keyedStreams: KeyedStreams;
   readonly attempts: AttemptCounts;
-  /** Counts calls by worker, while an operator looks. */
+  /** Counts the calls to each worker, but only while an operator is viewing the statistics. */
   readonly callsMade: CallMeter;
   readonly watch: CallWatch;
   readonly ownCalls: OwnCalls;
@@ -36,55 +36,64 @@ export interface ClientContext {
   readonly isLogged: boolean;
   readonly runtime: Runtime;
   readonly maxAttempts: number;
-  /** For unary calls without a timeout. */
+  /** The timeout of unary calls that do not set their own. */
   readonly defaultTimeoutMs: number;
   readonly waitForWorkerMs: number;
 }
 
-/** A call, whichever worker it goes to. */
+/** Describes a call to a pool, independently of the worker that it will go to. */
 export interface ClusterCall {
   readonly method: AnyMethod;
   readonly request: unknown;
   readonly filter: TagFilterInput | undefined;
   readonly options: CallOptions;
-  /** The call is one of a broadcast, and waits for nothing but a slot. */
+  /**
+   * Whether the call is part of a broadcast. Such a call waits for a free slot, but not for a
+   * worker that is missing or not ready.
+   */
   readonly isBroadcast?: boolean | undefined;
-  /** Shared by the calls of one resumed stream or relayed request. Default: a new one. */
+  /**
+   * The retry policy that the calls of one resumed stream or model gateway request share. Default:
+   * a new policy.
+   */
   readonly policy?: RetryPolicy | undefined;
   /**
-   * Returns the workers that this call prefers now, ahead of the option `prefer`. Each set narrows
-   * those of the one before.
+   * Returns the workers that this call currently prefers, which takes precedence over the option
+   * `prefer`. Each set narrows the result of the previous set.
    */
   readonly prefer?: (() => readonly NodeIds[]) | undefined;
-  /** Returns what a relayed request waits for now, if no worker is free. */
+  /**
+   * For a request of the model gateway, returns what the request should wait for if no worker is
+   * free.
+   */
   readonly patience?: (() => Patience) | undefined;
-  /** Called when a relayed request begins to wait. */
+  /** Called when a request of the model gateway starts waiting for a worker. */
   readonly onWait?: (() => void) | undefined;
   /**
-   * For an idempotent upload that is resumed instead of retried: returns what a second worker gets
-   * if the first one is gone.
+   * Returns the upload to send to a second worker if the first worker is gone. Used for an
+   * idempotent upload that is resumed rather than retried from the start.
    */
   readonly secondRequest?: (() => Promise<unknown>) | undefined;
   /**
-   * Makes the stream of each attempt, for a caller that alone can tell from the items whether the
-   * worker has failed.
+   * Opens the stream of each attempt in place of the pool. The model gateway uses this, because
+   * only the gateway can tell from the items whether the worker has failed.
    */
   readonly open?: ((target: WorkerTarget) => AsyncIterableIterator<unknown>) | undefined;
 }
 
 /**
- * What a call waits for after workers were unfit for it.
+ * What a request of the model gateway waits for after some workers have refused it as incompatible.
  *
- * - `worker`: also for a worker that is not ready, as a new call does.
- * - `slot`: for a slot at a ready worker.
- * - `nothing`: the call fails with `NOT_FOUND` unless a worker is free.
+ * - `worker`: the request waits like a new call, even for a worker that is not ready yet.
+ * - `slot`: the request waits only for a free slot at a worker that is ready.
+ * - `nothing`: the request fails with `NOT_FOUND` unless a worker is free now.
  */
 export type Patience = 'worker' | 'slot' | 'nothing';
 
-/** The worker of one attempt. */
+/** The worker that was chosen for one attempt, as passed to {@link ClusterCall.open}. */
 export interface WorkerTarget {
   readonly worker: Worker;
-  /** Makes the call there. */
+  /** Starts a streaming call at this worker. */
   stream<TRequest, TResponse>(
     method: MethodDescriptor<TRequest, TResponse>,
     request: TRequest,

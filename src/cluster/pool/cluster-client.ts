@@ -36,44 +36,45 @@ import { type WorkerClient, WorkerConnections } from './worker-connections.ts';
 import type { WorkerRegistry } from './worker-registry.ts';
 import { WorkerStream } from './worker-stream.ts';
 
-/** Settings of a {@link ClusterClient}; every one optional. */
+/** The settings of a {@link ClusterClient}. All are optional. */
 export interface ClusterClientOptions {
   /**
    * How to connect to workers. Default: the cluster's `tls`, else the certificate, key and `ca`
-   * that its server has at that time; `connectTimeoutMs` 2000. Attempts in the background get five
-   * times that.
+   * that the cluster's server has when the connection is opened; `connectTimeoutMs` 2000.
+   * Reconnection attempts in the background get five times that timeout.
    */
   readonly connection?: ConnectionOptions;
   /**
-   * Attempts of one call, the first included; those that reached no handler do not count. Default
-   * 3; more than 5 counts as 5. `@retry` in a definition overrides it.
+   * The maximum number of attempts of one call, including the first. Attempts that reached no
+   * handler do not count. Default 3; more than 5 counts as 5. `@retry` in a definition overrides
+   * it.
    */
   readonly maxAttempts?: number;
   /**
-   * Timeout of unary calls that have none, for all attempts together. Default 30,000 ms; 0 is no
-   * timeout.
+   * The timeout of unary calls that do not set their own. It covers all attempts together. Default
+   * 30,000 ms; 0 is no timeout.
    */
   readonly defaultTimeoutMs?: number;
   /**
-   * How long a call waits while no worker is ready for it, for example because the only one
-   * restarts or loads its model. Default 10,000 ms; 0 is not at all. For workers that are busy it
-   * waits until its timeout.
+   * How long a call waits while no worker is ready for it, for example because the only worker is
+   * restarting or loading its model. Default 10,000 ms; 0 is not at all. If workers are ready but
+   * busy, the call waits until its timeout instead.
    */
   readonly waitForWorkerMs?: number;
   /**
-   * How many calls may wait for a worker at the same time. Above it, the least important one fails
-   * with `RESOURCE_EXHAUSTED`. Default: no limit.
+   * How many calls may wait for a worker at the same time. Above this limit, the least important
+   * waiting call fails with `RESOURCE_EXHAUSTED` (load shedding). Default: no limit.
    */
   readonly maxWaitingCalls?: number;
   /**
-   * Whether workers are avoided for a while when most of their calls fail or hang, and those of
-   * others do not. Default true.
+   * Whether a worker is ejected, and so gets no calls for a while, when most of its calls fail or
+   * hang while the other workers are healthy. Default true.
    */
   readonly ejectWorkers?: boolean;
   /**
-   * Whether another worker tries too when an idempotent call takes longer than 19 of 20 do. The
-   * first response wins, and the other call is cancelled. Causes up to 5 % more calls. Default
-   * false.
+   * Whether an idempotent call is also sent to a second worker when it takes longer than 95 % of
+   * calls do. The first response wins, and the other attempt is cancelled. This causes up to 5 %
+   * more calls. Default false.
    */
   readonly hedging?: boolean;
   /** A connection to a worker is closed after this long without calls. Default 60,000 ms. */
@@ -90,17 +91,17 @@ type ConnectionOptions = Omit<ClientOptions, 'transport' | 'whenDisconnected' | 
   readonly metrics?: boolean;
 };
 
-/** What a {@link ClusterClient} has done, and how it sees its workers now. */
+/** The counters of a {@link ClusterClient}, and the current state of its workers. */
 export interface ClusterClientStats {
   /**
-   * Attempts at workers so far, by reason: the `first` of each call, `failover` after a worker that
-   * did not take the call, `retry` after one that failed it, and `hedge` while another one takes
-   * long.
+   * The number of attempts so far, by reason: the `first` attempt of each call, a `failover` after
+   * a worker did not accept the call, a `retry` after a worker failed it, and a `hedge` in parallel
+   * to a slow attempt.
    */
   readonly attempts: Readonly<Record<'first' | 'failover' | 'retry' | 'hedge', number>>;
   /**
-   * How many calls may be retried right now, for the service with the fewest left. A budget grows
-   * with the number of calls.
+   * How many retries the retry budget allows right now, for the service with the fewest left. Each
+   * service's budget grows with its number of calls.
    */
   readonly retriesLeft: number;
   /**
@@ -110,14 +111,15 @@ export interface ClusterClientStats {
   readonly ejectedWorkers: readonly string[];
   /** Node ids of workers that get no calls until they can be reached again. */
   readonly unreachableWorkers: readonly string[];
-  /** Calls that wait for a worker. */
+  /** The number of calls that are waiting for a worker. */
   readonly waitingCalls: number;
 }
 
 /**
- * Calls workers of a cluster: chooses one for each call, reuses connections, and moves a call to
- * another worker if it reached no handler or is idempotent. Workers that cannot be reached, fail or
- * hang get no calls until they work again.
+ * Calls the workers of a cluster, with client-side load balancing. The client chooses a worker for
+ * each call and reuses connections. It retries a failed call at another worker if the call reached
+ * no handler or is idempotent. Workers that are unreachable, fail or hang get no calls until they
+ * work again.
  *
  * @example
  * const workers = new ClusterClient(new WorkerRegistry(cluster));
@@ -196,14 +198,15 @@ export class ClusterClient {
     this.#unsubscribe = registry.subscribeWithLocal((event) => this.#onWorkerEvent(event));
     this.#unsubscribeCapacity = registry.onRoom((nodeId) => waiting.dispatch(nodeId));
     const { clusterClients } = host.runtime.meter;
-    // The meters of the process would keep a sleeping pool from being garbage-collected.
+    // A pool from `createPool` is registered with the process's meter only while it is in use.
+    // Otherwise that reference would keep an idle pool from being garbage-collected.
     if (host.onWake) host.onWake((isAwake) => (isAwake ? clusterClients.add(this) : clusterClients.delete(this)));
     else clusterClients.add(this);
   }
 
   /**
-   * What generated clients take: each call goes to a worker that matches the filter, or to any
-   * worker without one.
+   * Returns a channel to pass to a generated client. Each call on the channel goes to a worker that
+   * matches the filter, or to any worker if there is no filter.
    */
   channel(filter?: TagFilterInput): ClientChannel {
     return this.#channel({ filter, isBroadcast: false });
@@ -222,13 +225,13 @@ export class ClusterClient {
 
   /**
    * Returns a typed client whose methods call every worker that has the service and matches the
-   * filter, this node included. A call returns an outcome for each worker. A stream yields an
+   * filter, including this node. A call returns an outcome for each worker. A stream yields an
    * outcome for each item, and one for each worker that fails.
    *
-   * A broadcast waits for a slot at each worker, but not for a worker that is unreachable or not
-   * ready: that one gets an error as its outcome. A worker that falls silent holds it up like any
-   * call, so give it a `timeoutMs`. An upload must be an array, a `Set`, a `Blob` or a function,
-   * because it is read once for each worker.
+   * A broadcast waits for a free slot at each worker. It does not wait for a worker that is
+   * unreachable or not ready; the outcome for such a worker is an error. A worker that stops
+   * responding delays the broadcast as it would any call, so set a `timeoutMs`. An upload must be
+   * an array, a `Set`, a `Blob` or a function, because it is read once for each worker.
    *
    * @example
    * for (const outcome of await workers.broadcast(CacheClient).invalidate('user-7')) {
@@ -249,8 +252,8 @@ export class ClusterClient {
       return await this.#withTimeLeft(name, options, async (left) => {
         const workers = pool.updated().members.filter(({ services }) => services?.length !== 0);
         if (workers.length === 0) this.registry.warnOfEmpty('broadcast', pool);
-        // A pool that began to close while it fetched its workers has admitted the broadcast, and
-        // so its calls.
+        // The pool may have begun to close while it was fetching its workers. The broadcast was
+        // admitted before that, so its calls to the workers must be admitted too.
         const [result] = await this.#ownCalls.whileOpening(async () => [task(workers.map(toSnapshot), left)] as const);
         return await result;
       });
@@ -259,11 +262,11 @@ export class ClusterClient {
   }
 
   /**
-   * Returns the worker that calls with `{ affinity: { ownerOf: key } }` reach now, or undefined
-   * while no worker is ready. `service` is the name in the definition, such as `CacheService`, and
-   * `filter` must be that of the calls.
-   * @throws RpcError `INVALID_ARGUMENT` for a wrong argument; of a `createPool`, also why it cannot
-   * learn the workers.
+   * Returns the worker that calls with `{ affinity: { ownerOf: key } }` currently reach, or
+   * undefined while no worker is ready. `service` is the name in the definition, such as
+   * `CacheService`, and `filter` must be the filter that the calls use.
+   * @throws RpcError `INVALID_ARGUMENT` for an invalid argument. A pool from `createPool` also
+   * throws if it cannot fetch the list of workers.
    */
   async ownerOf(service: string, key: string, filter?: TagFilterInput): Promise<Worker | undefined> {
     const owners = new KeyOwners(this.registry, service, filter);
@@ -273,13 +276,13 @@ export class ClusterClient {
   }
 
   /**
-   * Calls `listener` whenever keys of the service may have other owners: a worker has come, gone,
-   * restarted or changed its readiness. Returns a function that unsubscribes it. A `createPool`
-   * learns of changes only while it is in use.
+   * Calls `listener` whenever keys of the service may have changed owners, which is when a worker
+   * has joined, left, restarted or changed its readiness. Returns a function that unsubscribes the
+   * listener. A pool from `createPool` learns of changes only while it is in use.
    *
-   * If this node serves the service with `@ownerOf`, the listener also runs at the start, and lost
-   * keys move only when its promise has settled, or after 10 s. `filter` then says which workers
-   * share the keys.
+   * If this node itself serves the service with `@ownerOf`, the listener also runs once at the
+   * start. Keys that this node loses then move only after the listener's promise has settled, or
+   * after 10 s. In that case, `filter` selects the workers that share the keys.
    *
    * @example
    * workers.onOwnersChange('CacheService', (ownerOf) => {
@@ -291,8 +294,8 @@ export class ClusterClient {
   }
 
   /**
-   * Makes a streaming call whose attempts the caller opens itself, with a policy that may have
-   * served earlier calls. @internal
+   * Makes a streaming call for the model gateway. The gateway opens each attempt itself through
+   * `call.open`, and may pass a retry policy that it has used for earlier calls. @internal
    */
   relay<T>(
     call: ClusterCall & { readonly open: (target: WorkerTarget) => AsyncIterableIterator<T> },
@@ -300,7 +303,10 @@ export class ClusterClient {
     return this.#context.watch.stream(call, (watched, watcher) => new WorkerStream(this.#context, watched, watcher));
   }
 
-  /** Makes one of the library's own calls to one worker, without a slot or a retry. @internal */
+  /**
+   * Makes one of the library's internal calls to one worker, without occupying a slot and without
+   * the pool's retries. @internal
+   */
   async ask<TRequest, T>(
     worker: Worker,
     method: MethodDescriptor<TRequest, T>,
@@ -312,7 +318,8 @@ export class ClusterClient {
   }
 
   /**
-   * Adds or updates a worker that is no node of the cluster. Its calls go to `client`. @internal
+   * Adds or updates a worker that is not a node of the cluster. Calls to this worker are made
+   * through `client`. @internal
    */
   putDirectWorker(node: NodeInfo, client: WorkerClient): void {
     this.#connections.direct.set(node.nodeId, client);
@@ -320,9 +327,10 @@ export class ClusterClient {
   }
 
   /**
-   * Runs `task` once the workers are known, for callers that read the registry before they call. It
-   * all counts as one call in flight.
-   * @throws RpcError why they are not known, after `waitForWorkerMs` or the call's timeout
+   * Runs `task` once the list of workers is known, for code that has to read the registry before it
+   * makes calls. The wait and the task together count as one call in flight.
+   * @throws RpcError the reason why the workers are still unknown after `waitForWorkerMs` or the
+   * call's timeout.
    * @internal
    */
   async withWorkers<T>(method: string, options: CallOptions, task: () => Promise<T>): Promise<T> {
@@ -364,9 +372,10 @@ export class ClusterClient {
   };
 
   /**
-   * Calls a unary method of one worker with bytes.
+   * Calls a unary method of one worker, with the request and the response as raw bytes.
    * @throws RpcError `UNAVAILABLE` if no worker matches or none could be reached,
-   * `INVALID_ARGUMENT` for an internal method of the cluster, otherwise what the worker answered.
+   * `INVALID_ARGUMENT` for an internal method of the cluster, and otherwise the error that the
+   * worker returned.
    */
   // biome-ignore lint/complexity/useMaxParams: method, bytes and filter are the documented call; options are rare
   callWorker(
@@ -382,8 +391,9 @@ export class ClusterClient {
   }
 
   /**
-   * Calls a unary method of every worker that matches, whatever its services, all at once and
-   * without retries. Returns the response or error of each. {@link broadcast} is the typed form.
+   * Calls a unary method of every worker that matches the filter, regardless of its services. The
+   * calls run in parallel and are not retried. Returns each worker's response or error.
+   * {@link broadcast} is the typed equivalent.
    */
   // biome-ignore lint/complexity/useMaxParams: as callWorker
   async callAllWorkers(
@@ -393,7 +403,8 @@ export class ClusterClient {
     options: AllowUndefined<CallOptions> = {},
   ): Promise<WorkerOutcome[]> {
     expectPublic(method);
-    // The affinities that released versions have ignored here stay allowed.
+    // Reject only `nodeId` and `ownerOf`. Earlier releases ignored other affinities here, so they
+    // remain allowed for compatibility.
     if (options.nodeId !== undefined || Object(options.affinity).ownerOf !== undefined)
       expectNoAddress('callAllWorkers', options as CallOptions);
     return this.#withTimeLeft(method, options as CallOptions, (left) =>
@@ -401,7 +412,10 @@ export class ClusterClient {
     );
   }
 
-  /** As {@link withWorkers}. `task` gets the options with the time that is left after the wait. */
+  /**
+   * Like {@link withWorkers}, but passes `task` the options with a timeout that is reduced by the
+   * time spent waiting for the list of workers.
+   */
   #withTimeLeft<T>(method: string, options: CallOptions, task: (options: CallOptions) => Promise<T>): Promise<T> {
     const { clock } = this.#context.runtime;
     const startedAt = clock.now();
@@ -439,7 +453,7 @@ export class ClusterClient {
     );
   }
 
-  /** What this client has done so far, and how it sees its workers now. */
+  /** Returns this client's counters, and the current state of its workers. */
   stats(): ClusterClientStats {
     const { attempts, budgets, methodStats, waiting, runtime } = this.#context;
     const now = runtime.clock.now();
@@ -453,8 +467,8 @@ export class ClusterClient {
   }
 
   /**
-   * Closes every connection; calls in flight, waiting and later ones fail with `CANCELLED`. The
-   * registry stays open. Idempotent.
+   * Closes every connection. Calls that are in flight or waiting fail with `CANCELLED`, and so do
+   * later calls. The registry stays open. Idempotent.
    */
   close(): Promise<void> {
     this.#unsubscribe();
@@ -489,10 +503,12 @@ export class ClusterClient {
     }
     capacities.forget(worker.nodeId);
     methodStats.forget(worker.nodeId);
-    // Calls in flight stay: a worker that is only busy answers them later. If it has failed,
-    // idempotent ones are tried elsewhere too.
+    // Retiring the connection does not cancel its calls in flight, because a worker that is merely
+    // busy will still respond. If the worker has failed, its idempotent calls are also tried at
+    // other workers.
     this.#connections.retire(worker);
-    // Workers that were second choice may be all that is left.
+    // Try the waiting calls again: with this worker gone, they may now accept lower-ranked workers
+    // instead of waiting.
     waiting.workersChanged();
   }
 }
@@ -511,7 +527,10 @@ const IGNORED_IN_CONNECTION: Partial<Record<keyof ClientOptions, string>> = {
   whenDisconnected: 'set waitForWorkerMs beside connection',
 };
 
-/** Waits until a source that fetches its nodes has some. @throws RpcError why it has none */
+/**
+ * Waits until a source that fetches its nodes on demand knows at least one node.
+ * @throws RpcError the reason why no node is known, if the wait ends first.
+ */
 async function waitForListing(
   context: ClientContext,
   method: string,
@@ -532,12 +551,13 @@ async function waitForListing(
 
 const LISTING_CHECK_MS = 100;
 
-/** What all calls of a channel share. */
+/** The settings that all calls of one channel share. */
 type Scope = Pick<ClusterCall, 'filter' | 'isBroadcast'>;
 
 /**
- * A class for the reason given at `ItemResult`: made by a literal, it would keep its request until
- * a full garbage collection.
+ * A call made through a channel. It is a class rather than an object literal, because V8 could
+ * allocate the literal directly in the old generation (pretenuring), and the request would then
+ * stay in memory until a full garbage collection. See `ItemResult`.
  */
 class ChannelCall implements ClusterCall {
   readonly method: AnyMethod;
@@ -558,6 +578,7 @@ class ChannelCall implements ClusterCall {
 /** @internal */
 export const DEFAULT_IDLE_CONNECTION_MS = 60_000;
 
+/** The names of all options of a {@link ClusterClient}, used to reject unknown options. */
 export const CLUSTER_CLIENT_OPTIONS: Readonly<Record<keyof ClusterClientOptions, true>> = {
   connection: true,
   maxAttempts: true,

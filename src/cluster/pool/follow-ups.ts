@@ -1,6 +1,8 @@
 /**
- * Recognizes the next call of a handler: `context.callOptions()` gives all its calls one signal and
- * one deadline.
+ * Recognizes follow-up calls, which are calls from a handler whose earlier call has already been
+ * dequeued. Under overload, a follow-up call goes first so that the earlier work is not wasted. The
+ * calls of one handler are recognized by their common signal and deadline, which they get from
+ * `context.callOptions()`.
  */
 import type { AnySignal } from '../../base/util/abort.ts';
 import type { Wait } from './routing/learned-limit.ts';
@@ -16,8 +18,9 @@ export function noteTurn({ signal, deadlineAt }: LimitedCall, first: Wait): void
 }
 
 /**
- * Returns the handler's first wait if an earlier call of the same handler has been dequeued. Each
- * dequeued call counts for one further call, so a handler that fans out cannot bypass the queue.
+ * If an earlier call of the same handler has been dequeued, returns the wait of that handler's
+ * first call. Each dequeued call entitles the handler to only one follow-up call, so a handler that
+ * fans out cannot bypass the queue.
  */
 export function claimTurn({ signal, deadlineAt }: LimitedCall): Wait | undefined {
   const turn = signal && TURNS.get(signal);

@@ -4,7 +4,10 @@ import type { Failure } from '../../rpc/retry/failure.ts';
 import type { RetryBudget } from '../../rpc/retry/retry-budget.ts';
 import type { Attempt } from './attempt.ts';
 
-/** The attempt that got the response, or the first item of a stream. It has not ended yet. */
+/**
+ * An attempt that has received its response, or the first item of its stream. The attempt has not
+ * been ended yet.
+ */
 export interface Success<T> {
   readonly kind: 'success';
   readonly attempt: Attempt;
@@ -12,23 +15,27 @@ export interface Success<T> {
   readonly at: number;
 }
 
-/** What a race needs of its call. */
+/** The operations of a call that {@link HedgeRace} uses. */
 export interface RacedCall<T> {
   send(attempt: Attempt): Promise<T>;
   succeeded(attempt: Attempt, response: T): Success<T>;
   failed(attempt: Attempt, thrown: unknown): Failure;
-  /** Begins an attempt at another worker, if one is free and the budget allows it. */
+  /** Creates a parallel attempt at another worker, if one is free and the budget allows it. */
   hedgeOf(attempt: Attempt, budget: RetryBudget): Attempt | undefined;
-  /** Begins an attempt at the next worker that has a slot, unless the signal aborts first. */
+  /**
+   * Waits for a free slot at any worker and creates an attempt there, unless the signal aborts
+   * first.
+   */
   replacementOf(attempt: Attempt, signal: AbortSignal): Promise<Attempt | undefined>;
-  /** An attempt has failed while the other one still runs. */
+  /** Records that one attempt has failed while the other is still running. */
   lostOne(failure: Failure): void;
   discard(response: T): void;
 }
 
 /**
- * Hedging: runs an attempt, and a second one beside it when the first takes long. The first
- * response wins. Only for idempotent calls.
+ * Request hedging (Dean and Barroso, "The Tail at Scale"): runs an attempt, and starts a second one
+ * in parallel if the first takes too long. The first response wins. Only idempotent calls are
+ * hedged.
  */
 export class HedgeRace<T> {
   readonly #call: RacedCall<T>;
@@ -40,7 +47,7 @@ export class HedgeRace<T> {
   readonly #running: Attempt[] = [];
   /** Set while a second attempt waits for a slot. */
   #queued: AbortController | undefined;
-  /** The attempt whose worker was declared failed. */
+  /** The attempt whose worker was declared failed, and for which a replacement was requested. */
   #stranded: Attempt | undefined;
   /**
    * Set when one of two attempts was cancelled, for example because the source of an upload cannot
@@ -54,7 +61,10 @@ export class HedgeRace<T> {
     this.#call = call;
   }
 
-  /** Resolves with the first response, an error that is about the call, or the last failure. */
+  /**
+   * Runs the attempt. Resolves with the first response, with the first error that blames the call
+   * itself, or with the last failure if all attempts fail.
+   */
   run(attempt: Attempt): Promise<Success<T> | Failure> {
     return new Promise((resolve) => {
       this.#settle = resolve;
@@ -77,7 +87,7 @@ export class HedgeRace<T> {
 
   /**
    * Starts a second attempt at the next free worker, because the worker of `attempt` was declared
-   * failed. The first attempt goes on: its worker may only have a blocked event loop.
+   * failed. The first attempt keeps running, because its worker may only have a blocked event loop.
    */
   replace(attempt: Attempt): void {
     if (!this.#isAlone(attempt) || this.#staysAlone) return;
@@ -103,7 +113,10 @@ export class HedgeRace<T> {
     this.#queued = undefined;
   }
 
-  /** Cancels the other attempt, if one runs or waits. */
+  /**
+   * Makes `attempt` the only attempt of the call, by cancelling any other that is running or
+   * queued.
+   */
   commit(attempt: Attempt): void {
     this.#leaveQueue();
     const index = this.#running.findIndex((other) => other !== attempt);
@@ -130,7 +143,8 @@ export class HedgeRace<T> {
     if (failure.kind === 'callError' || this.#running.length === 0) return this.#finish(attempt, failure);
     this.#call.lostOne(failure);
     this.#staysAlone ||= failure.kind === 'cancelled';
-    // A full worker reserves its next slot only for a call that is in the queue.
+    // A full worker has refused the replacement, so queue it again. A full worker reserves its next
+    // free slot only for a call that is waiting in the queue.
     if (failure.kind === 'full' && this.#stranded) this.replace(this.#stranded);
   }
 
@@ -143,8 +157,8 @@ export class HedgeRace<T> {
 }
 
 /**
- * Logs an error from starting a second attempt, such as one of a custom strategy. The call goes on:
- * its first attempt may still succeed.
+ * Logs an error that was thrown while starting a second attempt, for example by a custom strategy.
+ * The call does not fail, because its first attempt may still succeed.
  */
 function warnOf({ owner }: Attempt, thrown: unknown): void {
   const { context, method } = owner.route;

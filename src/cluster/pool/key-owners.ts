@@ -9,17 +9,22 @@ import { createWorker, toSnapshot, type Worker } from './routing/worker.ts';
 import type { WorkerRegistry } from './worker-registry.ts';
 
 /**
- * Gets a function that returns the owner of a key, and always one `change`. It may return a
- * promise. With `isStale`, other workers may have served this one's keys: drop all state, and save
- * none of it.
+ * A listener for `onOwnersChange`. It receives a function that returns the owner of a key, and
+ * always exactly one `change` object. It may return a promise. If `change.isStale` is true, other
+ * workers may have served this worker's keys in the meantime, so the listener should drop all state
+ * without saving any of it.
  */
-// A rest parameter, so that programs can still call their own listeners with one argument.
+// `change` is a rest parameter, so that programs can still call their own listeners with one
+// argument.
 export type OwnersListener = (
   ownerOf: (key: string) => Worker | undefined,
   ...change: { readonly isStale: boolean }[]
 ) => void;
 
-/** Tells a program who owns the keys of one service, and when that changes. */
+/**
+ * Looks up which worker owns each key of one service, and notifies listeners when the owners
+ * change.
+ */
 export class KeyOwners {
   readonly #registry: WorkerRegistry;
   readonly #pool: CandidatePool;
@@ -37,8 +42,9 @@ export class KeyOwners {
   }
 
   /**
+   * Returns the worker that owns a key, or undefined if no worker is ready.
    * @throws RpcError `INVALID_ARGUMENT` unless the key is a string, or an integer for a service
-   * that this node has with `@ownerOf`.
+   * that this node serves with `@ownerOf`.
    */
   ownerOf(key: string): Worker | undefined {
     if (typeof key !== 'string' && !hostOf(this.#registry.source)?.keys?.has(this.#service))
@@ -47,7 +53,10 @@ export class KeyOwners {
     return owner && toSnapshot(owner);
   }
 
-  /** As {@link ownerOf}, and warns if a likely mistake leaves the key without an owner. */
+  /**
+   * Like {@link ownerOf}, but also logs a warning if a likely mistake, such as a misspelled service
+   * name, leaves the key without an owner.
+   */
   lookUp(key: string): Worker | undefined {
     this.#registry.warnOfEmpty('ownerOf', this.#pool);
     return this.ownerOf(key);
@@ -62,7 +71,8 @@ export class KeyOwners {
     const leaveKeys = keys?.subscribe(this.#service, this.#toSubscription(listener));
     const leaveRegistry = this.#registry.subscribeWithLocal(() => {
       if (keys?.has(this.#service)) return;
-      // A pool that falls asleep forgets all nodes, and has learned nothing about the owners.
+      // A pool from `createPool` forgets all nodes when it becomes idle. That is not a change of
+      // the owners.
       if (this.#registry.source.listing && this.#registry.source.nodes().length === 0) return;
       this.#registry.warnOfEmpty('onOwnersChange', this.#pool);
       const present = this.#describe();
@@ -82,7 +92,8 @@ export class KeyOwners {
         const holder = holderOf(toKey(key));
         if (holder === undefined) return undefined;
         const { nodeId, epoch, address, tags } = holder;
-        // A handoff can be ahead of gossip, or behind it.
+        // The handoff can learn of a process earlier or later than gossip does. If the registry
+        // does not list this process, build the worker from what the handoff knows.
         const listed = workerAt(this.#pool.updated(), { kind: 'node', nodeId });
         return toSnapshot(
           listed?.epoch === epoch ? listed : createWorker({ nodeId, epoch, address, tags, state: 'alive' }, () => {}),
@@ -93,7 +104,8 @@ export class KeyOwners {
     return {
       workerFilter: this.#registry.workerFilter,
       filter: this.#hasFilter ? this.#pool.filter : undefined,
-      // Any call may set off a change, and the listener must not run in that call's async context.
+      // Bind the listener to the subscriber's async context. Any call can trigger a change, and the
+      // listener must not run in that call's context.
       tell: AsyncResource.bind((...args: Parameters<typeof tell>) => tell(...args).catch(this.#logFailure)),
     };
   }
@@ -105,13 +117,19 @@ export class KeyOwners {
     });
   };
 
-  /** A restarted worker has its old keys without their state, so the epoch counts too. */
+  /**
+   * Returns a string that changes whenever the set of owners does. It includes the epochs, because
+   * a restarted worker owns the same keys but has lost their state.
+   */
   #describe(): string {
     return JSON.stringify(this.#pool.updated().owners.map(({ nodeId, epoch }) => [nodeId, epoch]));
   }
 }
 
-/** A program's map may have the integer keys of `@ownerOf` as they are. */
+/**
+ * Converts a key to a string. Integers are accepted because a method with `@ownerOf` can have
+ * integer keys, which a program may store unconverted.
+ */
 function toKey(key: unknown): string {
   if (typeof key === 'string' || typeof key === 'bigint' || Number.isSafeInteger(key)) return String(key);
   throw invalidSecret('key', 'a string');

@@ -8,7 +8,7 @@ import type { Worker, WorkerEvent } from './routing/worker.ts';
 import type { WorkerConnections } from './worker-connections.ts';
 import type { WorkerRegistry } from './worker-registry.ts';
 
-/** What {@link KeyedStreams} sees of an attempt. */
+/** The part of an `Attempt` that {@link KeyedStreams} uses. */
 interface KeyedAttempt extends Pick<CallHandle, 'call'> {
   readonly worker: Worker;
   readonly owner: {
@@ -22,12 +22,14 @@ interface KeyedAttempt extends Pick<CallHandle, 'call'> {
 type WorkerProcess = Pick<Worker, 'nodeId' | 'epoch'>;
 
 /**
- * Failover for the streams of methods with `@ownerOf`. In a planned change, the former owner ends
- * the streams of a moved key. A failed owner cannot do that, so the caller ends them here.
+ * Failover for the streams of methods with `@ownerOf`. When a key moves in a planned way, its
+ * former owner ends the key's streams. A failed owner cannot do that, so this class ends the
+ * streams on the caller's side.
  *
  * A stream becomes an orphan when its worker is declared failed or has restarted, and stops being
- * one if the same process comes back. An orphan is ended as soon as its key has a new owner. A
- * worker that is merely missing from the view, as when a pool forgets its nodes, has not failed.
+ * an orphan if the same process comes back. An orphan is ended as soon as its key has a new owner.
+ * A worker that is merely missing from the list of nodes, as when an idle pool forgets its nodes,
+ * does not count as failed.
  */
 export class KeyedStreams {
   readonly #registry: WorkerRegistry;
@@ -36,7 +38,10 @@ export class KeyedStreams {
   readonly #running = new Set<KeyedAttempt>();
   /** The running streams whose worker has failed, each with the process that failed. */
   readonly #orphans = new Map<KeyedAttempt, WorkerProcess>();
-  /** The failed process that a stream has last left, by the policy that its attempts share. */
+  /**
+   * The failed process that each stream last moved away from. The key is the stream's retry policy,
+   * because that object is shared by all attempts of the stream.
+   */
   readonly #lastLeft = new WeakMap<RetryPolicy, WorkerProcess>();
   #hasNewFailure = false;
   #isCheckScheduled = false;
@@ -54,7 +59,8 @@ export class KeyedStreams {
   }
 
   /**
-   * A process that was declared failed and is back was only paused or cut off, and has not crashed.
+   * Removes the crash from the stream's retry policy if the process that the stream last left is
+   * alive again. That process was only paused or partitioned, and did not crash.
    */
   #forgetCrashIfBack(policy: RetryPolicy): void {
     const left = this.#lastLeft.get(policy);
@@ -69,22 +75,25 @@ export class KeyedStreams {
     this.#orphans.delete(attempt);
   }
 
-  /** Takes an event of the registry. Call it before the worker's connection is retired. */
+  /**
+   * Handles an event of the worker registry. Call this before the worker's connection is retired.
+   */
   handleEvent(event: WorkerEvent): void {
     if (this.#running.size === 0) return;
     if (event.kind === 'workerFailed') this.#hasNewFailure = true;
     else if (event.kind === 'workerUpdated' && event.worker.epoch > event.previous.epoch)
       void this.#checkRestart(event.previous);
-    // A restarted worker whose tags have not arrived yet looks as if it had changed them.
+    // A restarted worker whose tags have not arrived yet is reported as `retagged`, so check for a
+    // restart in that case too.
     else if (event.kind === 'workerLeft' && event.reason === 'retagged' && !this.#registry.hasDeparted(event.worker))
       void this.#checkRestart(event.worker);
     this.#scheduleCheck();
   }
 
   /**
-   * A caller can reconnect to a restarted worker before gossip reports the restart, and its streams
-   * then run at the new process already. So the streams are orphans only if their connection is
-   * dead.
+   * Marks the streams at a restarted worker as orphans, but only if their connection is dead. A
+   * caller can reconnect to a restarted worker before gossip reports the restart, and its streams
+   * are then already running at the new process.
    */
   async #checkRestart(previous: Worker): Promise<void> {
     const attempts = [...this.#running].filter(
@@ -99,7 +108,9 @@ export class KeyedStreams {
     }
   }
 
-  /** One change of the view can cause many events, and they share one check. */
+  /**
+   * Schedules a check unless one is pending, because one membership change can cause many events.
+   */
   #scheduleCheck(): void {
     if (this.#isCheckScheduled || !(this.#hasNewFailure || this.#orphans.size > 0)) return;
     this.#isCheckScheduled = true;
@@ -127,8 +138,9 @@ export class KeyedStreams {
 
   #endIfMoved(attempt: KeyedAttempt, failed: WorkerProcess): void {
     const { route, policy } = attempt.owner;
-    // In a large cluster, a node that is cut off suspects one worker after the other, and declares
-    // the first ones failed long before it loses its quorum.
+    // Keep the stream while any worker is suspect, because this node itself may be partitioned. In
+    // a large cluster, a partitioned node suspects one worker after another, and declares the first
+    // ones failed long before it loses its quorum.
     if (route.target === undefined || route.pool.suspect.length > 0 || attempt.call?.isEnded !== false) return;
     this.#orphans.delete(attempt);
     this.#forgetCrashIfBack(policy);
@@ -139,9 +151,10 @@ export class KeyedStreams {
 }
 
 /**
- * Whether the node that has this view may be cut off itself, in which case the workers that it has
- * declared failed probably still own their keys. The failure of a single worker is always believed,
- * because a cluster of two nodes, or one whose callers have died, could otherwise never fail over.
+ * Whether the node that provides the membership view may itself be partitioned from the cluster. If
+ * so, the workers that it has declared failed probably still own their keys. The failure of a
+ * single worker is believed even without a quorum, because a cluster of two nodes, or one whose
+ * callers have died, could otherwise never fail over.
  */
 function mayBeCutOff(nodes: readonly NodeInfo[], { source, workerFilter }: WorkerRegistry): boolean {
   const count = (wanted: NodeState): number => nodes.filter(({ state }) => state === wanted).length;

@@ -9,22 +9,22 @@ import type { CallOptions } from '../../rpc/channel.ts';
 import { DONE, type Pulled, PullIterator, pull, settleQuietly } from '../../rpc/streams/iteration.ts';
 
 /**
- * The calls that a node has made to workers and that have not ended, so that the node can let them
- * finish when it closes. A call counts once, through all its waits, attempts and resumptions. A
- * stream counts from its first read until its call is over or its reader has left.
+ * Tracks a node's outgoing calls to workers, so that a graceful shutdown can drain them. A call
+ * counts once, across all of its waits, attempts and resumptions. A stream counts from its first
+ * read until its call has ended or its reader has left.
  *
- * The reader of a call that is over may still have items to read, or may have dropped the stream.
- * Such a stream does not keep the process alive. A drain waits until it has been read to its end,
- * left, aborted or collected as garbage.
+ * When a stream's call has ended, the reader may still have buffered items to read, or may have
+ * dropped the stream. Such a stream does not keep the process alive. A drain waits until the stream
+ * has been read to its end, left, aborted or garbage-collected.
  *
- * States: open, draining (after {@link drain}), closed (after {@link close}). A draining node sends
- * no new calls, or a loop of calls would last until the grace period cuts one off. The exception is
- * a call with a single response while a stream is open: the stream's reader may need one for each
- * item.
+ * The states are open, draining (after {@link drain}) and closed (after {@link close}). A draining
+ * node sends no new calls, because a loop of calls would otherwise continue until the end of the
+ * grace period cuts one off. The exception is a call with a single response while a stream is open,
+ * because the stream's reader may need to make such a call for each item.
  */
 export class OwnCalls {
   readonly owner: CallOwner;
-  /** Whether a call has come too late. */
+  /** Whether a call was refused because it was made during or after the shutdown. */
   hasRefused = false;
   /** Whether the program has created a client for workers. */
   hasClient = false;
@@ -34,7 +34,7 @@ export class OwnCalls {
   readonly #closed = new Deferred<void>();
   #unaryCount = 0;
   #streamCount = 0;
-  /** The streams whose call is over, and whose reader has not seen the end. */
+  /** The streams whose call has ended, but whose reader has not yet reached the end. */
   readonly #buffered = new LinkedList<StreamRef>();
   #openingCount = 0;
   #isOpen = true;
@@ -61,8 +61,8 @@ export class OwnCalls {
   }
 
   /**
-   * Counts a call with a single response until {@link endUnary}. Returns false if the call must go
-   * to {@link refuse} instead.
+   * Counts a call with a single response until {@link endUnary} is called. Returns false if the
+   * call is not admitted, in which case the caller must call {@link refuse}.
    */
   beginUnary(): boolean {
     if (!this.#isOpen && this.#streamCount === 0 && this.#buffered.first === undefined && this.#openingCount === 0)
@@ -78,8 +78,8 @@ export class OwnCalls {
   }
 
   /**
-   * Runs a request that has been admitted and has yet to make its calls. A drain refuses no call
-   * meanwhile.
+   * Runs `open` for an operation that was already admitted but has not yet started its calls, such
+   * as a broadcast. A drain refuses no calls until `open` has finished.
    */
   async whileOpening<T>(open: () => Promise<T>): Promise<T> {
     this.#openingCount++;
@@ -87,16 +87,16 @@ export class OwnCalls {
   }
 
   /**
-   * Returns the items of `open`, and counts the stream while it is read. They must not start its
-   * call before the first read.
+   * Wraps the iterator that `open` returns, so that the stream is counted while it is being read.
+   * That iterator must not start its call before the first read.
    */
   stream<T>(open: (watcher: CallWatcher) => AsyncIterator<T>, call: StreamCall): AsyncIterableIterator<T> {
     return new OwnStream(open, this, call);
   }
 
   /**
-   * Counts a stream until {@link endStream}. Returns undefined if the stream must go to
-   * {@link refuse} instead.
+   * Counts a stream until {@link endStream} is called. Returns undefined if the stream is not
+   * admitted, in which case the caller must call {@link refuse}.
    */
   beginStream(stream: Cancellable): StreamRef | undefined {
     if (!this.#isOpen && this.#openingCount === 0) return undefined;
@@ -105,9 +105,10 @@ export class OwnCalls {
     return ref;
   }
 
-  /** The stream has a call, for the first time or again. */
+  /** Records that the stream has a call in flight, either its first call or a resumption. */
   noteRunning(ref: StreamRef): void {
-    // The owner of a closed pool must not wake again. The call fails for lack of connections.
+    // After `close`, do not count the stream, because `onBusy` would reactivate the closed pool.
+    // The call fails anyway, since the connections are closed.
     if (ref.list === this.#streams || this.#isClosed) return;
     ref.list?.remove(ref);
     this.#streams.push(ref);
@@ -116,7 +117,7 @@ export class OwnCalls {
     this.#sweepLater();
   }
 
-  /** The call of the stream is over. */
+  /** Records that the stream's call has ended, although its reader may still have items to read. */
   noteBuffered(ref: StreamRef): void {
     if (ref.list === this.#buffered) return;
     const wasRunning = this.#remove(ref);
@@ -133,7 +134,7 @@ export class OwnCalls {
     else if (this.#isIdle) this.#idle?.resolve();
   }
 
-  /** Returns whether the stream has counted as a call. */
+  /** Removes a stream from its list. Returns whether it was counted as a call in flight. */
   #remove(ref: StreamRef): boolean {
     const wasRunning = ref.list === this.#streams;
     ref.list?.remove(ref);
@@ -142,15 +143,16 @@ export class OwnCalls {
   }
 
   /**
-   * Fails a call that came too late, once the node has closed or the call's own signal or timeout
-   * ends it. An earlier error, if uncaught, would end the process together with the calls in
-   * flight.
+   * Fails a call that was made during or after the shutdown. The error is delayed until the node
+   * has closed, or until the call's own signal or timeout ends it. If the error came earlier and
+   * was not caught, it would terminate the process along with the calls that are still draining.
    * @throws RpcError `CANCELLED`
    */
   async refuse(method: string, { signal, timeoutMs }: CallOptions): Promise<never> {
     this.hasRefused = true;
     await waitFor(this.#closed.promise, { clock: this.#clock, signal, ms: timeoutMs || Number.POSITIVE_INFINITY });
-    // A loop that catches the error and calls again must not block the event loop.
+    // Yield first, so that a loop that catches the error and calls again cannot block the event
+    // loop.
     await this.#nextIteration();
     throw passedOn(
       new RpcError('CANCELLED', `${method} was not sent, because this ${this.owner.name} is closing or closed`, {
@@ -160,7 +162,7 @@ export class OwnCalls {
     );
   }
 
-  /** Admits no more calls, and waits up to `ms` for those in flight. */
+  /** Stops admitting calls, and waits up to `ms` milliseconds for the calls in flight to end. */
   async drain(ms: number): Promise<void> {
     this.#isOpen = false;
     for (const ref of this.#buffered.toArray()) ref.stream?.followSignal();
@@ -170,8 +172,8 @@ export class OwnCalls {
   }
 
   /**
-   * To be called when the connections are closed. Resolves when the callers' `then` and `catch`
-   * have run. Idempotent.
+   * Cancels the remaining streams and fails the refused calls. Call this after the connections have
+   * been closed. Resolves when the callers' `then` and `catch` callbacks have run. Idempotent.
    */
   async close(): Promise<void> {
     this.#isOpen = false;
@@ -180,7 +182,8 @@ export class OwnCalls {
     if (this.#streams.first || this.#buffered.first) await this.#nextIteration();
     for (const ref of this.#refs) ref.stream?.cancel();
     this.#sweeping?.cancel();
-    // Refused calls fail in the first iteration.
+    // Wait for two event-loop iterations: refused calls fail in the first, so their callers'
+    // callbacks have run by the second.
     await this.#nextIteration();
     await this.#nextIteration();
   }
@@ -218,31 +221,37 @@ export class OwnCalls {
 }
 
 interface CallOwner {
-  /** What errors call it. */
+  /** The word that error messages use for the owner. */
   readonly name: 'node' | 'pool';
-  /** Called when the first call begins, and when the last one ends. */
+  /**
+   * Called with true when the number of calls in flight rises above zero, and with false when it
+   * returns to zero.
+   */
   readonly onBusy?: (isBusy: boolean) => void;
 }
 
 /**
- * Told about each call of a stream. A stream with `resume` may have several, one after the other.
+ * Is notified when each call of a stream begins and ends. A stream with `resume` can have several
+ * calls, one after another.
  */
 export interface CallWatcher {
   onCallBegun(): void;
-  /** The call is over, and its reader has not seen that yet. */
+  /** Called when the call has ended, but the stream's reader has not yet reached the end. */
   onCallEnded(): void;
 }
 
 interface Cancellable {
-  /** Ends the stream when its signal aborts, or at once if that has happened. */
+  /**
+   * Makes the stream end when its signal aborts, or immediately if the signal has already aborted.
+   */
   followSignal(): void;
   cancel(): void;
 }
 
 /**
- * A reader may drop a stream without ending it, so the reference turns weak within
- * {@link SWEEP_MS}. Short streams are spared that, because only a full garbage collection frees the
- * target of a `WeakRef`.
+ * A reference to a stream that starts out strong and becomes weak within {@link SWEEP_MS}, so that
+ * a stream that its reader drops without ending it can be garbage-collected. Short streams never
+ * get a `WeakRef`, because only a full garbage collection frees the target of a `WeakRef`.
  */
 class StreamRef implements Linked<StreamRef> {
   strong: Cancellable | undefined;
@@ -298,7 +307,8 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   onCallEnded(): void {
     if (this.#ref === undefined) return;
     this.#isCallOver = true;
-    // A long-lived signal must not keep a dropped stream. Only a drain needs to hear of an abort.
+    // Remove the abort listener, so that a long-lived signal does not keep a dropped stream in
+    // memory. From here on, an abort only matters during a drain.
     if (this.#calls.isOpen) this.#leaveSignal?.();
     this.#calls.noteBuffered(this.#ref);
   }
@@ -320,7 +330,10 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
     return this.#items.return?.() ?? Promise.resolve(DONE);
   }
 
-  /** Fails a read that no closed connection ends: that of a stream between two resumptions. */
+  /**
+   * Ends the stream and fails any pending read. Closing the connections is not enough for that,
+   * because a stream that is between two resumptions has no call on any connection.
+   */
   cancel(): void {
     this.#end();
     if (this.#pendingReads === 0) return;

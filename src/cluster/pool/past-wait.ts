@@ -7,17 +7,24 @@ import type { WaitingCalls } from './waiting-calls.ts';
 import type { SearchingCall } from './worker-search.ts';
 
 /**
- * The wait of a call that has left its queue. Tells the queue if it turns out to have been too
- * long. It does not keep the request.
+ * Remembers how long a call waited after the call has left its queue. If the caller later gives up,
+ * this object reports a loss to the queue, which learns that the wait was too long. It holds no
+ * reference to the request, so that the request can be garbage-collected.
  */
 export class PastWait {
   readonly #waiting: WaitingCalls;
   readonly #key: QueueKey;
   readonly #signal: AnySignal | undefined;
   readonly #deadlineAt: number;
-  /** Until then, the wait is over a quarter of the call's time. */
+  /**
+   * The time until which the wait makes up more than a quarter of the call's age. If the caller
+   * gives up later, the wait is not blamed.
+   */
   readonly #mattersUntil: number;
-  /** Undefined once the queue has been told. */
+  /**
+   * The wait to report. Undefined once the end of the call has been recorded, so that it is
+   * reported at most once.
+   */
   #item: (Waiting & Wait) | undefined;
 
   /** `first` is the wait of this call, or of an earlier call of the same handler. */
@@ -35,19 +42,24 @@ export class PastWait {
     this.#item = { priority, tenant, isBack: false, ...first };
   }
 
-  /** The call has ended early. Idempotent. */
+  /**
+   * Records that the call has ended early, and reports a loss to the queue if the caller gave up
+   * and the wait is to blame. Idempotent.
+   */
   noteEnd(): void {
     const now = this.#waiting.clock.now();
-    // A worker gets the remaining time in whole milliseconds.
+    // Allow 1 ms of tolerance. The worker receives the timeout in whole milliseconds, so it can
+    // time out slightly before the deadline.
     const hasGivenUp = this.#signal?.aborted || now >= this.#deadlineAt - 1;
     if (this.#item && hasGivenUp && now < this.#mattersUntil) this.#waiting.recordLoss(this.#key, this.#item);
     this.#item = undefined;
   }
 
   /**
-   * The call may succeed, and leave its handler too little time for the rest. Its signal then
-   * aborts at about its deadline. This looks just before and after that, because no listener may
-   * stay at the signal of a finished call.
+   * Detects the case that the call succeeds, but leaves the handler that made it too little time
+   * for its remaining work. The handler's signal then aborts at about the call's deadline. This
+   * method checks the signal shortly before and after the deadline, because a finished call must
+   * not leave a listener on the signal.
    */
   watchHandler(deadlines: DeadlineTimer): void {
     const signal = this.#signal;

@@ -1,7 +1,7 @@
 /**
- * This folder calls a set of workers: it picks one, waits for a free slot, retries and hedges. It
- * learns of workers from a `NodeSource` and reaches them through a {@link PoolHost}. It must not
- * import `cluster/`.
+ * This folder implements calls to a pool of workers: it chooses a worker, waits for a free slot,
+ * retries and hedges. It learns about workers from a `NodeSource` and reaches them through a
+ * {@link PoolHost}. It must not import the files directly in `cluster/`.
  */
 
 import type { Peer } from '../../base/interfaces/transport.ts';
@@ -16,45 +16,59 @@ import type { OwnCalls } from './own-calls.ts';
 import type { NodeSource } from './routing/node-source.ts';
 import type { TagFilter } from './routing/tag-filter.ts';
 
-/** What a pool needs from the process that it runs in. */
+/**
+ * The services that a pool needs from its host, which is either a cluster node or a client outside
+ * the cluster.
+ */
 export interface PoolHost {
   readonly runtime: Runtime;
   readonly ownCalls: OwnCalls;
   readonly callsMade: CallMeter;
   readonly meters: { readonly isCounting: boolean; readonly serviceMeters: ServiceMeters };
-  /** Absent outside the cluster. */
+  /** The keys that the local node serves. Absent if the host is not a cluster member. */
   readonly keys?: LocalKeys;
-  /** Returns how to connect to workers and verify them. `connection` has the user's own options. */
+  /**
+   * Returns the options for connecting to workers and verifying their identity. `connection`
+   * contains the options that the user has set.
+   */
   dialOptions(connection: ClientOptions | undefined): Omit<ConnectionPoolOptions, 'runtime' | 'idleMs' | 'onConnected'>;
   /**
-   * Returns the metadata that entitles this caller to reserve a slot at a worker as a node. Absent
-   * outside the cluster.
+   * Returns the metadata that proves to a worker that this caller is a cluster member, which is
+   * required to reserve a slot as one. Absent if the host is not a cluster member.
    */
   credentials?(peer: Peer | undefined): Metadata;
-  /** Called after each response of a worker. */
+  /** Called after each response from a worker, as evidence that the worker is alive. */
   noteContact?(nodeId: string, epoch: number, now?: number): void;
-  /** Learns the cluster from this worker, whose view seems to be newer. */
+  /**
+   * Fetches the membership list from a worker whose view of the cluster seems to be newer than the
+   * host's.
+   */
   refreshView?(worker: Pick<NodeInfo, 'nodeId' | 'address'>): void;
-  /** Set while nothing may connect in the background. Resolves at the next call. */
+  /**
+   * Set while the host is idle and no connections may be opened in the background. The promise
+   * resolves when the next call is made.
+   */
   readonly quiet?: Promise<void> | undefined;
   /**
-   * Present if the host sleeps until a call comes. Calls `listener` when it wakes, and when it
-   * falls asleep again.
+   * Present if the host becomes idle between calls. Calls `listener` with true when a call
+   * activates the host, and with false when the host becomes idle again.
    */
   onWake?(listener: (isAwake: boolean) => void): void;
   /**
-   * Calls `listener` when a worker is no longer trusted. Returns a function that unsubscribes it.
+   * Calls `listener` when a worker is expelled (banned) from the cluster. Returns a function that
+   * unsubscribes the listener.
    */
   onExpulsion(listener: (nodeId: string) => void): () => void;
 }
 
-/** The keys that the node of this process serves itself. */
+/** Gives access to the `@ownerOf` keys that the local node itself serves. */
 export interface LocalKeys {
-  /** Whether the node has the service, with `@ownerOf`. */
+  /** Whether the local node serves this service, and the service uses `@ownerOf`. */
   has(service: string): boolean;
   /**
-   * The subscription takes effect once {@link has} is true. Returns a function that ends it.
-   * @throws RpcError `INVALID_ARGUMENT` for a second filter
+   * Subscribes to changes of the service's key owners. The subscription takes effect once
+   * {@link has} is true. Returns a function that ends the subscription.
+   * @throws RpcError `INVALID_ARGUMENT` if the service already has a different filter.
    */
   subscribe(service: string, subscription: KeySubscription): () => void;
 }
@@ -70,7 +84,10 @@ export interface KeySubscription {
   ): Promise<void>;
 }
 
-/** Returns undefined for a source that only lists nodes. */
+/**
+ * Returns the pool host of a node source, or undefined if the source only lists nodes and cannot be
+ * used for calls.
+ */
 export function hostOf(source: (NodeSource & { readonly poolHost?: PoolHost }) | undefined): PoolHost | undefined {
   return source?.poolHost;
 }

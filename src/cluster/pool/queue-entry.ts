@@ -4,62 +4,68 @@ import type { Linked, LinkedList } from '../../base/util/lists.ts';
 import { Deferred } from '../../base/util/wait.ts';
 import type { Waiting } from './routing/fair-queue.ts';
 
-/** Stands for the workers that a call waits for. Calls with the same object share a queue. */
+/**
+ * Identifies a queue, and so the set of workers that its calls wait for. Keys are compared by
+ * object identity.
+ */
 export interface QueueKey {
   readonly service: string;
-  /** The one worker that its calls can go to. Undefined if there may be several. */
+  /** The only worker that the queue's calls can go to. Undefined if there may be several. */
   readonly nodeId: string | undefined;
 }
 
 /** A call that no worker can take right now. */
 export interface WaitingCall<T> extends Waiting {
   /**
-   * An earlier call of its handler has had a turn. Under overload it goes first, or that turn would
-   * be wasted.
+   * Whether an earlier call of the same handler has already been dequeued. Under overload, this
+   * call then goes first, because the work of the earlier call would otherwise be wasted.
    */
   readonly isFollowUp?: boolean;
   /**
-   * With an affinity: whether the worker with its cache is full. It then lets up to `maxPassed`
-   * calls go first whose workers are free.
+   * For a call with an affinity, returns whether the worker that has its cache is full. While that
+   * is so, up to `maxOvertakes` other calls whose workers are free may overtake this call.
    */
   readonly isHomeFull?: (() => boolean) | undefined;
   readonly maxPassed?: number;
   /**
-   * Tells whether the call has a worker. Only then does its priority keep it from being shed for
-   * another service.
+   * `hasBusyWorker` tells whether the call has a worker to wait for. Only then does the call's
+   * priority protect it from being shed in favor of a call of another service.
    */
   readonly wait?: { readonly hasBusyWorker: boolean };
   /** Returns the key of the queue for the call, which can change while it waits. */
   pool(): QueueKey;
-  /** Begins an attempt if a worker can take the call now. */
+  /** Starts an attempt if a worker can take the call now, and otherwise returns undefined. */
   begin(): T | undefined;
 }
 
-/** What ends the wait of a call. */
+/** The timeout and the signal that end a call's wait in a queue. */
 export interface WaitLimit {
   readonly ms: number;
-  /** Asked whenever the time is up. Above 0, the call stays queued for that much longer. */
+  /**
+   * Called each time the timeout expires. If it returns more than 0, the call stays queued for that
+   * many more milliseconds.
+   */
   readonly moreMs?: () => number;
   readonly signal: AnySignal | undefined;
 }
 
-/** What an entry needs of the queues. */
+/** The part of `WaitingCalls` that a {@link QueueEntry} uses. */
 export interface EntryHost {
   readonly clock: Clock;
-  /** Does nothing if the entry is in no queue. */
+  /** Removes the entry from its queue. Does nothing if the entry is not in a queue. */
   remove(entry: QueueEntry): void;
 }
 
 /**
- * A call in a queue, with its timer and its outcome. A batch has one for each call, so it keeps few
- * closures and no async function.
+ * A call in a queue, with its timer and the promise for its outcome. A large batch creates an entry
+ * for each of its calls, so this class saves memory by using few closures and no async function.
  */
 export class QueueEntry<T = unknown> implements Waiting, Linked<QueueEntry> {
   readonly call: WaitingCall<T>;
   isBack: boolean;
   /** The key of the queue that holds this entry. */
   key: QueueKey | undefined = undefined;
-  /** How many calls have overtaken it because its home was full. */
+  /** How many calls have overtaken this one because the worker with its cache was full. */
   passed = 0;
   list: LinkedList<QueueEntry> | undefined = undefined;
   previous: QueueEntry | undefined = undefined;
@@ -92,19 +98,25 @@ export class QueueEntry<T = unknown> implements Waiting, Linked<QueueEntry> {
     return this.call.startedAt;
   }
 
-  /** What `begin` has returned, or undefined if the wait was in vain. */
+  /**
+   * Resolves with the result of the call's `begin`, or with undefined if the wait timed out or was
+   * aborted.
+   */
   get outcome(): Promise<T | undefined> {
     return this.#outcome.promise as Promise<T | undefined>;
   }
 
-  /** Returns false if the call has to go on waiting. */
+  /**
+   * Tries to start the call. Returns false if no worker is available and the call has to keep
+   * waiting.
+   */
   tryBegin(): boolean {
     try {
       const result = this.call.begin();
       if (result === undefined) return false;
       this.#outcome.resolve(result);
     } catch (error) {
-      // Filters and strategies are the application's code.
+      // `begin` runs the application's filters and strategies, which may throw.
       this.#outcome.reject(error);
     }
     this.#stop();
@@ -112,8 +124,8 @@ export class QueueEntry<T = unknown> implements Waiting, Linked<QueueEntry> {
   }
 
   /**
-   * Ends the wait in a microtask. An attempt that begins before then is the outcome, because only
-   * the caller can give its slot back.
+   * Ends the wait in a microtask. If an attempt starts before that microtask runs, the attempt
+   * remains the outcome, because only the caller can release the attempt's slot.
    */
   end(failure?: { readonly error: unknown }): void {
     void Promise.resolve().then(() => {

@@ -3,11 +3,12 @@ import { DONE, settleQuietly } from '../../rpc/streams/iteration.ts';
 import { openRequests } from '../../rpc/streams/request-source.ts';
 
 /**
- * A stream of requests whose first item can be sent to one worker after another. Senders read the
- * second one only when a worker has accepted the call.
+ * Wraps a stream of requests that can be read only once, and keeps its first item so that the call
+ * can be offered to one worker after another. One item is enough, because a sender reads the second
+ * item only after a worker has accepted the call.
  *
- * Keeping more items would not be safe: a source may reuse its buffer once it is asked for the
- * next.
+ * Buffering more items would not be safe, because a source may reuse its buffer as soon as it is
+ * asked for the next item.
  */
 export class ReplayableRequests {
   readonly #source: Iterable<unknown> | AsyncIterable<unknown>;
@@ -22,8 +23,8 @@ export class ReplayableRequests {
   }
 
   /**
-   * What the present attempt sends. Its interceptors may read it too; for them it ends when the
-   * attempt has failed.
+   * Returns the requests for the current attempt. The attempt's interceptors may also read them,
+   * and see the end of the stream once the attempt has failed.
    */
   forAttempt(): AsyncIterable<unknown> {
     const reader = this.#reader;
@@ -31,8 +32,8 @@ export class ReplayableRequests {
   }
 
   /**
-   * Takes the stream away from an attempt that has failed. False if that has read more than the
-   * first item.
+   * Detaches the stream from a failed attempt, so that the next attempt starts at the first item.
+   * Returns false if that is impossible because more than the first item has been read.
    */
   rewind(): boolean {
     if (this.#isCommitted) return false;
@@ -41,7 +42,10 @@ export class ReplayableRequests {
     return true;
   }
 
-  /** No other attempt follows, so the source is closed as soon as this one is done with it. */
+  /**
+   * Declares that no further attempt follows, so that the source is closed as soon as the current
+   * attempt has finished reading it.
+   */
   commit(): void {
     this.#isCommitted = true;
     if (this.#reader.state === 'done') this.close();
@@ -58,7 +62,8 @@ export class ReplayableRequests {
   #open(reader: Reader): AsyncIterator<unknown> {
     if (reader !== this.#reader) return { next: () => this.#next(reader) };
     if (reader.state !== 'new') {
-      // Only the source knows whether a second loop starts anew or goes on.
+      // The same attempt iterates over the requests a second time. Only the source knows whether
+      // that restarts or continues the stream, so open the source again and allow no more retries.
       this.commit();
       return openRequests(this.#source) as AsyncIterator<unknown>;
     }

@@ -16,13 +16,17 @@ import type { Budgets } from './service-budgets.ts';
 import type { ServiceCapacity } from './service-capacity.ts';
 
 /**
- * What the client knows about one method at the workers that a call may reach. Calls share it, and
- * keep no state in it.
+ * The routing information for one method: the workers that a call may reach, and the client's
+ * statistics, capacities and retry budgets for them. Consecutive calls without an address share one
+ * route, so a shared route holds no state of an individual call.
  */
 export class Route {
   readonly context: ClientContext;
   readonly method: AnyMethod;
-  /** Undefined if any worker may take the call. A route with an address is not shared. */
+  /**
+   * The one worker that the call must reach, or undefined if any worker may take it. A route with
+   * an address belongs to a single call.
+   */
   address: Address | undefined;
   readonly stats: MethodStats;
   readonly capacity: ServiceCapacity;
@@ -30,17 +34,23 @@ export class Route {
   readonly #pool: CandidatePool;
   readonly #isBroadcast: boolean;
   readonly #filter: ClusterCall['filter'];
-  /** A copy of the filter if it is an object, which may change. */
+  /**
+   * A copy of the filter if the filter is an object, used to detect that the application has
+   * modified the object between calls.
+   */
   readonly #tags: Tags | undefined;
   #timed: { readonly group: WorkerGroup; readonly times: CallTimes } | undefined;
-  /** The owner of the key among these workers. Finding it takes a hash for each of them. */
+  /**
+   * The cached owner of the call's key, valid for the list in `#owners`. It is cached because
+   * finding the owner takes one hash for each worker.
+   */
   #owner: LiveWorker | undefined;
   #owners: readonly LiveWorker[] | undefined;
 
   /**
-   * Returns the route of the method's last call if it fits, or else a new one.
-   * @throws RpcError `INVALID_ARGUMENT` for an internal method, a wrong filter, or a wrong option
-   * that steers the call.
+   * Returns the route for a call. The route of the method's previous call is reused if possible.
+   * @throws RpcError `INVALID_ARGUMENT` for an internal method, an invalid filter, or an invalid
+   * routing option.
    */
   static of(context: ClientContext, call: ClusterCall): Route {
     const address =
@@ -60,7 +70,7 @@ export class Route {
     { method, filter, isBroadcast = false, open }: ClusterCall,
     address: Address | undefined,
   ) {
-    // Only the library opens attempts itself.
+    // Only the library itself sets `open`, and it may call internal methods.
     if (open === undefined) expectPublic(method.name);
     this.#isBroadcast = isBroadcast;
     this.#filter = filter;
@@ -79,7 +89,10 @@ export class Route {
     return this.#tags === undefined || hasSameTags(this.#tags, filter as Tags);
   }
 
-  /** Takes the key's hash from the refusal of a worker that does not own it. */
+  /**
+   * If a worker refused the call because it does not own the key, adopts the key hash that the
+   * worker computed, so that the next attempt finds the right owner.
+   */
   followRefusal({ notTaken, metadata }: RpcError): void {
     const hash = Number(metadata[KEY_HASH_KEY]);
     if (notTaken && this.address?.kind === 'owner' && Number.isInteger(hash)) this.address = { ...this.address, hash };
@@ -91,12 +104,15 @@ export class Route {
     return this.#pool.updated();
   }
 
-  /** The workers of the pool that the call's address leaves. */
+  /**
+   * The workers that are considered for the call: the whole pool, or only the worker at the call's
+   * address.
+   */
   get workers(): Workers {
     return this.address === undefined ? this.pool : addressedWorkers(this.target, this.address);
   }
 
-  /** The worker that the call's address stands for now. */
+  /** The worker that the call's address currently resolves to, if the call has an address. */
   get target(): LiveWorker | undefined {
     if (this.address?.kind !== 'owner') return this.address && workerAt(this.pool, this.address);
     const { pool } = this;
@@ -106,8 +122,8 @@ export class Route {
   }
 
   /**
-   * The owner of the call's key, while it is suspect or unreachable. The call waits for it until it
-   * is declared failed.
+   * The owner of the call's key, if that owner is suspect or unreachable. The call waits for such
+   * an owner until it recovers or is declared failed.
    */
   get silentOwner(): Worker | undefined {
     const owner = this.address?.kind === 'owner' ? this.target : undefined;
@@ -116,7 +132,10 @@ export class Route {
       : undefined;
   }
 
-  /** The same object for all pools that have the same workers. */
+  /**
+   * The group that represents this route's workers. All pools with the same workers share the
+   * object.
+   */
   get group(): WorkerGroup {
     return this.context.registry.groupOf(this.#pool);
   }
@@ -128,7 +147,7 @@ export class Route {
     return this.#timed.times;
   }
 
-  /** The workers that a failing one is compared with. */
+  /** The workers with which outlier detection compares a worker that fails this method. */
   get peers(): NodeIds {
     return this.stats.peersIn(this.group);
   }
@@ -139,31 +158,35 @@ export class Route {
   }
 
   /**
-   * Workers that cannot take a call now: they have no connection or no such method, are not ready,
-   * or are unfit for it.
+   * Returns the sets of workers that cannot take the call now: those that are unreachable, lack the
+   * method, are not ready, or are incompatible with the request.
    */
   unavailable(missing: NodeIds, unfit?: NodeIds): readonly NodeIds[] {
     const { connections } = this.context;
-    // A broadcast has no other worker, and does not wait for a reconnect in the queue.
+    // A broadcast call has no other worker to go to, and does not wait in the queue for a
+    // reconnect. So it skips its worker only after a reconnect has failed too.
     const unreachable = this.#isBroadcast ? connections.stillUnreachable : connections.unreachable;
     const sets = listSets(unreachable, missing, this.pool.serviceWorkers.notServing);
     return unfit === undefined ? sets : [...sets, unfit];
   }
 
   /**
-   * The workers that get no attempt because they lack the method. If all lack it, an attempt now
-   * and then finds out whether that has changed.
+   * Returns the workers to exclude from an attempt because they lack the method. If all workers
+   * lack it, an empty set is returned now and then, so that one attempt can find out whether a
+   * worker has gained the method.
    */
   missingForAttempt(now: number): NodeIds {
-    // A broadcast cannot wait for its turn to ask.
+    // A broadcast call always tries its worker, because it cannot wait until the next probe is
+    // allowed.
     const missing = this.#isBroadcast ? NONE : this.stats.missing(now);
     if (missing.size === 0 || this.hasWorker([missing])) return missing;
     return this.hasWorker([this.context.connections.unreachable]) && this.stats.tryAskingAgain(now) ? NONE : missing;
   }
 
   /**
-   * Whether a worker could take a call if it were not busy. A worker whose event loop is blocked
-   * may have been declared failed.
+   * Whether some worker could take the call if it had a free slot. This includes workers that were
+   * declared failed but still have calls from this client, because their event loop may only be
+   * blocked.
    */
   hasBusyWorker(unfit: NodeIds | undefined): boolean {
     const { registry } = this.context;
@@ -176,8 +199,8 @@ export class Route {
   }
 
   /**
-   * Whether a worker is left to ask after the `unfit` ones could not read a request. An unreachable
-   * one counts only if it is known to be newer.
+   * Whether any worker is left that might decode a request which the `incompatible` workers could
+   * not. An unreachable worker counts only if it is known to have a newer definition.
    */
   hasPossibleReader(unfit: NodeIds = NONE): boolean {
     const { lacking, newerWorkers } = this.stats;
@@ -185,7 +208,10 @@ export class Route {
     return this.hasWorker([unfit, lacking, leftOut]);
   }
 
-  /** The error if workers match the filter, and none that the call may reach has the method. */
+  /**
+   * Returns the error for the case that workers match the filter, but none that the call may reach
+   * has the method. Returns undefined in any other case.
+   */
   missingMethodError(): RpcError | undefined {
     const { stats, method, context, pool, target } = this;
     if (!stats.mayCome) return undefined;

@@ -1,16 +1,19 @@
 import { RetryBudget } from '../../rpc/retry/retry-budget.ts';
 
-/** How many second attempts the calls of one service may make. */
+/** The budgets that limit the extra attempts of one service's calls. */
 export interface Budgets {
-  /** For all second attempts, except those of `hedges`. */
+  /** The budget for retries, and for parallel attempts whose first worker is ejected. */
   readonly retries: RetryBudget;
-  /** For second attempts because the first one takes longer than usual. Absent when that is off. */
+  /**
+   * The budget for parallel attempts that start because the first attempt is slower than usual.
+   * Undefined if the option `hedging` is off.
+   */
   readonly hedges: RetryBudget | undefined;
 }
 
 /**
- * The budgets of each service that a client calls, so that a failing service does not spend those
- * of the others.
+ * Keeps separate retry budgets for each service that a client calls, so that a failing service
+ * cannot use up the retries of the others.
  */
 export class ServiceBudgets {
   readonly #byService = new Map<string, Budgets>();
@@ -32,7 +35,7 @@ export class ServiceBudgets {
     return budgets;
   }
 
-  /** The retries of the service that has the fewest left. */
+  /** Returns the number of remaining retries of the service that has the fewest left. */
   retriesLeft(now: number): number {
     const left = [...this.#byService.values()].map(({ retries }) => retries.left(now));
     return left.length > 0 ? Math.min(...left) : new RetryBudget().left(now);

@@ -9,14 +9,19 @@ import type { NodeIds } from './routing/worker-health.ts';
 import type { WorkerConnections } from './worker-connections.ts';
 
 /**
- * How many calls of one service each worker takes from this client at once.
+ * A client-side concurrency limit: tracks how many calls of one service each worker accepts from
+ * this client at once.
  *
- * The window of a worker starts at its tag `capacity.<service>` or its `maxCalls`, whichever is
- * less. When the worker refuses a call, the window shrinks to the calls that it took. While the
- * window is full, the client asks the worker to report free capacity.
+ * This limit is the worker's "window". It starts at the worker's tag `capacity.<service>` or its
+ * `maxCalls`, whichever is less. When the worker refuses a call, the window shrinks to the number
+ * of calls that the worker has accepted. While a shrunken window is full, the client asks the
+ * worker to reserve a slot and report when that slot is free, and the window then grows again.
  */
 export class ServiceCapacity {
-  /** Set while a worker's report of free capacity is dispatched: all other workers. */
+  /**
+   * Set only while waiting calls are being dispatched to a worker that has just reserved a slot. It
+   * contains all other workers, so that the call goes to the reserved slot.
+   */
   notOffering: NodeIds | undefined;
   readonly service: string;
   readonly serviceHash: number;
@@ -25,8 +30,8 @@ export class ServiceCapacity {
   readonly #windows = new Map<string, WorkerWindow>();
   readonly #full = new Set<string>();
   /**
-   * How many calls wait, by the node id of the one worker that they can go to, and then by
-   * priority. Undefined stands for any worker.
+   * The number of waiting calls, by the node id of the only worker that they can go to, and then by
+   * priority. The key `undefined` is for calls that can go to any worker.
    */
   readonly #waiting = new Map<string | undefined, Map<number, number>>();
   #pools = new WeakMap<object, Map<string, QueueKey>>();
@@ -38,17 +43,23 @@ export class ServiceCapacity {
     this.#context = context;
   }
 
-  /** The workers that take no more calls now. */
+  /**
+   * The workers whose window is full, and which therefore get no more calls of this service for
+   * now.
+   */
   get full(): NodeIds {
     return this.#full;
   }
 
-  /** For operators. */
+  /** Returns the number of calls in flight at each worker, for the node's statistics. */
   atWorkers(): CallsAtWorker[] {
     return [...this.#windows].map(([nodeId, { inUse }]) => ({ name: this.service, nodeId, count: inUse }));
   }
 
-  /** A call goes to the worker. To be passed to {@link end} or {@link refused}. */
+  /**
+   * Counts a call that is sent to the worker. Pass the returned window to {@link end} or
+   * {@link refused} when the call is over.
+   */
   begin(worker: Worker, priority = 0): WorkerWindow {
     const window = this.#windowOf(worker);
     window.lowestPriority = window.inUse === 0 ? priority : Math.min(window.lowestPriority, priority);
@@ -58,7 +69,7 @@ export class ServiceCapacity {
     return window;
   }
 
-  /** The call has ended. */
+  /** Frees the window's slot of a call that has ended. */
   end(window: WorkerWindow): void {
     window.inUse--;
     window.hasJustGrown = false;
@@ -66,8 +77,8 @@ export class ServiceCapacity {
   }
 
   /**
-   * The call was refused: by a full worker, which said when to try again, or without `retryAfterMs`
-   * by a full connection.
+   * Shrinks the window after a call was refused for lack of capacity. `retryAfterMs` is the hint
+   * from a full worker, and is undefined if the connection had reached its `maxCalls`.
    */
   refused(window: WorkerWindow, retryAfterMs: number | undefined, priority = 0): void {
     window.inUse--;
@@ -79,8 +90,9 @@ export class ServiceCapacity {
   }
 
   /**
-   * A call begins to wait, for any worker or only for `nodeId`. Returns what to call once when it
-   * no longer does. Workers give their slots to the most urgent caller.
+   * Records that a call starts waiting, either for any worker or only for `nodeId`. The priorities
+   * of waiting calls are passed on to full workers, which give their next slot to the most urgent
+   * caller. Returns a function to call once when the wait ends.
    */
   noteWaiting(priority: number, nodeId?: string): () => void {
     const counts = this.#waiting.get(nodeId) ?? new Map<number, number>();
@@ -89,7 +101,8 @@ export class ServiceCapacity {
     const windows = nodeId === undefined ? this.#windows.values() : [this.#windows.get(nodeId)];
     for (const window of count === 0 ? windows : []) {
       if (window === undefined) continue;
-      // Such a worker gets a call, refuses it, and is asked again.
+      // If a reservation with a lower priority is pending, withdraw it. The worker then gets a
+      // call, refuses it, and receives a new reservation request with the higher priority.
       if (window.request && window.request.priority < priority) window.request.withdrawal.abort();
       else if (!window.isAsking && this.#needsAsking(window)) void this.#ask(window);
     }
@@ -98,14 +111,18 @@ export class ServiceCapacity {
       if (left > 0) counts.set(priority, left);
       else counts.delete(priority);
       if (counts.size === 0) this.#waiting.delete(nodeId);
-      // Each set of avoided workers has a queue, and those must not pile up.
+      // Each combination of workers that calls avoid gets its own queue key. Drop the keys when no
+      // call is waiting and there are many, so that they do not accumulate.
       if (this.#waiting.size > 0 || this.#poolCount <= MAX_IDLE_POOLS) return;
       this.#pools = new WeakMap();
       this.#poolCount = 0;
     };
   }
 
-  /** The worker may have another capacity. Its calls in flight stay. */
+  /**
+   * Updates a worker's window after its tags have changed, because its capacity may differ now.
+   * Calls in flight are not affected.
+   */
   retagged(worker: Worker): void {
     const window = this.#windows.get(worker.nodeId);
     const capacity = this.#capacityOf(worker);
@@ -117,13 +134,16 @@ export class ServiceCapacity {
     this.#update(window);
   }
 
-  /** A new connection to the worker may have another `maxCalls`. */
+  /**
+   * Updates a worker's window after a connection has opened, because the new connection may have a
+   * different `maxCalls`.
+   */
   connected(nodeId: string): void {
     const window = this.#windows.get(nodeId);
     if (window !== undefined) this.retagged(window.worker);
   }
 
-  /** The worker is gone or has restarted. */
+  /** Discards the window of a worker that is gone or has restarted. */
   forget(nodeId: string): void {
     this.#windows.delete(nodeId);
     this.#full.delete(nodeId);
@@ -135,9 +155,12 @@ export class ServiceCapacity {
   }
 
   /**
-   * Calls of this service wait apart from others, which may find a free slot. `pool` stands for the
-   * workers that they may go to; `method` is empty for all methods. `nodeId` is their only worker,
-   * if they have an address.
+   * Returns the key of a queue for this service's calls, and always the same key for the same
+   * arguments. Each service has its own queues, because other services may still have free slots.
+   * @param pool an object that represents the workers that the calls may go to
+   * @param method distinguishes queues for the same workers, such as by method name; empty for the
+   * queue that all methods share
+   * @param nodeId the only worker of the calls, if they have an address
    */
   poolIn(pool: object, method: string, nodeId?: string): QueueKey {
     const byMethod = this.#pools.get(pool) ?? new Map<string, QueueKey>();
@@ -187,9 +210,10 @@ export class ServiceCapacity {
   }
 
   /**
-   * A worker that is full of this client's own calls need not be asked, because their end shows a
-   * free slot. But it would give that slot to another client, unless it knows that a more urgent
-   * call waits here.
+   * Whether to ask a worker to reserve a slot. That is usually unnecessary if this client's own
+   * calls fill the worker's whole capacity, because the end of a call shows that a slot is free.
+   * But the worker would give that slot to another client, unless it knows that a more urgent call
+   * is waiting here.
    */
   #needsAsking({ inUse, max, capacity, worker, lowestPriority }: WorkerWindow): boolean {
     if (inUse < Math.min(max, worker.capacity)) return false;
@@ -206,15 +230,16 @@ export class ServiceCapacity {
   async #ask(window: WorkerWindow): Promise<void> {
     const { clock, connections } = this.#context;
     window.isAsking = true;
-    // When a call ends, the next one takes its slot at once. Asking at the same time would cause
-    // many refusals.
+    // Pause before asking. When one of this client's calls ends, the next call takes its slot
+    // immediately, and a reservation at the same moment would cause many refusals.
     if (window.inUse > 0 || window.hasJustGrown || window.isConnectionFull)
       await waitFor(undefined, { clock, ms: PAUSE_MS });
     if (this.#windows.get(window.worker.nodeId) !== window) return;
-    // Asking is a call too, and would take the slot that it asks for. So one more call is simply
-    // tried.
+    // If the connection is at `maxCalls`, a reservation request would itself occupy the slot that
+    // it asks for. So skip the request, and simply allow one more call.
     if (window.isConnectionFull) return this.#grow(window, window.max + 1);
-    // A call that was just refused is not in the queue yet.
+    // Include the priority of the call that was just refused, because that call is not back in the
+    // queue yet.
     let priority = window.refusedPriority;
     for (const waiting of this.#prioritiesFor(window.worker)) priority = Math.max(priority ?? waiting, waiting);
     const request = { priority: priority ?? 0, withdrawal: new AbortController() };
@@ -246,7 +271,7 @@ export class ServiceCapacity {
   }
 }
 
-/** The capacities of all services that a client calls. */
+/** The {@link ServiceCapacity} of each service that a client calls. */
 export class ServiceCapacities {
   readonly #context: CapacityContext;
   readonly #byService = new Map<string, ServiceCapacity>();
@@ -267,27 +292,30 @@ export class ServiceCapacities {
     return capacity;
   }
 
-  /** The calls in flight, by service and worker, for operators. */
+  /** Returns the number of calls in flight by service and worker, for the node's statistics. */
   atWorkers(): CallsAtWorker[] {
     return [...this.#byService.values()].flatMap((capacity) => capacity.atWorkers());
   }
 
-  /** Stops asking workers for capacity. */
+  /** Discards all windows, which stops further reservation requests to the workers. */
   close(): void {
     for (const capacity of this.#byService.values()) capacity.close();
   }
 
-  /** The worker may have other capacities. */
+  /** Updates a worker's windows for all services after its tags have changed. */
   retagged(worker: Worker): void {
     for (const capacity of this.#byService.values()) capacity.retagged(worker);
   }
 
-  /** A new connection to the worker may have another `maxCalls`. */
+  /**
+   * Updates a worker's windows after a connection has opened, because the new connection may have a
+   * different `maxCalls`.
+   */
   connected(nodeId: string): void {
     for (const capacity of this.#byService.values()) capacity.connected(nodeId);
   }
 
-  /** The worker is gone or has restarted. */
+  /** Discards the windows of a worker that is gone or has restarted. */
   forget(nodeId: string): void {
     for (const capacity of this.#byService.values()) capacity.forget(nodeId);
   }
@@ -296,11 +324,14 @@ export class ServiceCapacities {
 interface CapacityContext {
   readonly clock: Clock;
   readonly connections: Pick<WorkerConnections, 'awaitCapacity' | 'maxCalls'>;
-  /** A worker that was full has capacity. */
+  /** Called when a worker that was full can take a call again. */
   readonly onCapacity: (nodeId: string) => void;
 }
 
-/** How many calls of a service a worker takes from this client at once. */
+/**
+ * This client's concurrency limit for one service at one worker: `inUse` calls are in flight, and
+ * `max` are currently allowed.
+ */
 export interface WorkerWindow {
   worker: Worker;
   inUse: number;
@@ -309,24 +340,27 @@ export interface WorkerWindow {
   capacity: number;
   retryAfterMs: number;
   isAsking: boolean;
-  /** The request for capacity that the worker has. */
+  /** The reservation request that is pending at the worker, if any. */
   request: { readonly priority: number; readonly withdrawal: AbortController } | undefined;
-  /** Of the last call that was refused since the worker was last asked. */
+  /** The priority of the last call that the worker refused since the last reservation request. */
   refusedPriority: number | undefined;
-  /** Of the calls since the window was empty. */
+  /** The lowest priority among the calls that were sent since the window was last empty. */
   lowestPriority: number;
   /**
-   * No call has ended since `max` was raised. A worker that offers a slot and then refuses is not
-   * asked again at once.
+   * Whether no call has ended since `max` was raised. The next reservation request is then delayed,
+   * so that a worker that offers a slot and refuses the call is not asked in a tight loop.
    */
   hasJustGrown: boolean;
-  /** A call has begun since `max` was raised. */
+  /** Whether a call has begun since `max` was raised. */
   isNewSlotUsed: boolean;
-  /** The last refusal was at `maxCalls`. */
+  /** Whether the last refusal came from the connection's `maxCalls` rather than from the worker. */
   isConnectionFull: boolean;
 }
 
 const MAX_IDLE_POOLS = 256;
 const PAUSE_MS = 25;
-/** Each report of free capacity widens the window by a quarter. */
+/**
+ * Each time a worker reports a free slot, its window grows to this multiple of its calls in flight,
+ * plus one.
+ */
 const GROWTH = 1.25;

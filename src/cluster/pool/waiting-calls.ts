@@ -7,33 +7,43 @@ import { FairQueue, type Waiting } from './routing/fair-queue.ts';
 import type { Wait } from './routing/learned-limit.ts';
 
 /**
- * Calls that wait for a worker. Whenever one has capacity, the next call goes there. Work waits
- * here and not at the workers, so that a call goes to whichever worker is free first.
+ * The queues of calls that are waiting for a worker, with load shedding when too many are waiting.
+ * Whenever a worker has a free slot, the next call is sent there. Calls wait at the caller rather
+ * than at the workers, so that each call goes to whichever worker is free first.
  *
- * Not every change is an event: ejections, for example, just run out. So the first call of each
- * queue is also tried regularly, and a missed event only delays it.
+ * Not every change causes an event: an ejection, for example, simply expires. So the first call of
+ * each queue is also tried periodically, and a missed event only delays that call.
  */
 export class WaitingCalls implements EntryHost {
   readonly clock: Clock;
   readonly #limit: number;
-  /** None is empty. */
+  /** The queues that currently have waiting calls. */
   readonly #queues = new Map<QueueKey, CallQueue>();
   /**
-   * The same queues by the `nodeId` of their keys, so that a free slot does not try those of other
-   * workers.
+   * The same queues, indexed by the only worker that their calls can go to. When a slot becomes
+   * free, the queues for other workers can then be skipped.
    */
   readonly #byWorker = new Map<string | undefined, Set<CallQueue>>();
-  /** Also the empty ones, which remember an overload. */
+  /**
+   * All queues, including empty ones, which are kept because they remember the wait limit that they
+   * learned during an overload.
+   */
   readonly #known = new WeakMap<QueueKey, FairQueue<QueueEntry>>();
-  /** Each ends the pause of a call between two attempts. */
+  /** One function for each call that is pausing between two attempts. Calling it ends the pause. */
   readonly #pauses = new Set<() => void>();
   #size = 0;
   #turns = 0;
   #isClosed = false;
   #recheck: ScheduledTask | undefined;
-  /** Calls of one queue may no longer wait for the same workers. */
+  /**
+   * Whether the workers have changed since the last periodic check, so that some waiting calls may
+   * now belong in a different queue.
+   */
   #hasNewPools = false;
-  /** Average time between two calls that were served, for hints when to retry. */
+  /**
+   * The moving average of the time between two dequeued calls, used to compute `retryAfterMs` for
+   * calls that are shed.
+   */
   #intervalMs = 100;
   #lastServedAt = 0;
 
@@ -47,16 +57,18 @@ export class WaitingCalls implements EntryHost {
   }
 
   /**
-   * Whether a new call has to line up: others wait for the same workers, or the client is closed.
+   * Whether a new call must go through {@link wait} instead of taking a free worker directly. That
+   * is the case if other calls are waiting for the same workers, or if the client is closed.
    */
   isAheadOf(call: Pick<WaitingCall<unknown>, 'pool'>): boolean {
     return this.#isClosed || (this.#size > 0 && this.#queues.has(call.pool()));
   }
 
   /**
-   * Waits until the call has begun. Returns undefined when the time is up or the signal aborted.
-   * @throws RpcError `RESOURCE_EXHAUSTED` when it is shed, `CANCELLED` when the client is closed;
-   * or what `begin` or `moreMs` throws.
+   * Queues a call until it can start, and resolves with the result of its `begin`. Resolves with
+   * undefined if the time runs out or the signal aborts.
+   * @throws RpcError `RESOURCE_EXHAUSTED` if the call is shed, `CANCELLED` if the client is closed,
+   * or any error that `begin` or `moreMs` throws.
    */
   wait<T>(call: WaitingCall<T>, limit: WaitLimit): Promise<T | undefined> {
     if (this.#isClosed) return Promise.reject(closedError());
@@ -65,22 +77,26 @@ export class WaitingCalls implements EntryHost {
     if (call.isFollowUp && this.#size < this.#limit)
       entry.isBack ||= this.#queues.get(key)?.calls.isOverloadedFor(call) === true;
     const queue = this.#add(entry, key);
-    // A call that was accepted once is not shed, and one that is about to end must not cost another
-    // its place.
+    // Shed a call if too many are waiting. A requeued call was admitted before, so it causes no
+    // shedding. If the new call is already aborted or out of time, shed that call rather than
+    // displace another.
     if (this.#size > this.#limit && !call.isBack)
       this.#shed(limit.signal?.aborted || limit.ms <= 0 ? entry : this.#leastImportant(queue, call));
     this.#scheduleRecheck();
     return entry.outcome;
   }
 
-  /** A call has timed out or was cancelled, after it had spent much of its time in this queue. */
+  /**
+   * Records that a call timed out or was cancelled after it had spent much of its time in the queue
+   * with this key.
+   */
   recordLoss(key: QueueKey, call: Waiting & Wait): void {
     this.#known.get(key)?.recordLoss(call, this.clock.now());
   }
 
   /**
-   * Waits between two attempts, until the time is up or the signal aborts. @throws RpcError
-   * `CANCELLED` when the client is closed.
+   * Waits between two attempts of a call, until `ms` have passed or the signal aborts.
+   * @throws RpcError `CANCELLED` if the client is closed.
    */
   async pause(ms: number, signal: AnySignal | undefined): Promise<void> {
     if (this.#isClosed) throw closedError();
@@ -91,15 +107,15 @@ export class WaitingCalls implements EntryHost {
     if (this.#isClosed) throw closedError();
   }
 
-  /** Workers came, went or have other tags. */
+  /** Tries the waiting calls again after workers have joined, left or changed their tags. */
   workersChanged(): void {
     this.#hasNewPools = this.#size > 0;
     this.dispatch();
   }
 
   /**
-   * Workers have capacity, or only `nodeId` has: begins as many calls as they take, the highest
-   * priority of all queues first.
+   * Starts as many waiting calls as the workers can take, in order of priority across all queues.
+   * Pass `nodeId` if only that worker has gained capacity.
    */
   dispatch(nodeId?: string): void {
     if (this.#size === 0) return;
@@ -113,8 +129,8 @@ export class WaitingCalls implements EntryHost {
   }
 
   /**
-   * Serves the queues whose first call has at least this priority, round-robin. Returns the next
-   * lower priority that waits.
+   * Serves the queues whose first call has at least this priority, round-robin. Returns the highest
+   * priority below it that is waiting, if any.
    */
   #dispatchAt(priority: number, due: Set<CallQueue>): number | undefined {
     let lower: number | undefined;
@@ -143,12 +159,16 @@ export class WaitingCalls implements EntryHost {
       if (moved === undefined) return;
       due.add(moved);
     }
-    // The other queues are next, and then this one again.
+    // Move this queue to the end of the round-robin, so that the other queues are served before it
+    // is served again.
     queue.lastTurn = ++this.#turns;
     due.add(queue);
   }
 
-  /** Moves a call that waits for other workers now than its queue does. Returns its new queue. */
+  /**
+   * Moves a call to another queue if the set of workers that it waits for has changed. Returns the
+   * new queue, or undefined if the call stays.
+   */
   #move(entry: QueueEntry): CallQueue | undefined {
     const key = entry.call.pool();
     if (key === entry.key || entry.key === undefined) return undefined;
@@ -203,7 +223,7 @@ export class WaitingCalls implements EntryHost {
     this.#recheck = this.clock.schedule(RECHECK_MS, recheck, { unref: true });
   }
 
-  /** Ends the calls that wait, and all later ones. */
+  /** Fails all waiting calls, and all calls that try to wait later, with `CANCELLED`. */
   close(): void {
     this.#isClosed = true;
     this.#recheck?.cancel();
@@ -220,9 +240,10 @@ export class WaitingCalls implements EntryHost {
   }
 
   /**
-   * The call to shed: of the service with the most waiting calls, of its lowest priority, its
-   * longest queue and its largest tenant, the newest. In a tie, it is the call that has just been
-   * `added` to `own`. A higher priority than that is shed only if it has no worker.
+   * Selects the call to shed after the call `added` has joined the queue `own`. The selection
+   * narrows step by step: the service with the most waiting calls, its lowest priority, the longest
+   * queue, the largest tenant, and that tenant's newest call. Ties go against the added call. A
+   * call with a higher priority than the added one is shed only if it has no worker to wait for.
    */
   #leastImportant(own: CallQueue, added: Waiting): QueueEntry {
     const sizes = new Map<string, number>();
@@ -257,7 +278,10 @@ export class WaitingCalls implements EntryHost {
 interface CallQueue {
   readonly key: QueueKey;
   readonly calls: FairQueue<QueueEntry>;
-  /** When the queue was last served, as a counter for the round-robin. */
+  /**
+   * A sequence number that records when the queue was last served. The queue with the lowest number
+   * is next in the round-robin.
+   */
   lastTurn: number;
 }
 

@@ -11,8 +11,8 @@ import type { ClientContext, ClusterCall } from './client-context.ts';
 import type { Success } from './hedge-race.ts';
 
 /**
- * Makes a call to a pool that has a single response. `WorkerStream` makes those with a stream of
- * responses. Never throws.
+ * Makes a call that has a single response to a pool. Calls with a stream of responses use
+ * `WorkerStream` instead. Errors always reject the promise, and are never thrown synchronously.
  */
 export function callForResponse(context: ClientContext, given: ClusterCall): Promise<unknown> {
   const call =
@@ -32,8 +32,8 @@ export function callForResponse(context: ClientContext, given: ClusterCall): Pro
 }
 
 /**
- * Begins to follow a call, if it is to be counted or logged. @throws RpcError `INVALID_ARGUMENT`
- * for an internal method or a wrong filter
+ * Starts observing a call for metrics and logging. Returns undefined if both are off.
+ * @throws RpcError `INVALID_ARGUMENT` for an internal method or an invalid filter.
  */
 export function observe(
   { runtime, registry, isLogged }: ClientContext,
@@ -55,7 +55,7 @@ export function observe(
   });
 }
 
-/** What a log line says of a call that has failed. */
+/** Returns the log fields for a failed call: its last worker and its number of attempts. */
 export function attemptFields({ attempts }: RpcError): LogFields {
   return { worker: attempts.at(-1)?.worker, attempts: attempts.length };
 }

@@ -12,12 +12,13 @@ import type { PoolHost } from './pool-host.ts';
 import type { Worker } from './routing/worker.ts';
 import type { NodeIds } from './routing/worker-health.ts';
 
+/** The settings and callbacks of {@link WorkerConnections}. */
 export interface WorkerConnectionsOptions {
   readonly idleMs: number;
   readonly connection: ClientOptions | undefined;
-  /** A worker can be reached again. */
+  /** Called when a worker that was unreachable has been reconnected. */
   readonly onReachable: () => void;
-  /** A connection to a worker has opened, so its `maxCalls` is known. */
+  /** Called when a connection to a worker has opened, so that the worker's `maxCalls` is known. */
   readonly onConnected: (nodeId: string) => void;
 }
 
@@ -26,25 +27,31 @@ export type WorkerClient = Pick<Client, 'unary' | 'stream' | 'lacks'>;
 
 interface CapacityRequest {
   readonly service: string;
-  /** The priority of the most urgent call that waits. */
+  /** The priority of the most urgent waiting call. */
   readonly priority: number;
-  /** Aborting it ends the wait, as if the worker had capacity. */
+  /**
+   * Aborting this controller withdraws the request. `onCapacity` is then called as if the worker
+   * had a free slot.
+   */
   readonly withdrawal: AbortController;
   readonly retryAfterMs: number;
   readonly onCapacity: () => void;
-  /** Whether a call has begun since `onCapacity`. */
+  /** Returns whether a call has started using the reserved slot since `onCapacity` was called. */
   readonly isUsed: () => boolean;
 }
 
 /**
- * The connections of a cluster client to its workers. Its {@link PoolHost} says how they are opened
- * and verified.
+ * Manages the connections of a cluster client to its workers. The {@link PoolHost} determines how
+ * connections are opened and verified.
  *
- * When a connection breaks or cannot be opened, the worker gets no calls until it can be reached
- * again. That is tried in the background, so that no call waits for it.
+ * When a connection breaks or cannot be opened, the worker gets no calls until it is reachable
+ * again. Reconnection happens in the background, so that no call has to wait for it.
  */
 export class WorkerConnections {
-  /** What stands in for the clients of workers that are no nodes, by their ids. */
+  /**
+   * The clients for workers that are not cluster nodes, by worker id. They are used instead of
+   * connections.
+   */
   readonly direct: Map<string, WorkerClient> = new Map();
   readonly #host: PoolHost;
   readonly #pool: ConnectionPool;
@@ -53,8 +60,8 @@ export class WorkerConnections {
   readonly #onReachable: () => void;
   readonly #unsubscribe: () => void;
   /**
-   * Aborts the requests for capacity, by node id. They would keep the connection to an unresponsive
-   * worker open.
+   * For each worker, by node id, a controller that aborts its pending reservation requests. Those
+   * requests would otherwise keep the connection to an unresponsive worker open.
    */
   readonly #asking = new Map<string, AbortController>();
   readonly #refusals: LogThrottle;
@@ -75,7 +82,9 @@ export class WorkerConnections {
     this.#unsubscribe = host.onExpulsion((nodeId) => this.#pool.expel(nodeId));
   }
 
-  /** The client for a worker. Do not close it: it belongs to the pool. */
+  /**
+   * Returns the client for a worker. Do not close the client, because the connection pool owns it.
+   */
   client(worker: Worker, now?: number): WorkerClient {
     return (this.direct.size === 0 ? undefined : this.direct.get(worker.nodeId)) ?? this.#pool.client(worker, now);
   }
@@ -86,16 +95,18 @@ export class WorkerConnections {
   }
 
   /**
-   * How many calls the connection to a worker takes. The default of servers until the worker has
-   * said so.
+   * Returns how many concurrent calls the connection to a worker allows. Until the worker has
+   * announced its limit, returns the default limit of servers.
    */
   maxCalls(worker: Worker): number {
     return this.#pool.maxCalls(worker) ?? DEFAULT_CALL_SETTINGS.maxCalls;
   }
 
   /**
-   * Asks a worker for any response. @throws RpcError `UNAVAILABLE` as `notTaken` if none comes,
-   * `CANCELLED` at the signal
+   * Checks that a worker is alive by sending it a health check. Almost any response, including an
+   * error, counts as proof.
+   * @throws RpcError `UNAVAILABLE` with `notTaken` if the worker does not respond, or `CANCELLED`
+   * if the signal aborts.
    */
   async expectAlive(worker: Worker, signal: AnySignal | undefined): Promise<void> {
     try {
@@ -116,8 +127,8 @@ export class WorkerConnections {
   }
 
   /**
-   * A worker keeps refusing a key that it owns in this caller's view. Asks it for its own view, at
-   * most once a second.
+   * Fetches the membership list from a worker that keeps refusing a key which, according to this
+   * caller's list, it owns. Does so at most once a second.
    */
   refreshView(worker: Worker): void {
     if (this.#refreshes.allows('')) this.#host.refreshView?.(worker);
@@ -129,8 +140,8 @@ export class WorkerConnections {
   }
 
   /**
-   * The unreachable workers to which a reconnect has failed too. The others may only have taken
-   * longer to connect than a call's timeout.
+   * The unreachable workers for which a reconnect has also failed. The other unreachable workers
+   * may only have needed longer to connect than a call's timeout allowed.
    */
   get stillUnreachable(): NodeIds {
     return this.#stillUnreachable;
@@ -141,7 +152,10 @@ export class WorkerConnections {
     return [...this.#unreachable.keys()];
   }
 
-  /** The connection to a worker broke or could not be opened. Returns whether that is news. */
+  /**
+   * Marks a worker as unreachable because its connection broke or could not be opened, and starts
+   * reconnecting. Returns false if the worker was already marked, or if the client is closed.
+   */
   lost(worker: Worker, error: RpcError): boolean {
     const { nodeId, label, address } = worker;
     if (this.#unreachable.has(nodeId) || this.#isClosed) return false;
@@ -156,9 +170,9 @@ export class WorkerConnections {
   }
 
   /**
-   * Calls `onCapacity` when a worker that refused a call of the service has a free slot again. The
-   * worker reserves it for the call that begins then. If the request fails, waits for the
-   * `retryAfterMs` of the refusal instead.
+   * Asks a full worker to reserve a slot for the service, and calls `onCapacity` when the slot is
+   * free. The worker holds the slot for the call that starts then. If the request fails, this
+   * method waits for the `retryAfterMs` of the worker's last refusal instead.
    */
   async awaitCapacity(worker: Worker, request: CapacityRequest): Promise<void> {
     const { service, priority, withdrawal, retryAfterMs, onCapacity, isUsed } = request;
@@ -180,8 +194,8 @@ export class WorkerConnections {
     });
     onCapacity();
     await new Promise<void>((resolve) => clock.afterInput(resolve));
-    // If a call has started, hold the slot until it arrives and the worker ends the stream.
-    // Otherwise release it for another caller.
+    // If a call has started, keep the reservation until that call arrives and the worker ends the
+    // reservation stream. Otherwise release the slot now, so that another caller can use it.
     if (isUsed())
       await waitFor(
         offer.next().catch(() => undefined),
@@ -206,7 +220,10 @@ export class WorkerConnections {
     );
   }
 
-  /** The worker is gone or has restarted: no new calls go over its connection. */
+  /**
+   * Stops using the connection to a worker that is gone or has restarted. Calls in flight continue,
+   * but no new calls use the connection.
+   */
   retire(worker: Worker): void {
     this.#unreachable.delete(worker.nodeId);
     this.#stillUnreachable.delete(worker.nodeId);
@@ -215,7 +232,10 @@ export class WorkerConnections {
     this.#pool.retire(worker);
   }
 
-  /** The worker answered just now. This counts only if it has not restarted since it was chosen. */
+  /**
+   * Records that the worker has just responded. The host ignores this if the worker has restarted
+   * since it was chosen.
+   */
   noteContact({ nodeId, epoch }: Worker, now?: number): void {
     this.#host.noteContact?.(nodeId, epoch, now);
   }
@@ -241,8 +261,8 @@ export class WorkerConnections {
       if (this.#host.quiet !== undefined) await this.#host.quiet;
       if (!isDue()) return;
       try {
-        // A handshake takes several of the worker's event-loop iterations, and those of a busy one
-        // are long.
+        // Use a longer timeout than calls do. A handshake takes several iterations of the worker's
+        // event loop, and each iteration is long when the worker is busy.
         await this.#pool.client(worker).connectPatiently(TIMEOUT_FACTOR);
         if (!isDue()) return;
         this.#unreachable.delete(nodeId);
@@ -266,5 +286,8 @@ export class WorkerConnections {
 
 const ALIVE_TIMEOUT_MS = 2_000;
 const RECONNECT_BACKOFF: BackoffSettings = { firstMs: 50, factor: 2, maxMs: 3_000, jitter: 0.2 };
-/** 10 s by default, which is as long as a server waits for a handshake. */
+/**
+ * The factor by which background reconnects multiply `connectTimeoutMs`. The result is 10 s by
+ * default, which is as long as a server waits for a handshake.
+ */
 const TIMEOUT_FACTOR = 5;

@@ -37,24 +37,25 @@ import type { NodeIds } from './routing/worker-health.ts';
 import { listSets, NO_SETS, WorkerHealth } from './routing/worker-health.ts';
 import { type CallToken, WorkerLoads } from './routing/worker-loads.ts';
 
+/** The settings of a {@link WorkerRegistry}. All are optional. */
 export interface WorkerRegistryOptions {
   /** The tags that make a node a worker. Default `role=worker`. */
   readonly workerFilter?: string | Tags;
   /**
-   * Whether a call to any worker may go to the node of this process. Default false, with a warning
-   * if the node calls a service that it has itself. `ownerOf`, `nodeId` and `broadcast` always
-   * count this node.
+   * Whether a call that may go to any worker can go to the local node. Default false, with a
+   * warning if the node calls a service that it has itself. Calls with `ownerOf` or `nodeId`, and
+   * broadcasts, can always reach the local node.
    */
   readonly includeLocal?: boolean;
   /**
-   * Prefers workers whose tag `zone` is this one, while they have no more than twice as many calls
-   * each as the others. Default: no preference.
+   * Prefers the workers whose tag `zone` has this value, as long as they have no more than twice as
+   * many calls each as the other workers. Default: no preference.
    */
   readonly zone?: string;
   /**
-   * Workers that match this filter get every call while one of them is healthy and has a free slot.
-   * Otherwise the others do. Give the preferred workers a `capacity`, or they are never full.
-   * Default: no preference.
+   * Workers that match this filter get every call while at least one of them is healthy and has a
+   * free slot. Otherwise calls go to the other workers. Give the preferred workers a `capacity`, or
+   * they are never full. Default: no preference.
    *
    * @example
    * prefer: 'region=eu'
@@ -62,19 +63,20 @@ export interface WorkerRegistryOptions {
   readonly prefer?: TagFilterInput;
 }
 
+/** The options of {@link WorkerRegistry.selectWorker}. */
 export interface SelectOptions {
   /** Node ids that must not be chosen, for example those that already failed this call. */
   readonly exclude?: readonly string[];
   /** Node ids that are chosen only when no other healthy worker matches. */
   readonly avoid?: ReadonlySet<string>;
   /**
-   * Calls that belong together go to the same worker, for as long as it is healthy and has no more
-   * than its share.
+   * Sends related calls to the same worker, for as long as that worker is healthy and has no more
+   * than its share of the calls.
    */
   readonly affinity?: Affinity;
 }
 
-/** What the choice among free workers looks at, besides their load. */
+/** The inputs, other than load, to the choice among free workers. */
 interface ChoiceOptions {
   readonly affinity?: Affinity | undefined;
   /** The error rates of the method that is called. */
@@ -84,8 +86,9 @@ interface ChoiceOptions {
 /**
  * Keeps track of the workers of a cluster, and chooses one for each call.
  *
- * A worker is an alive or suspect node with the tags of a worker. Healthy workers come first, then
- * those to avoid, then suspect ones. Within the first group that has any, the strategy chooses.
+ * A worker is an alive or suspect node whose tags match `workerFilter`. Healthy workers are ranked
+ * first, then workers that are ejected or listed in `avoid`, then suspect workers. The strategy
+ * chooses within the first of these groups that is not empty.
  *
  * @example
  * const registry = new WorkerRegistry(cluster, 'leastConnections');
@@ -94,13 +97,13 @@ interface ChoiceOptions {
 export class WorkerRegistry {
   /** @internal The cluster whose workers these are. */
   readonly source: NodeSource;
-  /** What calls have shown about the workers, whatever the method. @internal */
+  /** The circuit breaker that tracks the workers' failures across all methods. @internal */
   readonly health: WorkerHealth = new WorkerHealth(() => this.workerCount());
   readonly #clock: Pick<Clock, 'now'>;
   readonly #strategy: Strategy;
   /**
-   * Whether {@link ErrorRates} narrows the candidates: only for built-in strategies that go by
-   * load, to which a failing worker looks idle.
+   * Whether workers with high error rates are throttled (see {@link ErrorRates}). This applies only
+   * to built-in strategies that use load, because a worker that fails quickly looks idle to them.
    */
   readonly #heedsErrors: boolean;
   readonly #workerFilter: TagFilter;
@@ -120,13 +123,13 @@ export class WorkerRegistry {
   readonly #listeners = new Set<(event: WorkerEvent) => void>();
   readonly #stops: readonly ((() => void) | undefined)[];
   /**
-   * Processes that are no workers any more but finish their calls: they have left, or changed their
-   * tags. By node id.
+   * The processes that are no longer workers but are still finishing their calls, because they have
+   * left gracefully or changed their tags. The key is the node id.
    */
   readonly #departed = new Map<string, { readonly epoch: number; hasLeft: boolean }>();
   /**
-   * Workers that were declared failed while they had calls from here, by node id. They may only be
-   * computing.
+   * The workers that were declared failed while they had calls from this process, by node id. Such
+   * a worker may be alive, with its event loop blocked by a long computation.
    */
   readonly #silent = new Map<string, Worker>();
   /** The ids of the workers from {@link putDirect}. */
@@ -180,13 +183,14 @@ export class WorkerRegistry {
     return this.#strategy.name;
   }
 
-  /** Reads all nodes from the source. @internal */
+  /** Reloads all nodes from the source. @internal */
   refresh(): void {
     this.#reset(this.source.nodes());
   }
 
   /**
-   * Adds or updates a worker that is no node of the cluster, and that only this process can call.
+   * Adds or updates a worker that is not a node of the cluster, and that only this process can
+   * call.
    * @internal
    */
   putDirect(node: NodeInfo): void {
@@ -195,8 +199,8 @@ export class WorkerRegistry {
   }
 
   /**
-   * Matches a worker against all filters again. Needed for internal filters that read more than its
-   * tags. @internal
+   * Evaluates all filters again for a worker. This is needed for internal filters that depend on
+   * more than the worker's tags. @internal
    */
   matchAgain(nodeId: string): void {
     const worker = this.#workers.get(nodeId);
@@ -206,21 +210,22 @@ export class WorkerRegistry {
   }
 
   /**
-   * The workers that match as they are now, in ascending order of node id. @throws RpcError
-   * `INVALID_ARGUMENT` for a wrong filter.
+   * Returns a snapshot of the workers that match the filter, in ascending order of node id.
+   * @throws RpcError `INVALID_ARGUMENT` for an invalid filter.
    */
   workers(filter: TagFilterInput = ANY_TAGS): readonly Worker[] {
     const parsed = parseTagFilter(filter);
     return this.#workers.listed.filter((worker) => isMatch(parsed, worker, this.#onFilterFailure)).map(toSnapshot);
   }
 
-  /** How many workers there are, the suspect ones included. */
+  /** Returns the number of workers, including suspect ones. */
   workerCount(): number {
     return this.#workers.size;
   }
 
   /**
-   * Chooses a worker. Its `callsInFlight` stays up to date.
+   * Chooses a worker that matches the filter. The `callsInFlight` of the returned worker stays up
+   * to date.
    * @throws RpcError `UNAVAILABLE` when none matches, `INVALID_ARGUMENT` for a wrong filter or
    * option.
    */
@@ -240,7 +245,8 @@ export class WorkerRegistry {
     const avoided = listSets(inTrouble, avoid);
     const { preferred } = this;
     const failing = preferred.length === 0 ? NO_SETS : [this.health.failing(now)];
-    // The caller has no queue, so a full worker is better than none.
+    // Unlike a `ClusterClient`, this method cannot queue a call. So full workers are not excluded,
+    // but only chosen last.
     const free = freeWorkers(pool, {
       barred,
       avoided,
@@ -257,8 +263,8 @@ export class WorkerRegistry {
   }
 
   /**
-   * Has the strategy choose among the workers that the pick has left `free`. Returns undefined if
-   * there is none. @internal
+   * Lets the strategy choose among the `free` workers, which come from `freeWorkers`. Returns
+   * undefined if the list is empty. @internal
    */
   choose(
     pool: CandidatePool,
@@ -284,7 +290,10 @@ export class WorkerRegistry {
     return this.#loads.full;
   }
 
-  /** The mark for the workers that match the option `prefer`; empty without it. @internal */
+  /**
+   * The workers that match the option `prefer`, in the form that `PickFilters.preferred` takes. The
+   * list is empty if the option is not set. @internal
+   */
   get preferred(): readonly NodeIds[] {
     return this.#preferred === undefined ? NO_SETS : [this.#preferred.updated().nodeIds];
   }
@@ -294,15 +303,15 @@ export class WorkerRegistry {
     const context = affinity === undefined ? pool.context : { ...pool.context, affinity, poolSize: sizeOf(pool) };
     if (zone === undefined) return this.#strategy.pick(candidates, context);
     const home = affinity === undefined ? undefined : this.homeOf(pool, affinity);
-    // Otherwise a key would change zones whenever the load is near the threshold, and lose its
-    // cache each time.
+    // A key whose cache is in another zone gets a different threshold for returning. Otherwise the
+    // key would change zones whenever the load is near the threshold, and lose its cache each time.
     const isAway = home !== undefined && home.tags.zone !== zone;
     return this.#strategy.pick(chooseZone(candidates, zone, isAway), context);
   }
 
   /**
-   * The worker that is most likely to have the cache for a call. Undefined with a strategy of the
-   * application. @internal
+   * Returns the worker that most likely has the cache for a call with this affinity. Returns
+   * undefined if the application has its own strategy. @internal
    */
   homeOf(pool: CandidatePool, affinity: Affinity): LiveWorker | undefined {
     const [preferredIds] = this.preferred;
@@ -313,17 +322,23 @@ export class WorkerRegistry {
     return nodeId === undefined ? undefined : this.#workers.get(nodeId);
   }
 
-  /** The worker has refused a call with this affinity, and so has no cache of it. @internal */
+  /**
+   * Records that the worker refused a call with this affinity, and so has not cached its prompt.
+   * @internal
+   */
   noteRefusal(nodeId: string, affinity: Affinity): void {
     this.#strategy.affinities?.noteRefusal(nodeId, affinity);
   }
 
-  /** Calls with equal filters have the same pool. @internal */
+  /** Returns the pool of workers that match a filter. Equal filters share a pool. @internal */
   poolOf(filter: TagFilterInput = ANY_TAGS): CandidatePool {
     return filter === ANY_TAGS ? this.#anyPool.updated() : this.#pools.poolFor(filter);
   }
 
-  /** The same object for all pools that have the same workers now. @internal */
+  /**
+   * Returns the group object that is shared by all pools that currently have the same workers.
+   * @internal
+   */
   groupOf(pool: CandidatePool): WorkerGroup {
     return this.#pools.groupOf(pool);
   }
@@ -337,27 +352,31 @@ export class WorkerRegistry {
     return () => void this.#loads.roomListeners.delete(listener);
   }
 
-  /** Whether the worker is still there and has not restarted or moved. @internal */
+  /** Whether the worker is still in the registry, with the same epoch and address. @internal */
   isCurrent({ nodeId, epoch, address }: Worker): boolean {
     const present = this.#workers.get(nodeId);
     return present?.epoch === epoch && present.address === address;
   }
 
-  /** Whether the worker is gone of its own will, and finishes the calls that it has. @internal */
+  /**
+   * Whether the worker has stopped being a worker voluntarily, by leaving or by changing its tags.
+   * Such a worker still finishes its calls in flight. @internal
+   */
   hasDeparted({ nodeId, epoch }: Worker): boolean {
     return this.#departed.get(nodeId)?.epoch === epoch;
   }
 
   /**
-   * Whether the worker has departed because it shuts down, and not by changing its tags. @internal
+   * Whether the worker has left the cluster because it is shutting down, as opposed to only
+   * changing its tags. @internal
    */
   hasLeft(worker: Worker): boolean {
     return this.hasDeparted(worker) && this.#departed.get(worker.nodeId)?.hasLeft === true;
   }
 
   /**
-   * The workers that would be in the pool but were declared failed, while their connections still
-   * hold calls from here. @internal
+   * Returns the workers that would belong to the pool but were declared failed, and that still have
+   * calls in flight from this process. @internal
    */
   silentWorkers({ filter, service = '' }: CandidatePool): readonly Worker[] {
     for (const nodeId of this.#silent.keys()) if (!this.#loads.hasOwnCalls(nodeId)) this.#silent.delete(nodeId);
@@ -367,7 +386,8 @@ export class WorkerRegistry {
   }
 
   /**
-   * The error for a call that has found no worker in the pool, or not the one with `nodeId`.
+   * Returns the error for a call that found no worker in the pool, or did not find the worker that
+   * its `nodeId` names.
    * @internal
    */
   noWorkerError(pool: CandidatePool = this.poolOf(), nodeId?: string): RpcError {
@@ -381,31 +401,32 @@ export class WorkerRegistry {
   }
 
   /**
-   * If no worker of the pool announces its service, says which node does, and why that one gets no
-   * calls. @internal
+   * If no worker of the pool announces the pool's service, returns a sentence that says which node
+   * does, and why that node gets no calls. @internal
    */
   findElsewhere(pool: CandidatePool): string | undefined {
     return findElsewhere(pool, this.source.nodes(), this.#workerFilter);
   }
 
   /**
-   * For functions that have no error to tell it: warns if a near miss of the service, or a
-   * forgotten tag, leaves the pool without it. @internal
+   * Logs a warning if no worker of the pool has the service, and the likely cause is a misspelled
+   * service name or a missing tag. This is for functions such as `broadcast`, which return an empty
+   * result in that case instead of an error. @internal
    */
   warnOfEmpty(usedIn: string, pool: CandidatePool): void {
     const { service = '', matching } = pool.updated();
     const logger = this.source.runtime?.logger;
     if (!logger || matching.some(({ services }) => services?.includes(service))) return;
     warnOfMisnamed(logger, { usedIn, service }, announcedServices(this.source.nodes()));
-    // A filter that matches no worker may be meant, and so may a listener whose workers get their
-    // tags later.
+    // Ignore the caller's filter here, because a filter that matches no worker may be intentional.
+    // Skip this warning for `onOwnersChange`, because the workers may get their tags later.
     const elsewhere = usedIn === 'onOwnersChange' ? undefined : this.findElsewhere(this.poolOf().withService(service));
     if (elsewhere) warnOnce(logger, `${usedIn} found no worker. ${elsewhere}`, `${usedIn} ${service}`);
   }
 
   /**
-   * This node calls a service that it could serve itself. Logs that once, unless the program has
-   * set `includeLocal` either way. @internal
+   * Warns once for each service that this node calls although it could serve the calls itself. No
+   * warning is logged if the program has set `includeLocal` to either true or false. @internal
    */
   warnOfOwnService(service: string): void {
     if (this.#includeLocal !== undefined || this.#warnedServices.has(service)) return;
@@ -418,8 +439,9 @@ export class WorkerRegistry {
   }
 
   /**
-   * Logs what a filter or strategy threw, at most once a minute for each message. @throws RpcError
-   * the error, if the source has no log. @internal
+   * Logs an error that a filter or strategy threw, at most once a minute for each message.
+   * @throws RpcError the given error, if the source has no logger.
+   * @internal
    */
   warn(message: string, error: RpcError, fields: LogFields): void {
     const { clock, logger } = this.source.runtime ?? {};
@@ -440,7 +462,8 @@ export class WorkerRegistry {
 
   /** As {@link acquire}, for a call of the service with this hash. @internal */
   acquireFor(nodeId: string, service: number): CallToken {
-    // A subclass may override `acquire`, and would pass no further argument on.
+    // Pass the service through a field rather than as an argument, because a subclass that
+    // overrides `acquire` would not forward an extra argument.
     this.#acquiringService = service;
     try {
       return this.acquire(nodeId);
@@ -460,7 +483,8 @@ export class WorkerRegistry {
   }
 
   /**
-   * As {@link subscribe}, with the events of the local node also if `includeLocal` is not set.
+   * Like {@link subscribe}, but includes the events of the local node even if `includeLocal` is not
+   * set.
    * @internal
    */
   subscribeWithLocal(listener: (event: WorkerEvent) => void): () => void {
@@ -483,8 +507,9 @@ export class WorkerRegistry {
   }
 
   /**
-   * A node that has left still serves its own calls while its `onClose` tasks run. So it stays a
-   * worker here, and only loses its keys.
+   * Applies a change of the local node. After the node has left the cluster, it still serves its
+   * own calls while its `onClose` tasks run. So it remains a worker in this registry, and only
+   * loses its keys.
    */
   #onLocalChange(node: NodeInfo): void {
     if (isActive(node.state)) return this.#emit([this.#update(node)]);
@@ -544,7 +569,8 @@ export class WorkerRegistry {
 
   #report(nodeId: string, error: unknown): void {
     const now = this.#clock.now();
-    // Calls that began before the worker was avoided say nothing new about it.
+    // Ignore reports while the worker is ejected. They come from calls that began before the
+    // ejection, and say nothing new.
     if (this.health.avoided(now).has(nodeId)) return;
     if (error !== undefined && isWorkerFault(RpcError.from(error))) this.health.failed(nodeId, { startedAt: now }, now);
     else this.health.succeeded(nodeId, now, now);
@@ -553,7 +579,8 @@ export class WorkerRegistry {
   #isWorker(node: NodeInfo): boolean {
     if (this.#direct.has(node.nodeId)) return true;
     if (!isActive(node.state)) return false;
-    // A restarted node whose tags have not arrived yet may or may not be a worker.
+    // If a restarted node's tags have not arrived yet, it is unknown whether the node is a worker,
+    // so treat it as not being one.
     if (!node.hasCurrentTags && Object.keys(node.tags).length === 0) return false;
     return isMatch(this.#workerFilter, node, this.#onFilterFailure);
   }
@@ -580,8 +607,10 @@ function sizeOf({ healthy, suspect }: CandidatePool): number {
 }
 
 /**
- * The workers of a zone, unless there are none or they have twice as many calls as the others. A
- * key that `isAway` stays with the others until those have twice as many.
+ * Narrows the candidates to the workers of the preferred zone, unless that zone has none or its
+ * workers have about twice the load of the others. If the call's cache is in another zone
+ * (`isCachedElsewhere`), the call stays outside the preferred zone until the workers there have
+ * twice the load of those inside.
  */
 function chooseZone(candidates: readonly LiveWorker[], zone: string, isAway: boolean): readonly LiveWorker[] {
   const near = candidates.filter(({ tags }) => tags.zone === zone);
@@ -595,6 +624,7 @@ function chooseZone(candidates: readonly LiveWorker[], zone: string, isAway: boo
 const MAX_REMEMBERED = 1_000;
 const WARNING_INTERVAL_MS = 60_000;
 const ANY_TAGS: Tags = {};
+/** The names of all options of a {@link WorkerRegistry}, used to reject unknown options. */
 export const REGISTRY_OPTIONS: Readonly<Record<keyof WorkerRegistryOptions, true>> = {
   workerFilter: true,
   includeLocal: true,

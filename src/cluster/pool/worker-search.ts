@@ -10,7 +10,7 @@ import { bestWorkers, freeWorkers, type Marks } from './routing/pick.ts';
 import type { Worker } from './routing/worker.ts';
 import { listSets, NO_SETS, type NodeIds } from './routing/worker-health.ts';
 
-/** The call that needs a worker. */
+/** The properties of a call that are needed to find a worker for it. */
 export interface SearchingCall {
   readonly route: Route;
   readonly options: CallOptions;
@@ -21,20 +21,20 @@ export interface SearchingCall {
   readonly startedAt: number;
   readonly deadlineAt: number;
   readonly maxAttempts: number;
-  /** How long the call waits while no worker is there for it. */
+  /** How long the call waits while no worker is ready for it. */
   readonly waitForWorkerMs: number;
 }
 
 /**
- * Finds a free worker for one call. It gathers the {@link Marks} for the pick: what the client
- * knows of the workers, and what they have done to this call.
+ * Finds a free worker for one call. The search builds the {@link PickFilters} from what the client
+ * knows about the workers, and from how they have treated earlier attempts of this call.
  *
- * | the worker | gets the call again |
+ * | if a worker | it can get the call again |
  * |---|---|
- * | was full | once the call has waited in the queue, or has run elsewhere |
- * | lost its connection under it | if no other worker of its rank is free |
- * | refused it for another reason, or shut down | after {@link REFUSAL_PAUSE_MS} |
- * | failed it | if no other worker of its rank is left, or those stay full or paused for long |
+ * | was full | once the call has waited in the queue, or has run at another worker |
+ * | lost its connection during the call | if no other worker of its rank is free |
+ * | refused the call for another reason, or shut down | after {@link REFUSAL_PAUSE_MS} |
+ * | failed the call | if no other worker of its rank is left, or those stay full or paused too long |
  */
 export class WorkerSearch {
   readonly #call: SearchingCall;
@@ -45,7 +45,10 @@ export class WorkerSearch {
   #refusedUntil = 0;
   /** When a worker last failed the call, or when this call of a resumed stream began. */
   #failedAt: number;
-  /** Set at the first retry. */
+  /**
+   * The time of the first search that had to avoid a failed worker. The wait for paused workers is
+   * measured from then.
+   */
   #retriedAt: number | undefined;
 
   constructor(call: SearchingCall) {
@@ -55,11 +58,12 @@ export class WorkerSearch {
   }
 
   /**
-   * Returns a free worker, unless other calls wait for the same workers. A hedge names the worker
-   * that is `running` the call.
+   * Returns a free worker, or undefined if there is none or other calls are already waiting for the
+   * same workers. For a hedge, `running` is the worker of the first attempt, which is excluded.
    */
   findNow(now: number, running?: Worker): Worker | undefined {
-    // A hedge never queues, and its timer keeps it from spinning.
+    // Workers that were full are normally tried again after a wait in the queue, but a hedge never
+    // queues. Trying them again right away is safe, because a timer paces the hedges.
     if (running) this.#wereFull = NO_WORKERS;
     return this.#route.context.waiting.isAheadOf(this) ? undefined : this.#choose(now, running);
   }
@@ -85,7 +89,10 @@ export class WorkerSearch {
     return this.#route.unavailable(missing, this.#call.policy.unfit);
   }
 
-  /** Returns all marks of the call. Adds the workers that have just refused it to `barred`. */
+  /**
+   * Builds the filters that rank the workers for this call. The workers that have just refused the
+   * call are added to `excluded`.
+   */
   #marks(barred: readonly NodeIds[], now: number): Marks {
     const route = this.#route;
     const { context, capacity, stats } = route;
@@ -95,20 +102,21 @@ export class WorkerSearch {
     const preferred = prefer ? [...prefer(), ...context.registry.preferred] : context.registry.preferred;
     const marks: Marks = {
       barred: this.#refusers.size > 0 ? [...barred, this.#refusers] : barred,
-      // A relayed request may be what makes its servers fail, so it prefers even an avoided server
-      // to one that has failed it.
+      // A request of the model gateway may be what makes the servers fail, so even an ejected
+      // server ranks above one that has already failed this request.
       avoided: policy.rules.isRelayed ? [...stats.avoided(now), failed] : stats.avoided(now),
       failed: listSets(failed),
       full: listSets(context.registry.full, capacity.full, this.#wereFull),
       spare: stats.slow.size > 0 && now - startedAt > SPARE_AFTER * route.times.usualMs ? [stats.slow] : NO_SETS,
-      // A worker that offers a slot has reserved it, so that worker goes first.
+      // A worker that has just offered a slot has reserved it for this client, so all other workers
+      // are chosen last.
       last: capacity.notOffering ? [capacity.notOffering] : listSets(this.#lost, policy.avoided),
       preferred,
       failing: preferred.length === 0 ? NO_SETS : stats.failing(now, policy.rules.isRelayed),
     };
     if (failed.size === 0 || policy.rules.isRelayed) return marks;
-    // For a retry, a worker that has asked for a short pause counts as full, so that the call does
-    // not spend its attempts on a sick one.
+    // For a retry, treat a worker that has asked for a short pause as full. The call then waits for
+    // that worker instead of spending its attempts on a worker that has already failed it.
     const paused = new Set(stats.paused(now, this.#awaitsPausesUntil(now)).filter((nodeId) => !failed.has(nodeId)));
     return {
       ...marks,
@@ -125,7 +133,10 @@ export class WorkerSearch {
     return this.#retriedAt + Math.min(ms, (deadlineAt - this.#retriedAt) / 2);
   }
 
-  /** An attempt has failed, or its worker has refused it. */
+  /**
+   * Records that an attempt has failed or was refused, so that the next search can avoid its
+   * worker.
+   */
   noteFailure({ kind, error, nodeId }: Failure, now: number): void {
     if (!error.notTaken) {
       this.#failedAt = now;
@@ -142,7 +153,10 @@ export class WorkerSearch {
     }
   }
 
-  /** Returns which workers are left for the call after this failure. */
+  /**
+   * Returns whether the call has other workers to try after this failure, only the same workers, or
+   * none.
+   */
   outlook({ kind, error }: Failure, now: number): RetryFacts['outlook'] {
     const route = this.#route;
     const { unfit, isTooNew } = this.#call.policy;
@@ -155,15 +169,15 @@ export class WorkerSearch {
     return this.#hasBestWorker(error.notTaken ? NO_WORKERS : this.#failed(now), now) ? 'otherWorker' : 'sameWorkers';
   }
 
-  /** Whether the best rank has a worker that is not in `leftOut`. */
+  /** Whether the best-ranked workers include one that is not in `leftOut`. */
   #hasBestWorker(leftOut: NodeIds, now: number): boolean {
     const marks = this.#marks(this.#unavailable(now), now);
     return bestWorkers(this.#route.workers, marks).some(({ nodeId }) => !leftOut.has(nodeId));
   }
 
   /**
-   * The queue of the call. Calls share one only if the same workers can take them, so that the
-   * first call holds up no other.
+   * Returns the key of the queue in which the call should wait. Calls share a queue only if the
+   * same workers can take them, so that the first call cannot block others (head-of-line blocking).
    */
   pool(): QueueKey {
     const { capacity, address, context } = this.#route;
@@ -176,20 +190,22 @@ export class WorkerSearch {
     return leftOut.length > 0 ? capacity.poolIn(first, JSON.stringify(leftOut.sort())) : first;
   }
 
-  /** The queue of the call if no worker had failed it. */
+  /** Returns the key of the queue in which the call would wait if no worker had failed it. */
   firstPool(): QueueKey {
     const { stats, capacity, group, method, address, context, target, silentOwner } = this.#route;
     const usual = capacity.poolIn(group, stats.hasOwnTrouble(context.runtime.clock.now()) ? method.name : '');
-    // A suspect worker takes the calls that name it, but not those for its keys.
+    // A suspect worker gets calls that name its node id, but not calls for its keys, so these two
+    // kinds of calls need separate queues then.
     return address === undefined
       ? usual
       : capacity.poolIn(usual, `${silentOwner ? 'keys of' : 'to'} ${target?.nodeId ?? ''}`, target?.nodeId);
   }
 
   /**
-   * The workers that have failed the call, for as long as it would rather wait than go back to
-   * them. A call with an attempt to spare waits for `waitForWorkerMs`, or half of its remaining
-   * time. Its last attempt waits for nine tenths of that time.
+   * Returns the workers that have failed the call, for as long as the call should wait rather than
+   * go back to them. After that time, returns an empty set. A call that could be retried once more
+   * waits for `waitForWorkerMs`, or for half of its remaining time if that is less. Before its last
+   * attempt, a call waits for nine tenths of its remaining time.
    */
   #failed(now: number): ReadonlySet<string> | ReadonlyMap<string, true> {
     const { policy, deadlineAt, maxAttempts } = this.#call;
@@ -201,29 +217,37 @@ export class WorkerSearch {
   }
 }
 
-/** The size is an upper bound, which is enough for the pick. */
+/**
+ * Returns a view of `nodeIds` without the ids in `leftOut`. Its `size` is only an upper bound,
+ * which is enough because the size is only used to skip empty sets.
+ */
 function except(nodeIds: NodeIds, leftOut: NodeIds): NodeIds {
   return { size: nodeIds.size, has: (nodeId) => nodeIds.has(nodeId) && !leftOut.has(nodeId) };
 }
 
 /**
- * A refusal may take no time, and the call would spin. Less than the shortest backoff, so that a
- * call does not wait twice.
+ * How long a call avoids a worker that has refused it. A refusal can be instantaneous, so the call
+ * would otherwise retry in a tight loop. The pause is shorter than the shortest backoff, so that a
+ * call that backs off does not wait a second time.
  */
 export const REFUSAL_PAUSE_MS = 50;
 /**
  * A call that has waited this many times as long as a usual call takes also accepts a slow worker.
  */
 const SPARE_AFTER = 2;
-/** How long the retries of a call wait for paused workers in all. */
+/**
+ * The total time for which the retries of a call wait for paused workers, if the next attempt is
+ * the call's last.
+ */
 const PAUSED_WAIT_MS = 5_000;
 /**
- * The same while the call has an attempt to spare. By default, a read-only server asks for up to
- * 1.5 s at a time.
+ * The total time for which the retries of a call wait for paused workers, if the call could be
+ * retried once more. By default, a read-only server asks for a pause of up to 1.5 s.
  */
 const ONE_PAUSE_MS = 1_600;
 /**
- * The longest time for which a last attempt stays away from the workers that have failed its call.
+ * The longest time for which a call that has one attempt left avoids the workers that have failed
+ * it.
  */
 const LAST_ATTEMPT_WAIT_MS = 600_000;
 const NO_WORKERS: ReadonlySet<string> = new Set();

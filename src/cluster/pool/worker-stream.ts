@@ -23,13 +23,16 @@ import { attemptFields, observe } from './worker-call.ts';
  * The responses of a streaming call to a pool. The first `next()` starts the call, and tries
  * workers until one sends an item or ends the stream. All further items come from that worker.
  *
- * Written by hand, so that only an item that is waited for costs a promise. No item stays in memory
- * while the next one is awaited.
+ * This is a hand-written iterator rather than an async generator, so that an item that is already
+ * buffered costs no promise, and no item stays in memory while the next one is awaited.
  */
 export class WorkerStream<T> extends PullIterator<T> {
   readonly #context: ClientContext;
   readonly #call: ClusterCall;
-  /** The async context of the caller. The first read may come from another. */
+  /**
+   * The async context in which the stream was created. The call runs in this context, even if the
+   * first read comes from a different one.
+   */
   readonly #scope = new AsyncResource('RpcStream');
   /** Aborts with the caller's signal, and when the caller leaves the stream. */
   readonly #abandon: LazySignal;
@@ -37,19 +40,26 @@ export class WorkerStream<T> extends PullIterator<T> {
   readonly #leaveSignal: (() => void) | undefined;
   readonly #releaseRequests: (() => void) | undefined;
   #observation: CallObservation | undefined;
-  /** Resolves when the first read is over, however it went. */
+  /** Resolves when the first read has finished, whether it succeeded or failed. */
   #opened: Promise<void> | undefined;
   #onOpened: (() => void) | undefined;
   #source: WinningStream<T> | undefined;
-  /** Set while the stream holds a slot at its worker. */
+  /**
+   * Releases the slot at the worker when the stream is aborted. Set only while the stream holds a
+   * slot.
+   */
   #onAborted: (() => void) | undefined;
-  /** Whether the call has ended once. An interceptor of the connection may make it again. */
+  /**
+   * Whether the call has ended at least once. An interceptor of the connection may still repeat the
+   * call afterwards.
+   */
   #hasCallEnded = false;
   #pendingReads = 0;
   #isOver = false;
   /**
-   * Whether the caller has left the stream or got its error. With several readers, the end can
-   * overtake the error.
+   * Whether the caller has left the stream or has already received its error. This is separate from
+   * `#isOver`, because with concurrent reads, one read can see the end before another sees the
+   * error.
    */
   #callerKnows = false;
 
@@ -61,7 +71,8 @@ export class WorkerStream<T> extends PullIterator<T> {
     this.#abandon = new LazySignal(signal);
     const request = streamsRequests(call.method) ? toRequests(call.request as StreamSource<unknown>) : call.request;
     if (streamsRequests(call.method)) this.#releaseRequests = holdRequests(request);
-    // The call starts later, and its caller may change the options for another call meanwhile.
+    // Copy the options, because the call starts only at the first read, and the caller may modify
+    // the object for another call before then.
     const isFixed = call.options === NO_OPTIONS && request === call.request;
     this.#call = isFixed
       ? call
@@ -84,8 +95,8 @@ export class WorkerStream<T> extends PullIterator<T> {
 
   #waitFor(result: Promise<IteratorResult<T>>): Promise<IteratorResult<T>> {
     this.#pendingReads++;
-    // What a call that is over has left comes at once. A reader that still waits after that waits
-    // for an interceptor.
+    // After the call has ended, its buffered items arrive immediately. If a read is still pending
+    // after that, it is waiting for an interceptor, so count the stream as a running call again.
     if (this.#hasCallEnded)
       this.#context.runtime.clock.afterInput(() => {
         if (this.#pendingReads > 0 && !this.#isOver) this.#watcher.onCallBegun();
@@ -95,7 +106,8 @@ export class WorkerStream<T> extends PullIterator<T> {
 
   #reportIfCallEnded({ attempt }: WinningStream<T>): void {
     const isEnded = this.#hasCallEnded && (this.#abandon.aborted || attempt.call?.isEnded === true);
-    // After a failure that its reader has got, a resumed stream may have another call already.
+    // Report nothing once this stream is over. If its reader has already received a failure, a
+    // resumed stream may be running its next call with the same watcher.
     if (isEnded && this.#pendingReads === 0 && !this.#isOver) this.#watcher.onCallEnded();
   }
 
@@ -141,8 +153,8 @@ export class WorkerStream<T> extends PullIterator<T> {
       this.#observation = observe(this.#context, this.#call);
       return new CallAttempts(this.#context, this.#call, new StreamSender(this.#abandon, this.#call.open));
     } catch (thrown) {
-      // The error of a wrong option gets a new stack, because its ten frames do not reach the
-      // caller.
+      // Give the error for an invalid option a new stack trace, because the ten frames of the
+      // original do not reach back to the application's code.
       throw callOutcome(RpcError.from(thrown));
     }
   }
@@ -170,13 +182,21 @@ export class WorkerStream<T> extends PullIterator<T> {
     return this.#fail(error);
   };
 
-  /** The move of the key is a failure only for a caller without `resume`, who gets the error. */
+  /**
+   * Reports the end of the call to metrics and logs. If the stream ended because its key moved,
+   * that counts as a failure only without `resume`, because only then does the caller see the
+   * error.
+   */
   #observeEnd(error: RpcError | undefined, fields: LogFields): void {
     const { method, policy } = this.#call;
     this.#observation?.end(policy?.rules === RESUMED_STREAM ? countedError(method, error) : error, fields);
   }
 
-  /** @throws the error, unless the caller has left */
+  /**
+   * Ends the stream with an error.
+   * @throws RpcError the error, unless the caller has left the stream or has already received an
+   * error.
+   */
   #fail(error: RpcError): IteratorResult<T> {
     if (this.#callerKnows) return DONE;
     this.#callerKnows = true;
@@ -203,29 +223,31 @@ export class WorkerStream<T> extends PullIterator<T> {
   }
 
   /**
-   * Frees the slot at the worker, the caller's signal and the process when the call has ended. Its
-   * caller may read the rest much later, or never.
+   * Arranges the cleanup for the moment when the call ends: frees the slot at the worker, removes
+   * the listener from the caller's signal, and stops keeping the process alive. This cannot wait
+   * for the reader, which may read the remaining items much later or never.
    */
   #releaseWhenOver(source: WinningStream<T>): void {
     const { attempt } = source;
     const signal = this.#abandon;
     const endSoon = (error: RpcError | undefined): void => {
-      // A reader that waits goes first: it finds out that a worker is lost before the next call
-      // gets its slot.
+      // Let a waiting reader run first. If the worker was lost, that reader records the failure
+      // before the slot is given to the next call.
       this.#context.runtime.clock.afterInput(() => {
-        // An interceptor may have made the call again.
+        // Do nothing if an interceptor has repeated the call in the meantime.
         if (!signal.aborted && !attempt.call?.isEnded) return;
         this.#onAborted = undefined;
         this.#leaveSignal?.();
         this.#releaseRequests?.();
-        // A caller that leaves is no failure of the worker.
+        // A cancellation by the caller is not counted as an error of the worker.
         attempt.release(error?.code === 'CANCELLED' ? undefined : error);
         this.#observeEnd(error, source.fields);
         this.#hasCallEnded = true;
         this.#reportIfCallEnded(source);
       });
     };
-    // The items may come from an interceptor, without a call that the signal would end.
+    // Handle an abort here as well, because the items may come from an interceptor, in which case
+    // there is no running call that the signal would end.
     this.#onAborted = () => {
       if (!attempt.call?.isEnded || attempt.call.inbound?.error) source.attempts.noteEarlyEnd();
       endSoon(abortError(this.#call.method.name, signal));
@@ -243,8 +265,9 @@ const AS_IT_IS = {
   },
 };
 
-// `StreamSender`, `Begun` and `WinningStream` are classes to avoid pretenuring (see `ItemResult`).
-// As object literals, they would keep each finished stream until a full garbage collection.
+// `StreamSender`, `OpenedStream` and `WinningStream` are classes to avoid V8's pretenuring (see
+// `ItemResult`). As object literals, they would keep each finished stream in memory until a full
+// garbage collection.
 
 class StreamSender<T> implements Sender<Begun<T>> {
   readonly signal: LazySignal;
@@ -258,8 +281,8 @@ class StreamSender<T> implements Sender<Begun<T>> {
   async send(attempt: Attempt, request: unknown): Promise<Begun<T>> {
     const { worker, owner } = attempt;
     const { method, context } = owner.route;
-    // Workers often die together, and a call with few runs must not spend them on connections that
-    // are dead already.
+    // Before the model gateway repeats a request, check that the worker is alive. Workers often die
+    // together, and the request must not waste its few runs on connections that are already dead.
     if (owner.policy.rules.isRelayed && owner.policy.runs > 1)
       await context.connections.expectAlive(worker, this.signal);
     const stream: WorkerTarget['stream'] = (sent, value) =>
@@ -273,7 +296,7 @@ class StreamSender<T> implements Sender<Begun<T>> {
   }
 }
 
-/** A stream at one worker, whose first result has come. */
+/** A stream at one worker whose first result has arrived. */
 class Begun<T> {
   readonly items: AsyncIterableIterator<T>;
   #first: IteratorResult<T>;
@@ -283,7 +306,10 @@ class Begun<T> {
     this.#first = first;
   }
 
-  /** The attempts keep this object, and must not keep the item. */
+  /**
+   * Returns the first result and drops the reference to it. The retry loop keeps this object for
+   * the whole stream, and must not keep the first item in memory.
+   */
   takeFirst(): IteratorResult<T> {
     const first = this.#first;
     this.#first = DONE;
@@ -291,7 +317,7 @@ class Begun<T> {
   }
 }
 
-/** The attempt that has won. */
+/** The attempt that delivered the first result, and from which all further items are read. */
 class WinningStream<T> {
   readonly attempts: CallAttempts<Begun<T>>;
   readonly attempt: Attempt;
@@ -303,7 +329,7 @@ class WinningStream<T> {
     this.items = items;
   }
 
-  /** What a log line says of the call. */
+  /** The log fields for the call: its worker and its number of attempts. */
   get fields(): LogFields {
     return { worker: this.attempt.worker.label, attempts: this.attempts.made };
   }

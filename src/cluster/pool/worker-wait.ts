@@ -13,18 +13,23 @@ import type { Worker } from './routing/worker.ts';
 import { REFUSAL_PAUSE_MS, type SearchingCall, type WorkerSearch } from './worker-search.ts';
 
 /**
- * The wait of one call for a worker: until its deadline while workers are busy or its owner is
- * silent, and for `waitForWorkerMs` while there is none.
+ * Manages one call's wait for a worker. The call waits until its deadline while the workers are
+ * busy or the owner of its key is not responding. While no worker is ready for the call at all, it
+ * waits only for `waitForWorkerMs`.
  */
 export class WorkerWait {
   readonly #call: SearchingCall;
   readonly #route: Route;
   readonly #search: WorkerSearch;
-  /** Since when no worker takes the call. */
+  /**
+   * The time since which no worker has been ready for the call. `waitForWorkerMs` is measured from
+   * then.
+   */
   #stuckSince: number | undefined;
   #lastFailure: Failure | undefined;
   /**
-   * The wait of an earlier call of the same handler. If this call is lost, that wait was too long.
+   * If this is a follow-up call, the wait of the same handler's first call. If this call's caller
+   * gives up, the queue learns that this earlier wait was too long.
    */
   #first: Wait | undefined;
   /** The call's last wait in a queue. */
@@ -37,8 +42,8 @@ export class WorkerWait {
   }
 
   /**
-   * Remembers the failure of an attempt. If the next wait is in vain, the call fails with that
-   * error.
+   * Records the failure of an attempt. If the following wait finds no worker, the call usually
+   * fails with this error.
    */
   noteFailure(failure: Failure): void {
     this.#lastFailure = failure;
@@ -50,8 +55,8 @@ export class WorkerWait {
   }
 
   /**
-   * The owner of the call's key in this caller's view, if the last attempt was told that its worker
-   * is not the owner.
+   * If the last attempt was refused because its worker does not own the call's key, the worker that
+   * this caller currently believes to be the owner. Otherwise undefined.
    */
   get #refusingOwner(): Worker | undefined {
     return this.#lastFailure?.error.metadata[KEY_HASH_KEY] !== undefined && this.#route.address?.kind === 'owner'
@@ -60,16 +65,17 @@ export class WorkerWait {
   }
 
   /**
-   * Waits for a worker that has capacity, joins, recovers or can be reached again. `wasTaken` says
-   * whether a handler may have received the call.
-   * @throws RpcError when there was none in time.
+   * Waits until a worker has a free slot, joins, recovers or becomes reachable, and then starts an
+   * attempt there with `beginAt`. `wasAccepted` says whether a handler may have received the call.
+   * @throws RpcError if no worker became available in time.
    */
   forWorker<T>(beginAt: BeginAt<T>, wasTaken: boolean): Promise<T> {
     const { registry, runtime } = this.#route.context;
     const { clock } = runtime;
     const pending = registry.source.listing?.pending;
     if (pending === undefined || registry.workerCount() > 0) return this.#queue(beginAt, wasTaken);
-    // The limits of the queue must not fail a call before its pool has asked for the workers.
+    // The pool is still fetching its first list of workers. Wait outside the queue, so that the
+    // queue's limits cannot fail the call before the workers are known.
     this.#stuckSince ??= clock.now();
     return waitFor(pending, { clock, signal: this.#call.signal, ms: this.#call.deadlineAt - clock.now() }).then(
       (outcome) => {
@@ -90,15 +96,18 @@ export class WorkerWait {
     const { clock } = context.runtime;
     const { options, signal, policy, startedAt, deadlineAt } = this.#call;
     const { priority = 0, tenant = '' } = options;
-    // A model server that refuses is always free, so a request must not get past the queue and its
-    // limit by way of one.
+    // A call that comes back from a worker normally skips ahead and is exempt from shedding. A
+    // model gateway request that was refused as incompatible before it ever queued still counts as
+    // new: a server that refuses requests is always free, so it would let requests bypass the
+    // queue.
     const isNew =
       this.#lastFailure === undefined ||
       (policy.rules.isRelayed && this.#lastFailure.kind === 'unfit' && !this.#pastWait);
     const isBack = !isNew || policy.wasServed || policy.wasTaken;
     if (isNew) this.#first ??= claimTurn(this.#call);
     const isFollowUp = this.#first !== undefined;
-    // Other calls begin this one, and strategies must not see their async context.
+    // A waiting call is started by whichever call frees a slot. Capture this call's async context,
+    // so that strategies do not run in the context of that other call.
     const scope = new AsyncResource('RpcAttempts');
     const begin = (): T | undefined => scope.runInAsyncScope(this.#beginAfterWait<T>, this, beginAt);
     const maxPassed = PASSED_PER_WORKER * this.#route.pool.healthy.length;
@@ -122,7 +131,8 @@ export class WorkerWait {
       leaveQueue();
       endWait();
     };
-    // An async function would add to the memory of each waiting call.
+    // Use `then` rather than `await`, because an async function would increase the memory of each
+    // waiting call.
     return context.waiting.wait(call, limit).then(
       (begun) => {
         leave(begun !== undefined);
@@ -135,7 +145,7 @@ export class WorkerWait {
       },
       (error: unknown) => {
         leave(false);
-        // A call that is shed fails, also with `resume`.
+        // A call that was shed must fail for good, even if it is a stream with `resume`.
         if (error instanceof RpcError && error.code === 'RESOURCE_EXHAUSTED') policy.giveUp();
         throw error;
       },
@@ -145,13 +155,17 @@ export class WorkerWait {
   #beginAfterWait<T>(beginAt: BeginAt<T>): T | undefined {
     const { registry, runtime } = this.#route.context;
     const now = runtime.clock.now();
-    // A slot can come free between the deadline and its timer. The next call gets it.
+    // The deadline may have passed although its timer has not fired yet. Fail this call, so that
+    // the free slot goes to the next one.
     if (now >= this.#call.deadlineAt || registry.source.listing?.isRefused) throw this.#waitedInVain();
     const worker = this.#search.findAfterWait(now);
     return worker && beginAt(worker, now);
   }
 
-  /** The call has left its queue. */
+  /**
+   * Records that the call has left its queue, so that the queue can later learn whether the wait
+   * was too long.
+   */
   #noteLeft(hasBegun: boolean): void {
     const { waiting, runtime } = this.#route.context;
     const { startedAt } = this.#call;
@@ -168,14 +182,14 @@ export class WorkerWait {
     return this.#nextWaitMs(isBusy);
   }
 
-  /** The call has failed, or its caller has left it. Idempotent. */
+  /** Records that the call has failed or that its caller has abandoned it. Idempotent. */
   noteEnd(): void {
     this.#pastWait?.noteEnd();
   }
 
   /**
-   * Finds a second worker for a call whose first one is gone, ahead of the calls that have not run
-   * yet. Returns undefined if the signal aborts or the first worker comes back.
+   * Finds a second worker for a call whose first worker is gone. The call queues ahead of calls
+   * that have not run yet. Returns undefined if the signal aborts or the first worker comes back.
    */
   async forReplacement<T>(gone: Worker, beginAt: BeginAt<T>, signal: AbortSignal): Promise<T | undefined> {
     const { registry, runtime, waiting } = this.#route.context;
@@ -196,8 +210,8 @@ export class WorkerWait {
   }
 
   /**
-   * Returns how much of `waitForWorkerMs` is left for a call that no worker takes. Stays above 0
-   * while a pool still fetches its workers.
+   * Returns how much of `waitForWorkerMs` is left for a call that no worker accepts. The result
+   * stays above 0 while the pool is still fetching its list of workers.
    */
   remainingMs(now: number): number {
     const { registry } = this.#route.context;
@@ -208,12 +222,16 @@ export class WorkerWait {
     const { isTooNew, unfit } = this.#call.policy;
     if (isTooNew && !this.#route.hasPossibleReader(unfit)) return 0;
     this.#stuckSince ??= now;
-    // In this order, rounding leaves no remainder that is too small to add to the time.
+    // Keep this order of operations. Otherwise floating-point rounding could leave a remainder that
+    // is too small to advance the clock, and the wait would never end.
     const ms = this.#stuckSince + Math.max(this.#call.waitForWorkerMs, this.#refusingOwner ? OLD_VIEW_MS : 0) - now;
     return registry.source.listing?.pending === undefined ? ms : Math.max(ms, REFUSAL_PAUSE_MS);
   }
 
-  /** Whether the call waits for a slot, and not for a worker to appear. */
+  /**
+   * Whether the call is waiting for a free slot at an existing worker, rather than for a worker to
+   * appear.
+   */
   get hasBusyWorker(): boolean {
     return this.#route.hasBusyWorker(this.#call.policy.unfit);
   }
@@ -224,8 +242,9 @@ export class WorkerWait {
   }
 
   /**
-   * How long to wait before looking again; 0 or less when the time is up. Busy workers will have
-   * capacity; others may never come.
+   * Returns how long to wait before checking again, or 0 or less if the time is up.
+   * `waitForWorkerMs` does not apply if a worker is merely busy, because a busy worker will have a
+   * free slot eventually, whereas a missing worker may never appear.
    */
   #nextWaitMs(isBusy: boolean): number {
     const now = this.#route.context.runtime.clock.now();
@@ -265,11 +284,13 @@ export class WorkerWait {
     }
     if (!this.hasBusyWorker && error && kind !== 'full' && route.address === undefined && route.pool.leftOut)
       return changedError(error, { message: `${error.message}. No other worker is left. ${LOCAL_ADVICE}` });
-    // A worker that was full and has gone since does not explain the failure.
+    // Do not report an earlier refusal by a full worker. That worker has gone since, so its refusal
+    // does not explain the failure.
     if (!this.hasBusyWorker)
       return (kind === 'full' ? undefined : error) ?? registry.noWorkerError(route.pool, this.#call.options.nodeId);
-    // A worker that could not read the request does not explain the failure while another one is
-    // busy.
+    // Report the last attempt's error, unless that worker was full, lacked the method or could not
+    // decode the request. In those cases the call failed because it timed out waiting for a busy
+    // worker.
     if (error && kind !== 'missing' && kind !== 'full' && !this.#call.policy.isTooNew) return error;
     const timeoutMs = Math.round(this.#call.deadlineAt - this.#call.startedAt);
     const busy = route.target === undefined ? 'all workers were' : `${route.target.label} was`;
@@ -283,23 +304,26 @@ export class WorkerWait {
 }
 
 /**
- * Begins an attempt. The attempt must take its slot at once, before the next waiting call looks for
- * one.
+ * Starts an attempt at a worker. The attempt must take its slot synchronously, before the next
+ * waiting call looks for a free one.
  */
 type BeginAt<T> = (worker: Worker, now: number) => T;
 
 const QUEUE_ADVICE = 'make fewer calls at once, raise timeoutMs or defaultTimeoutMs, or add workers';
 /**
- * How long a call looks for the owner of its key while workers refuse it, whatever
- * `waitForWorkerMs` is.
+ * The minimum time for which a call keeps looking for the owner of its key while workers refuse to
+ * own it, even if `waitForWorkerMs` is shorter. The caller's membership list may be out of date.
  */
 const OLD_VIEW_MS = 10_000;
-/** After this long, gossip has most likely missed this caller. */
+/**
+ * If workers have refused to own a key for this long, gossip has most likely failed to update this
+ * caller, and the caller fetches a worker's membership list.
+ */
 const GOSSIP_MS = 1_000;
-/** How often a waiting call looks whether its workers are busy or gone. */
+/** How often a waiting call checks whether its workers are still busy or are gone. */
 const WAIT_STEP_MS = 1_000;
 /**
- * For each worker, how many calls may overtake a call that waits for the worker with its cache.
- * That worker is almost always free by then.
+ * How many calls may overtake a call that is waiting for the worker with its cache, for each
+ * healthy worker in the pool. After that many, the awaited worker has almost always become free.
  */
 const PASSED_PER_WORKER = 4;

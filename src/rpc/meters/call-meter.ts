@@ -4,11 +4,10 @@ import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts'
 import type { Connection } from '../../base/interfaces/transport.ts';
 
 /**
- * Counts the calls and connections of one side: those of a server, or those of all clients of a
- * process.
+ * Collects metrics on the calls and connections of either one server or all clients of a process.
  *
- * Connections are always counted. Calls are counted while {@link isOn}, in classes of their own, so
- * that the others pay nothing for it.
+ * Connections are always counted. Calls are counted only while {@link isOn} is true, and by
+ * separate classes, so that calls cost nothing extra while no metrics are wanted.
  */
 export class CallMeter {
   readonly connections: ConnectionMeter = new ConnectionMeter();
@@ -17,7 +16,7 @@ export class CallMeter {
   #timer: ScheduledTask | undefined;
   #turnOff: (() => void) | undefined;
 
-  /** Whether calls are counted. */
+  /** Whether calls are currently being counted. */
   get isOn(): boolean {
     return this.#users > 0;
   }
@@ -33,8 +32,8 @@ export class CallMeter {
   }
 
   /**
-   * Counts calls for so long, or longer when it is called again: while something asks for the
-   * numbers.
+   * Counts calls for the next `ms` milliseconds. Each call of this method restarts that period, so
+   * counting continues for as long as a monitoring tool keeps polling.
    */
   turnOnFor(ms: number, clock: Clock): void {
     this.#timer?.cancel();
@@ -47,14 +46,18 @@ export class CallMeter {
   }
 
   /**
-   * The calls to a destination: the host of a client, the filter of a cluster client, or nothing
-   * for those of a server.
+   * Returns the meters for the calls to a destination. The destination is the host for a `Client`,
+   * the tag filter for a `ClusterClient`, and the empty string for the calls that a server
+   * receives.
    */
   to(destination = ''): MethodMeters {
     return entryOf(this.#destinations, destination, () => new MethodMeters());
   }
 
-  /** Begins to count a call, if calls are counted. */
+  /**
+   * Records the start of a call, and returns the meter to which its end must be reported. Returns
+   * undefined while counting is off.
+   */
   begin(destination: string, method: string): MethodMeter | undefined {
     if (!this.isOn) return undefined;
     const meter = this.to(destination).of(method);
@@ -62,7 +65,7 @@ export class CallMeter {
     return meter;
   }
 
-  /** All that was counted. */
+  /** Returns the meter of every destination and method that has been counted. */
   entries(): readonly MeterEntry[] {
     return [...this.#destinations].flatMap(([destination, { methods }]) =>
       [...methods].map(([method, meter]) => ({ destination, method, meter })),
@@ -70,14 +73,14 @@ export class CallMeter {
   }
 }
 
-/** One method at one destination. */
+/** The meter for the calls of one method to one destination. */
 export interface MeterEntry {
   readonly destination: string;
   readonly method: string;
   readonly meter: MethodMeter;
 }
 
-/** The calls to one destination, by method. */
+/** The meters for the calls to one destination, by method name. */
 export class MethodMeters {
   readonly methods: Map<string, MethodMeter> = new Map();
 
@@ -87,8 +90,9 @@ export class MethodMeters {
 }
 
 /**
- * Names that come without end must not fill the memory: from some number on, the others share one
- * entry.
+ * Returns the map's entry for a name, and creates the entry if necessary. Once the map has 1,000
+ * entries, all further names share the entry `_OTHER`, so that an unbounded number of names cannot
+ * exhaust memory.
  */
 export function entryOf<T>(entries: Map<string, T>, name: string, create: () => T): T {
   const key = entries.size < MAX_NAMES || entries.has(name) ? name : OTHER;
@@ -102,19 +106,19 @@ const OTHER = '_OTHER';
 
 /** The calls of one method: how many there are, how they ended, and how long they took. */
 export class MethodMeter {
-  /** Calls that have begun and not ended. */
+  /** The number of calls in flight. */
   active = 0;
   /**
-   * Calls that ended because their server was full, before a handler ran. They are among the
-   * {@link outcomes} too.
+   * The number of calls that a full server refused before a handler ran. These calls are also
+   * counted in {@link outcomes}.
    */
   refusedAsFull = 0;
   /**
-   * Calls that were refused because the worker does not own their key. They are among the
-   * {@link outcomes} too.
+   * The number of calls that a worker refused because it does not own their key. These calls are
+   * also counted in {@link outcomes}.
    */
   refusedAsNotOwner = 0;
-  /** By the number of the error code; 0 is success. */
+  /** The duration histograms, indexed by the number of the error code. Index 0 is for success. */
   readonly #durations: (Durations | undefined)[] = [];
 
   begin(): void {
@@ -131,7 +135,7 @@ export class MethodMeter {
     durations.note(durationMs);
   }
 
-  /** How long calls took, by how they ended. */
+  /** Returns a histogram of call durations for each status with which calls have ended. */
   outcomes(): ReadonlyMap<CallStatus, Durations> {
     const outcomes = new Map<CallStatus, Durations>();
     for (const [name, code] of STATUSES) {
@@ -149,8 +153,9 @@ export type CallStatus = 'OK' | ErrorCode;
 export type CallError = Pick<RpcError, 'code'> & Partial<Pick<RpcError, 'notTaken' | 'metadata'>>;
 
 /**
- * Returns the error under which a stream is counted and traced. A stream that its worker has ended
- * because the key has moved counts as cancelled, since that is how a subscriber changes workers.
+ * Returns the error to report in metrics and traces for a call. A stream that its worker ended
+ * because its key moved to another worker is reported as cancelled rather than failed, because that
+ * is the normal way for a subscriber to change workers.
  */
 export function countedError<T extends CallError | undefined>(
   { kind }: { readonly kind: string },
@@ -160,15 +165,16 @@ export function countedError<T extends CallError | undefined>(
 }
 
 /**
- * Whether a call failed. One that was cancelled did not: leaving a stream is a usual way to end it.
+ * Whether a status counts as a failure. `CANCELLED` does not, because cancelling is a normal way
+ * for a reader to end a stream.
  */
 export function isFailure(status: CallStatus): boolean {
   return status !== 'OK' && status !== 'CANCELLED';
 }
 
 /**
- * The failures of a server that are not its callers' fault, as OpenTelemetry's conventions for gRPC
- * have it.
+ * The statuses that count as errors of the server rather than of the caller, according to
+ * OpenTelemetry's semantic conventions for gRPC.
  */
 export const SERVER_FAULTS: ReadonlySet<CallStatus> = new Set([
   'UNKNOWN',
@@ -181,21 +187,28 @@ export const SERVER_FAULTS: ReadonlySet<CallStatus> = new Set([
 
 const STATUSES = [['OK', 0], ...Object.entries(ERROR_CODES)] as readonly (readonly [CallStatus, number])[];
 
-/** How many calls took about as long. */
+/**
+ * One bucket of a duration histogram: the calls that took at most `upToMs`, and longer than the
+ * bound of the previous bucket.
+ */
 export interface DurationBucket {
   readonly upToMs: number;
   readonly count: number;
-  /** Their total time. Absent from nodes of earlier versions. */
+  /** The total duration of the calls in this bucket. Nodes of earlier versions do not send it. */
   readonly sumMs?: number;
 }
 
 /**
- * A histogram of durations in milliseconds. Noting one takes a table lookup and allocates nothing.
+ * A histogram of durations in milliseconds. Recording a duration takes one table lookup and
+ * allocates nothing.
  */
 export class Durations {
   count = 0;
   sumMs = 0;
-  /** By the first of {@link BOUNDS_MS} that is not below; the last is above all. */
+  /**
+   * The count of each bucket. A duration belongs to the first bucket whose bound in
+   * {@link BOUNDS_MS} is at least that long. One extra bucket holds durations above all bounds.
+   */
   readonly #counts = new Float64Array(BOUNDS_MS.length + 1);
   readonly #sumsMs = new Float64Array(BOUNDS_MS.length + 1);
 
@@ -208,8 +221,8 @@ export class Durations {
   }
 
   /**
-   * How many there are below each bound and above the one before it, for the bounds that have any.
-   * Those above an hour count as an hour.
+   * Returns the buckets that are not empty. The counts are not cumulative. Durations above an hour
+   * are reported with a bound of one hour.
    */
   buckets(): readonly DurationBucket[] {
     const last = BOUNDS_MS.at(-1) as number;
@@ -218,7 +231,10 @@ export class Durations {
     );
   }
 
-  /** How many were at most so long. Exact if `ms` is the bound of a bucket. */
+  /**
+   * Returns how many durations were at most `ms`. The result is exact only if `ms` is the bound of
+   * a bucket.
+   */
   countUpTo(ms: number): number {
     const end = placeOf(ms);
     let sum = 0;
@@ -228,8 +244,9 @@ export class Durations {
 }
 
 /**
- * Ten bounds a decade, from 10 µs, and fewer from ten minutes to an hour. Those that OpenTelemetry
- * advises for calls are among them.
+ * The upper bounds of the histogram's buckets: ten for each power of ten, starting at 10 µs, and
+ * fewer between ten minutes and an hour. They include the bounds that OpenTelemetry recommends for
+ * call durations.
  */
 const BOUNDS_MS = Float64Array.from([
   ...[1, 10, 100, 1_000, 10_000, 100_000, 1_000_000].flatMap((scale) =>
@@ -238,15 +255,16 @@ const BOUNDS_MS = Float64Array.from([
   ...[100, 125, 160, 200, 250, 320, 400, 500, 600, 900, 1_200, 1_800, 2_700, 3_600].map((seconds) => 1_000 * seconds),
 ]);
 
-/** Whether a {@link DurationBucket} can have this `upToMs`. */
+/** Whether `ms` is one of the bounds that a {@link DurationBucket} can have as its `upToMs`. */
 export function isBucketBound(ms: number): boolean {
   return BOUNDS_MS[placeOf(ms)] === ms;
 }
 
 function placeOf(ms: number): number {
   FLOAT[0] = ms;
-  // Sign, exponent and the highest five bits of the mantissa: steps of 3 %, with one bound at most
-  // in each.
+  // Index a lookup table with the sign, the exponent and the highest five mantissa bits of the
+  // float. Each table entry covers a range of about 3 %, which contains at most one bucket bound,
+  // so one comparison then finds the exact bucket.
   const first = FIRST_PLACES[(BITS[0] as number) >>> 18] as number;
   return ms > (BOUNDS_MS[first] as number) ? first + 1 : first;
 }
@@ -260,22 +278,26 @@ const FIRST_PLACES = Uint8Array.from({ length: 2 ** 14 }, (_, high) => {
   return place === -1 ? BOUNDS_MS.length : place;
 });
 
-/** Bytes that went over connections. */
+/** The number of bytes sent and received over connections. */
 export interface Traffic {
   sentBytes: number;
   receivedBytes: number;
 }
 
-/** The connections of one side. */
+/** Counts the connections and traffic of one server, or of all clients of a process. */
 export class ConnectionMeter implements Traffic {
   sentBytes = 0;
   receivedBytes = 0;
-  /** How many are open now, by transport: `quic`, `tcp`, or the name of another one. */
+  /**
+   * The number of open connections by transport: `quic`, `tcp`, or the name of another transport.
+   */
   readonly open: Map<string, number> = new Map();
-  /** How many attempts there were, by how they ended. */
+  /** The number of attempts to open a connection, by the status with which they ended. */
   readonly attempts: Map<CallStatus, number> = new Map();
 
-  /** A connection was opened. Returns what to call when it has ended. */
+  /**
+   * Records that a connection was opened. Returns a function to call when the connection closes.
+   */
   opened({ protocol = 'other' }: Connection): () => void {
     const transport = protocol === 'tls' ? 'tcp' : protocol;
     this.ended('OK');
@@ -283,7 +305,7 @@ export class ConnectionMeter implements Traffic {
     return () => add(this.open, transport, -1);
   }
 
-  /** An attempt to open a connection has ended. */
+  /** Records the result of an attempt to open a connection. */
   ended(status: CallStatus): void {
     add(this.attempts, status, 1);
   }
@@ -293,18 +315,18 @@ function add<K>(counts: Map<K, number>, key: K, change: number): void {
   counts.set(key, (counts.get(key) ?? 0) + change);
 }
 
-/** What all clients of a process count together. */
+/** The metrics that all clients of a process share. */
 export class ClientMeter extends CallMeter {
-  /** Calls that wait for a connection or a worker. */
+  /** The number of calls that are waiting for a connection or a worker. */
   waitingCalls = 0;
-  /** Attempts of cluster clients at workers. */
+  /** The number of attempts that cluster clients have sent to workers, by reason. */
   readonly attempts: AttemptCounts = { first: 0, failover: 0, retry: 0, hedge: 0 };
   /** The cluster clients that are not closed. */
   readonly clusterClients: Set<{ stats(): { readonly ejectedWorkers: readonly string[] } }> = new Set();
 }
 
 /**
- * Why attempts were made: `first` of a call, `failover` because the call had reached no handler,
- * `retry` because it had failed, `hedge` because it took long.
+ * Counts of attempts by reason: the `first` attempt of a call, a `failover` after an attempt that
+ * reached no handler, a `retry` after a failed attempt, and a `hedge` in parallel to a slow one.
  */
 export type AttemptCounts = Record<'first' | 'failover' | 'retry' | 'hedge', number>;

@@ -1,28 +1,30 @@
 import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts';
 import { type CallStatus, isFailure } from './call-meter.ts';
 
-/** A call that a server has served. It never has messages or metadata. */
+/** The record of a call that a server has handled. It never contains messages or metadata. */
 export interface TappedCall {
-  /** When it ended, in milliseconds since 1970. */
+  /** When the call ended, in milliseconds since 1970. */
   readonly atMs: number;
   readonly method: string;
   /** The address of the caller. */
   readonly from: string;
   readonly code: CallStatus;
-  /** How long it took. */
+  /** The duration of the call in milliseconds. */
   readonly ms: number;
 }
 
-/** Which calls a reader wants. */
+/** Selects the recorded calls that {@link CallTap.read} returns. */
 export interface TapQuery {
-  /** `next` of the previous response; -1 to begin now. */
+  /**
+   * The value of `next` in the previous page, or -1 to start with the calls that end from now on.
+   */
   readonly position: number;
-  /** A part of the method's name. */
+  /** Only calls whose method name contains this text are returned. */
   readonly method: string;
   readonly failedOnly: boolean;
 }
 
-/** The calls since a reader last asked. */
+/** The calls that have been recorded since a reader's previous request. */
 export interface TapPage {
   readonly calls: readonly TappedCall[];
   /** How many calls were left out because there were too many. */
@@ -31,12 +33,12 @@ export interface TapPage {
 }
 
 /**
- * Remembers the latest calls of a server for as long as operators keep asking for them. Readers
- * keep their own position, so a slow one costs nothing.
+ * Keeps a log of a server's most recent calls, for as long as operators keep polling it. Each
+ * reader tracks its own position in the log, so a slow reader costs the server nothing.
  */
 export class CallTap {
   #calls: TappedCall[] = [];
-  /** The position of the first of them. */
+  /** The position of `#calls[0]` in the sequence of all calls recorded so far. */
   #first = 0;
   #timer: ScheduledTask | undefined;
 
@@ -71,7 +73,7 @@ export class CallTap {
   }
 }
 
-/** How long calls are remembered after a question. */
+/** How long the tap keeps recording after the last `read`. */
 const ON_MS = 30_000;
 const KEPT_CALLS = 10_000;
 const PAGE_CALLS = 500;

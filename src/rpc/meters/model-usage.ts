@@ -1,15 +1,15 @@
 import { entryOf } from './call-meter.ts';
 
-/** What a gateway has counted for one model, or for one other path. */
+/** The usage statistics of a model gateway for one model, or for one path that names no model. */
 export class ModelUsage {
   /**
-   * Requests of clients that have ended, by HTTP status. A stream that broke off counts with the
-   * status of its error.
+   * The number of finished client requests, by HTTP status. A stream that failed midway is counted
+   * under the status of its error.
    */
   readonly requests: Map<number, number> = new Map();
-  /** By the name of a server: the requests that it ran, by outcome. */
+  /** The number of requests that each model server ran, by server name and then by outcome. */
   readonly runs: Map<string, Map<RunOutcome, number>> = new Map();
-  /** By the name of an API key, which is empty without keys. */
+  /** The tokens used, by the name of the API key. The name is empty if the gateway has no keys. */
   readonly tokens: Map<string, TokenCounts> = new Map();
 
   noteRequest(status: number): void {
@@ -27,7 +27,7 @@ export class ModelUsage {
     sums.output += output;
   }
 
-  /** The sums over all statuses and servers. */
+  /** Returns the numbers of requests and runs, summed over all statuses and servers. */
   totals(): UsageTotals {
     const totals = { requests: 0, failedRequests: 0, runs: 0, failedRuns: 0 };
     for (const [status, count] of this.requests) {
@@ -43,8 +43,8 @@ export class ModelUsage {
 }
 
 /**
- * The requests of clients, and their runs at servers. A request that moves to another server has
- * several runs.
+ * The total numbers of client requests, and of their runs at model servers. A request that moves to
+ * another server has several runs.
  */
 export interface UsageTotals {
   readonly requests: number;
@@ -53,17 +53,21 @@ export interface UsageTotals {
   readonly failedRuns: number;
 }
 
-/** Whether an HTTP status is a failure of the pool. Other 4xx statuses are the client's own. */
+/**
+ * Whether an HTTP status counts as a failure of the gateway or its servers. A 4xx status other than
+ * 429 is the client's mistake, and does not count.
+ */
 export function isFailedStatus(status: number): boolean {
   return status >= 500 || status === 429;
 }
 
 /**
- * How a request ended at one server: `ok` unless the server failed, else the server's HTTP status
- * or the form of its failure.
+ * How a request ended at one model server: `ok` if the server did not fail, and otherwise the
+ * server's HTTP status or the way in which it failed.
  */
 export type RunOutcome = 'ok' | `${number}` | 'aborted' | 'broke_off' | 'stalled' | 'invalid';
 
+/** The numbers of input and output tokens that requests have used. */
 export interface TokenCounts {
   input: number;
   output: number;

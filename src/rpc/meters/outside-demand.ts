@@ -1,18 +1,19 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 
-/** The calls of one service that outside callers have. */
+/** The number of calls of one service that callers have waiting for a worker or running at one. */
 export interface Demand {
   readonly name: string;
   readonly waiting: number;
   readonly running: number;
   readonly longestWaitMs: number;
-  /** The node ids of the workers that the callers avoid; absent if there are none. */
+  /** The node ids of the workers that the callers have ejected. Absent if there are none. */
   readonly avoided?: readonly string[];
 }
 
 /**
- * What the outside callers that follow this node have reported. The node shows it as its own,
- * because Prometheus scrapes no script.
+ * Collects the demand that outside callers (clients that are not cluster members) report to this
+ * node. The node includes that demand in its own metrics, because an outside caller is often a
+ * script that Prometheus does not scrape.
  */
 export class OutsideDemand {
   readonly #clock: Clock;
@@ -30,7 +31,7 @@ export class OutsideDemand {
     this.#reports.set(caller, { demand: [], atMs: 0 });
   }
 
-  /** Replaces a caller's report, unless the caller has left. */
+  /** Replaces a caller's report. Does nothing if the caller has already been deleted. */
   report(caller: object, demand: readonly Demand[]): void {
     if (this.#reports.has(caller)) this.#reports.set(caller, { demand, atMs: this.#clock.now() });
   }
@@ -40,8 +41,9 @@ export class OutsideDemand {
   }
 
   /**
-   * The sum for each service. The calls of a caller that has stopped reporting count as 0. Rows
-   * with calls are kept before the others.
+   * Returns the total demand for each service. The calls of a caller that has stopped reporting
+   * count as 0. If there are too many services, those with calls are kept in preference to idle
+   * ones.
    */
   totals(): readonly Demand[] {
     const now = this.#clock.now();
@@ -56,7 +58,7 @@ export class OutsideDemand {
   }
 }
 
-/** Returns the sum of two rows of one service. */
+/** Returns the combined demand of two reports for the same service. */
 export function addDemand(a: Demand, b: Demand): Demand {
   const longestWaitMs = Math.max(a.longestWaitMs, b.longestWaitMs);
   const avoided = [...new Set([...(a.avoided ?? []), ...(b.avoided ?? [])])].slice(0, MAX_AVOIDED);
@@ -77,8 +79,11 @@ function hasCalls({ waiting, running }: Demand): boolean {
   return waiting + running > 0;
 }
 
-/** In one row. */
+/** The maximum number of ejected workers that one {@link Demand} lists. */
 export const MAX_AVOIDED = 100;
 const LAPSE_MS = 5_000;
-/** Callers choose the names, and each name is a series of several metrics. */
+/**
+ * Limits the number of services, because callers choose the service names, and each name adds a
+ * time series to several metrics.
+ */
 const MAX_SERVICES = 256;

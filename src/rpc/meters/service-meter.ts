@@ -4,41 +4,46 @@ import type { ModelUsage } from './model-usage.ts';
 import { addDemand, type Demand, OutsideDemand } from './outside-demand.ts';
 
 /**
- * What one node knows of how full its services are: as their server, and as a caller that waits for
- * their workers.
+ * The utilization statistics of one node for each service: the slots that the node offers as a
+ * server, and the calls that it has waiting or running as a caller.
  *
- * A row is keyed by a plain name. The server and the cluster clients of the node use the names of
- * services. Anything else that has slots or a queue gets a row in the metrics, on the page and in
- * `rpcnet cluster stat` by counting in {@link of}, or by adding to {@link slots}.
+ * The statistics form a table with one row for each name. The node's server and cluster clients use
+ * service names. Any other component with slots or a queue can add a row, by counting in {@link of}
+ * or by adding a function to {@link slots}. The row then appears in the metrics, on the live page
+ * and in `rpcnet cluster stat`.
  */
 export class ServiceMeters {
   readonly byName: Map<string, ServiceMeter> = new Map();
   /**
-   * Each returns slots that this node offers, besides those of its registered services. Called only
-   * when figures are read.
+   * Functions that return the slots that this node offers in addition to those of its registered
+   * services. They are called only when statistics are read.
    */
   readonly slots: Set<() => readonly Slots[]> = new Set();
   /**
-   * Each returns the calls that a cluster client has at workers. Called only when figures are read.
+   * One function for each cluster client, which returns the client's calls in flight at each
+   * worker. They are called only when statistics are read.
    */
   readonly callers: Set<() => readonly CallsAtWorker[]> = new Set();
-  /** Each returns the workers that a cluster client avoids. Called only when figures are read. */
+  /**
+   * One function for each cluster client, which returns the workers that the client has ejected.
+   * They are called only when statistics are read.
+   */
   readonly avoided: Set<() => readonly AvoidedWorkers[]> = new Set();
   /**
-   * By service: returns the calls that wait at this node until it may serve their keys. Called only
-   * when figures are read. They are no part of {@link demand}, where their callers count them as
-   * running.
+   * For each service, a function that reports the incoming calls that are waiting until this node
+   * may serve their keys. The functions are called only when statistics are read. {@link demand}
+   * does not include these calls, because their callers already count them as running.
    */
   readonly keyWaits: Map<string, () => WaitingFigures> = new Map();
   /**
-   * The model servers that this node calls without a sidecar, by name. Their slots count in its
-   * metrics, but not in its own report.
+   * The model servers that this node calls directly, without a sidecar, by name. Their slots are
+   * included in the node's metrics, but not in the report that the node gives about itself.
    */
   readonly directServers: Map<string, { readonly tags: Readonly<Record<string, string>>; slots(): readonly Slots[] }> =
     new Map();
   /**
-   * Whether this node routes requests to model servers. Its metrics then have the state of each
-   * server.
+   * Whether this node routes requests to model servers. If so, its metrics include the state of
+   * each model server.
    */
   isModelGateway = false;
   readonly outside: OutsideDemand;
@@ -50,8 +55,8 @@ export class ServiceMeters {
   }
 
   /**
-   * The calls of each row that wait for a worker or run at one, those of outside callers included.
-   * The library's own are left out.
+   * Returns, for each row, the calls that are waiting for a worker or running at one. The result
+   * includes the calls of outside callers, and omits the library's own `rpcnet.*` services.
    */
   demand(): readonly Demand[] {
     const rows = new Map<string, Demand>();
@@ -74,41 +79,53 @@ export class ServiceMeters {
   }
 }
 
-/** How many calls wait, and how long the oldest of them has waited. */
+/** The number of waiting calls, and how long the oldest of them has waited. */
 export type WaitingFigures = Pick<Demand, 'waiting' | 'longestWaitMs'>;
 
-/** How many calls of a row run at this node, and how many may. */
+/**
+ * The number of calls of a service (or other row) that are running at this node, and the limit on
+ * that number.
+ */
 export interface Slots {
   readonly name: string;
   readonly used: number;
-  /** Infinity without a limit. */
+  /** The maximum number of concurrent calls, or Infinity if there is no limit. */
   readonly capacity: number;
 }
 
-/** The calls of a row that one caller has in flight at one worker. */
+/** The number of calls of a service (or other row) that one caller has in flight at one worker. */
 export interface CallsAtWorker {
   readonly name: string;
-  /** Absent for a row that shows calls which the row of their service has too. */
+  /**
+   * The worker's node id. Absent if this entry repeats calls that are also listed under the name of
+   * their service.
+   */
   readonly nodeId?: string;
   readonly count: number;
 }
 
-/** The workers that one caller avoids with a method of a service. */
+/** The workers that one caller has ejected for a method of the named service. */
 export type AvoidedWorkers = Required<Pick<Demand, 'name' | 'avoided'>>;
 
-/** The queue and the streams of one row. */
+/** Statistics on the waiting calls and the streams of one service (or other row). */
 export class ServiceMeter {
   /**
-   * Stream items that handlers have sent. For a model: the tokens that this gateway has passed on.
+   * The number of stream items that handlers have sent. In the row of a model, this is the number
+   * of tokens that this gateway has passed on.
    */
   items = 0;
-  /** Only at a gateway, in the rows `model:NAME` and `path:PATH`. */
+  /**
+   * The usage statistics of a model gateway. Only the rows `model:NAME` and `path:PATH` have them.
+   */
   usage: ModelUsage | undefined;
-  /** From the arrival of a request. */
+  /** The time to a stream's first item at the server, measured from the arrival of the request. */
   readonly serverFirstItems: FirstItems;
-  /** From the start of a call, so with its waiting and all attempts. */
+  /**
+   * The time to a stream's first item at the caller, measured from the start of the call. It
+   * includes the wait for a worker and all attempts.
+   */
   readonly clientFirstItems: FirstItems;
-  /** The waits that have ended. */
+  /** A histogram of how long calls waited in the queue, recorded when they leave it. */
   readonly waits: Durations = new Durations();
   readonly #waiting = new Set<{ readonly since: number }>();
   readonly #clock: Clock;
@@ -123,7 +140,7 @@ export class ServiceMeter {
     return this.#waiting.size;
   }
 
-  /** How long the oldest waiting call has been without a worker; 0 if none waits. */
+  /** How long the oldest waiting call has been without a worker, or 0 if no call is waiting. */
   get longestWaitMs(): number {
     const now = this.#clock.now();
     let oldest = now;
@@ -132,8 +149,8 @@ export class ServiceMeter {
   }
 
   /**
-   * A call enters the queue. It has been without a worker `since` then, by default now. Returns
-   * what to call once when it leaves.
+   * Records that a call enters the queue. `since` is the time from which the call has been without
+   * a worker, and defaults to now. Returns a function to call once when the call leaves the queue.
    */
   beginWait(since?: number): () => void {
     const enteredAt = this.#clock.now();
@@ -147,8 +164,9 @@ export class ServiceMeter {
 }
 
 /**
- * Times to the first item of streams. The latest are kept as they are, because long streams begin
- * too seldom for a rate over seconds.
+ * Measures the time to the first item of streams. In addition to a histogram, the most recent
+ * samples are kept individually, because long streams start too rarely for a histogram of the last
+ * few seconds to be useful.
  */
 export class FirstItems {
   readonly all: Durations = new Durations();
@@ -159,7 +177,7 @@ export class FirstItems {
     this.#clock = clock;
   }
 
-  /** The first item of a stream that began at `startedAt` is there. */
+  /** Records that the first item has just arrived for a stream that began at `startedAt`. */
   note(startedAt: number): void {
     const at = this.#clock.now();
     this.#latest[this.all.count % MAX_RECENT] = { at, ms: at - startedAt };
@@ -167,8 +185,8 @@ export class FirstItems {
   }
 
   /**
-   * The times to the first item of the last {@link MAX_RECENT} streams, without those older than
-   * five minutes, in no order.
+   * Returns the times to the first item of the last {@link MAX_RECENT} streams, in no particular
+   * order. Samples older than five minutes are omitted.
    */
   recentMs(): readonly number[] {
     const now = this.#clock.now();
@@ -176,5 +194,6 @@ export class FirstItems {
   }
 }
 
+/** The number of recent samples that {@link FirstItems} keeps. */
 export const MAX_RECENT = 100;
 const RECENT_MS = 300_000;

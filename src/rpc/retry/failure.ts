@@ -2,22 +2,25 @@ import type { ErrorCode } from '../../base/errors/codes.ts';
 import { isUnreadable, type RpcError } from '../../base/errors/rpc-error.ts';
 
 /**
- * Why an attempt failed. The kind is decided once; outlier detection, capacity and retries each act
- * on it.
+ * The reason why an attempt failed. Each failure is classified once, and outlier detection,
+ * capacity tracking and the retry policy then all act on the same kind.
  *
  * | kind | reached a handler | meaning |
  * |---|---|---|
  * | `missing` | no | the worker lacks the method, or has another definition of it |
- * | `unfit` | no | the worker lacks what this call asks for, such as a literal of a newer definition, or its model server responds with 4xx |
+ * | `incompatible` | no | the worker has the method, but cannot serve this request (see below) |
  * | `full` | no | the worker or its connection has no free slot |
  * | `paused` | no | the worker asked for a pause, for example because it is read-only |
- * | `unreachable` | no | there is no connection |
- * | `refused` | no | any other refusal |
- * | `shutdown` | perhaps | the worker shut down gracefully before the call had ended, or the call's key has moved |
+ * | `unreachable` | no | there is no connection to the worker |
+ * | `refused` | no | the call was refused for any other reason |
+ * | `shutdown` | perhaps | the worker shut down gracefully during the call, or the key moved |
  * | `lost` | perhaps | the connection broke during the call |
  * | `cancelled` | perhaps | the caller ended the call |
- * | `callError` | perhaps | the error is about the call: another worker would fail it too |
- * | `workerError` | yes | the error is about the worker |
+ * | `callError` | perhaps | the call itself is at fault, so another worker would fail it too |
+ * | `workerError` | yes | the worker is at fault |
+ *
+ * A worker is `incompatible` if, for example, the request contains a literal that only a newer
+ * definition has, or if the worker's model server responds with a 4xx status.
  */
 export type FailureKind =
   | 'missing'
@@ -32,28 +35,33 @@ export type FailureKind =
   | 'callError'
   | 'workerError';
 
-/** A failed attempt. */
+/** A failed attempt of a call at one worker, with the classification of its error. */
 export interface Failure {
   readonly kind: FailureKind;
   readonly error: RpcError;
   readonly nodeId: string;
   /**
-   * The worker, or the thread of its service, crashed while it had the call. A graceful shutdown is
-   * no crash.
+   * Whether the worker, or the thread of its service, crashed while it was handling the call. A
+   * graceful shutdown does not count as a crash.
    */
   readonly hasCrashed: boolean;
 }
 
-/** What the error alone does not tell. */
+/**
+ * The circumstances of a failed attempt that are needed, in addition to its error, to classify it.
+ */
 export interface FailureFacts {
   readonly isConnected: boolean;
   readonly isConnectionLost: boolean;
   readonly isEndedByCaller: boolean;
-  /** The worker has said that it shuts down, by gossip or on the connection. */
+  /** Whether the worker has announced its shutdown, by gossip or on the connection. */
   readonly isShuttingDown: boolean;
-  /** The call is a request of a model gateway. */
+  /** Whether the call is a request that the model gateway passes on to a model server. */
   readonly isRelayed: boolean;
-  /** The worker cannot read a request that the caller's definition accepts. */
+  /**
+   * Whether the worker could not decode a request that is valid under the caller's definition of
+   * the method, which means that the worker has an older definition.
+   */
   readonly isTooNew?: boolean;
 }
 
@@ -66,7 +74,8 @@ export function classifyFailure(error: RpcError, facts: FailureFacts): FailureKi
     if (isUnreadable(error)) return 'callError';
     if (code === 'UNIMPLEMENTED' || code === 'FAILED_PRECONDITION') return 'missing';
     if (code === 'NOT_FOUND' && facts.isRelayed) return 'unfit';
-    // At `maxCalls`, it is this side of the connection that refuses, without a retry hint.
+    // A full worker sends `retryAfterMs`. When the connection has reached `maxCalls`, the client
+    // refuses the call locally instead, and that error has no `retryAfterMs`.
     if (code === 'RESOURCE_EXHAUSTED' && (retryAfterMs !== undefined || (retryable && isConnected))) return 'full';
     if (retryAfterMs !== undefined) return 'paused';
     return CONNECTION_ERRORS.has(code) && !isConnected ? 'unreachable' : 'refused';
@@ -77,7 +86,7 @@ export function classifyFailure(error: RpcError, facts: FailureFacts): FailureKi
   return isWorkerFault(error) ? 'workerError' : 'callError';
 }
 
-/** Whether an error is about the worker, and not about the call. */
+/** Whether an error's code indicates a fault of the worker rather than a problem with the call. */
 export function isWorkerFault({ code }: RpcError): boolean {
   return FAULTS.has(code);
 }
@@ -90,7 +99,7 @@ const FAULTS: ReadonlySet<ErrorCode> = new Set([
   'DATA_LOSS',
 ]);
 
-/** Codes of calls without a connection. */
+/** The error codes with which a call can fail because its connection could not be opened. */
 export const CONNECTION_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'UNAVAILABLE',
   'DEADLINE_EXCEEDED',

@@ -1,20 +1,24 @@
-/** How many second attempts a {@link RetryBudget} allows in any 10 seconds. */
+/** The number of retries that a {@link RetryBudget} allows in any 10 seconds. */
 export interface RetryBudgetOptions {
-  /** One for this many calls. Default 5. */
+  /** The budget grows by one retry for this many calls. Default 5. */
   readonly callsPerRetry?: number;
-  /** So many more, so that clients with few calls can retry too. Default 100. */
+  /**
+   * The number of retries that are allowed regardless of the number of calls, so that a client with
+   * few calls can retry too. Default 100.
+   */
   readonly reserve?: number;
 }
 
 /**
- * Keeps retries from overloading a cluster that is already failing: they are limited to a share of
- * the calls.
+ * A retry budget: limits retries to a share of the calls in a sliding window of ten seconds, so
+ * that retries cannot overload a cluster that is already failing.
  */
 export class RetryBudget {
   readonly #callsPerRetry: number;
   readonly #reserve: number;
   /**
-   * What happened in each of the last ten seconds; the slot of a second is its number modulo 10.
+   * A ring buffer with the counts of calls and retries in each of the last ten seconds. The index
+   * of a second is its number modulo 10.
    */
   readonly #seconds: readonly Second[] = Array.from({ length: WINDOW_SECONDS }, () => ({
     second: 0,
@@ -27,19 +31,25 @@ export class RetryBudget {
     this.#reserve = reserve;
   }
 
-  /** A call makes its first attempt. `now`: monotonic milliseconds. */
+  /**
+   * Counts the first attempt of a call, which enlarges the budget. `now` is in monotonic
+   * milliseconds.
+   */
   recordCall(now: number): void {
     this.#at(now).calls++;
   }
 
-  /** Takes one retry from the budget, or returns false if none is left: the call must then fail. */
+  /**
+   * Takes one retry from the budget. Returns false if the budget is exhausted, in which case the
+   * call must not be retried.
+   */
   tryRetry(now: number): boolean {
     if (this.left(now) === 0) return false;
     this.#at(now).retries++;
     return true;
   }
 
-  /** How many retries are left right now. */
+  /** Returns how many more retries the budget allows now. */
   left(now: number): number {
     const present = this.#at(now);
     const recent = this.#seconds.filter(({ second }) => second > present.second - WINDOW_SECONDS);

@@ -1,6 +1,7 @@
 /**
- * This folder decides why a call has failed, and whether and when it goes on. Pools use it, and so
- * do the resumed streams of a `Client`.
+ * This folder classifies the failures of calls, and decides whether and when a call is retried
+ * (exponential backoff with jitter, limited by a retry budget). It is used by `ClusterClient`, by
+ * the model gateway, and by the streams of a `Client` that have the option `resume`.
  */
 
 import type { ErrorCode } from '../../base/errors/codes.ts';
@@ -12,39 +13,50 @@ import type { Failure } from './failure.ts';
 import type { RetryBudget } from './retry-budget.ts';
 
 /**
- * All that differs between a call, a stream with `resume`, and a request that the model gateway
- * relays.
+ * The settings in which retries differ between an ordinary call, a stream with `resume`, and a
+ * request that the model gateway passes on to a model server (a "relayed request").
  */
 export interface RetryRules {
   /**
-   * Whether the call is a request that the model gateway relays. It moves after any failure of a
-   * worker, without retry budget, and goes back to one that has failed it only if there is no
-   * other. `maxRuns` limits it in place of `maxAttempts`.
+   * Whether the call is a request that the model gateway relays to a model server. Such a request
+   * moves to another worker after any failure of a worker, and uses no retry budget. It returns to
+   * a worker that has failed it only if no other worker is left. Its attempts are limited by
+   * `maxRuns` instead of `maxAttempts`.
    */
   readonly isRelayed: boolean;
-  /** How many workers may run the call in all. */
+  /** The maximum number of attempts that workers may accept. Refused attempts do not count. */
   readonly maxRuns: number;
-  /** A second crash within this time ends the call, because the call may be the cause. */
+  /**
+   * If two workers crash within this time while they handle the call, the call fails, because the
+   * call itself may be causing the crashes.
+   */
   readonly crashMemoryMs: number;
-  /** Whether later attempts with this policy avoid the worker after this failure. */
+  /** Returns whether later attempts of the call should avoid the worker that had this failure. */
   readonly avoidsAfter: (failure: Failure) => boolean;
 }
 
 const UNLIMITED = Number.POSITIVE_INFINITY;
+/** The rules for an ordinary call, including a stream without the option `resume`. */
 export const SINGLE_CALL: RetryRules = {
   isRelayed: false,
   maxRuns: UNLIMITED,
   crashMemoryMs: UNLIMITED,
   avoidsAfter: isWorkerError,
 };
-/** A subscription can last for weeks, and see many crashes that it has not caused. */
+/**
+ * The rules for a stream with the option `resume`. A crash is forgotten after an hour, because a
+ * subscription can last for weeks and see many crashes that it has not caused.
+ */
 export const RESUMED_STREAM: RetryRules = {
   isRelayed: false,
   maxRuns: UNLIMITED,
   crashMemoryMs: 3_600_000,
   avoidsAfter: isWorkerError,
 };
-/** A request may be what makes its servers fail. */
+/**
+ * The rules for a request of the model gateway. The request runs at most three times, because the
+ * request itself may be what makes the model servers fail.
+ */
 export const RELAYED_REQUEST: RetryRules = {
   isRelayed: true,
   maxRuns: 3,
@@ -52,62 +64,72 @@ export const RELAYED_REQUEST: RetryRules = {
   avoidsAfter: ({ error }) => !error.notTaken,
 };
 
-/** What the policy needs to know about the call that has failed. */
+/** The state of a call that {@link RetryPolicy.delayMs} needs to decide on a retry. */
 export interface RetryFacts {
   readonly now: number;
   readonly isIdempotent: boolean;
   readonly maxAttempts: number;
   /**
-   * Whether another worker may take the call, none ever will, or only those that have refused or
-   * failed it are left.
+   * Where the next attempt could go.
+   *
+   * - `otherWorker`: another worker may accept the call.
+   * - `noWorker`: no worker will ever accept the call.
+   * - `sameWorkers`: only workers that have already refused or failed the call are left.
    */
   readonly outlook: 'otherWorker' | 'noWorker' | 'sameWorkers';
-  /** With `sameWorkers`: whether they have refused it for `waitForWorkerMs`. */
+  /**
+   * Returns whether the workers have been refusing the call for `waitForWorkerMs`. Only used with
+   * `sameWorkers`.
+   */
   readonly isStuck: () => boolean;
   readonly budget: RetryBudget;
   readonly random: Random;
 }
 
 /**
- * What the policy needs to know about a call of a resumed stream that has broken off. Times are
- * monotonic milliseconds.
+ * Describes a failed call of a stream with `resume`, so that the policy can decide whether the
+ * stream is making progress. Times are monotonic milliseconds.
  */
 export interface BrokenCall {
   readonly error: RpcError;
   readonly startedAt: number;
   readonly now: number;
-  /** Undefined if the call has brought no item. */
+  /** When the last item arrived. Undefined if the call delivered no item. */
   readonly lastItemAt: number | undefined;
-  /** Whether its last item differs from those at which the calls before it have ended. */
+  /** Whether the call's last item differs from the last items of the stream's earlier calls. */
   readonly hasNewItem: boolean;
   readonly itemCount: number;
-  /** What it has sent once more, unchanged. That is unknown of an upload from another stream. */
+  /**
+   * Which input the call sent again without any change. The value is `unknown` if the call uploaded
+   * a new stream, whose content cannot be compared with the previous upload.
+   */
   readonly repeated: 'nothing' | 'request' | 'upload' | 'unknown';
 }
 
 /**
- * Decides whether a call goes on after a failure, and when. One policy lasts for all attempts and
- * resumptions of what the caller asked for.
+ * Decides whether and when a call is retried after a failure. The same policy object is used for
+ * all attempts and resumptions of one call of the application.
  *
- * - No handler received the call: it goes to the next worker at once. It goes back to one that
- *   refused it only after a pause.
- * - A handler may have received it: only an idempotent call is retried, with backoff, up to
- *   `maxAttempts` and within the retry budget. It avoids the workers that have failed it.
- * - Its worker shut down gracefully: an idempotent call goes on at once, and spends neither an
- *   attempt nor retry budget.
- * - Its worker crashed: the retry costs no budget, because one crash can hit any number of calls.
- *   At the second crash, the call fails.
- * - A stream with `resume` goes on, with backoff, until it has failed {@link MAX_SETBACKS} times
- *   without progress in between.
- * - A relayed request that is idempotent moves at once after any failure of a worker, until
- *   `maxRuns` have run it.
+ * - If no handler received the call, the call goes to the next worker immediately. It returns to a
+ *   worker that has refused it only after a pause.
+ * - If a handler may have received the call, the call is retried only if it is idempotent: with
+ *   backoff, up to `maxAttempts`, and within the retry budget. The retries avoid the workers that
+ *   have failed the call.
+ * - If the worker shut down gracefully, an idempotent call is retried immediately, and the retry
+ *   counts neither as an attempt nor against the budget.
+ * - If the worker crashed, the retry does not count against the budget, because one crash can hit
+ *   any number of calls. The call fails at the second crash.
+ * - A stream with `resume` is resumed, with backoff, until it has failed
+ *   {@link MAX_FAILURES_WITHOUT_PROGRESS} times without progress in between.
+ * - An idempotent request of the model gateway moves to another worker immediately after any
+ *   failure of a worker, until it has run `maxRuns` times.
  */
 export class RetryPolicy {
   readonly rules: RetryRules;
   readonly #failedBefore: ReadonlyMap<string, true> | undefined;
   #avoided: Map<string, true> | undefined;
   #unfit: Set<string> | undefined;
-  /** The error of the last worker that could not read the request. */
+  /** The error from the last worker that could not decode the request. */
   #unread: RpcError | undefined;
   #wasServed = false;
   #isResumed = false;
@@ -118,12 +140,12 @@ export class RetryPolicy {
   #crashedAt: number | undefined;
   #attemptedAt = Number.NEGATIVE_INFINITY;
   #lastFailure: Failure | undefined;
-  /** How often a resumed stream has failed since it last made progress. */
+  /** How many times a resumed stream has failed since it last made progress. */
   #setbacks = 0;
 
   /**
-   * The first run avoids the workers in `failedBefore`, which have failed an earlier call with the
-   * same request.
+   * `failedBefore` lists the node ids of workers that have failed an earlier call with the same
+   * request. The call avoids these workers until it has a failed worker of its own to avoid.
    */
   constructor(rules: RetryRules, failedBefore?: readonly string[]) {
     this.rules = rules;
@@ -131,55 +153,60 @@ export class RetryPolicy {
       this.#failedBefore = new Map(failedBefore.slice(-MAX_AVOIDED).map((nodeId) => [nodeId, true]));
   }
 
-  /** The node ids of the workers to stay away from. */
+  /**
+   * The node ids of the workers that have failed this call, and that later attempts should avoid.
+   */
   get avoided(): ReadonlyMap<string, true> | undefined {
     return this.#avoided ?? this.#failedBefore;
   }
 
   /**
-   * The node ids of the workers that lack what the call asks for, although they have its method.
-   * The call never goes back to them.
+   * The node ids of the workers that have the method but cannot serve this request, for example
+   * because their definition is older. The call is never sent to these workers again.
    */
   get unfit(): ReadonlySet<string> | undefined {
     return this.#unfit;
   }
 
   /**
-   * Whether a worker could not read the request. If no other can, the call fails with that error.
+   * Whether a worker could not decode the request, because the worker's definition is older than
+   * the caller's. If no other worker can decode it, the call fails with that worker's error.
    */
   get isTooNew(): boolean {
     return this.#unread !== undefined;
   }
 
   /**
-   * Whether a worker has sent a response or a first item. Later calls go to the front of the queue.
+   * Whether a worker has sent a response or the first item of a stream. If the stream has to be
+   * resumed after that, its new call goes to the front of the queue.
    */
   get wasServed(): boolean {
     return this.#wasServed;
   }
 
   /**
-   * Whether further attempts go on from another one, which sent items or whose worker shut down.
-   * They may have nothing to say for long.
+   * Whether further attempts continue an earlier attempt that had sent items or whose worker shut
+   * down. A resumed stream may have no new item for a long time, even at a healthy worker.
    */
   get isResumed(): boolean {
     return this.#isResumed;
   }
 
   /**
-   * Whether no further call may follow: two workers have crashed, `maxRuns` have run it, or none
-   * came in time.
+   * Whether the policy has given up, so that the call must not be retried or resumed. That happens
+   * when two workers have crashed, when the call has run `maxRuns` times, or when no worker became
+   * available in time.
    */
   get isOver(): boolean {
     return this.#isOver;
   }
 
-  /** How many attempts run or have run at a worker. Refusals do not count. */
+  /** The number of attempts that are running or have run at a worker, not counting refused ones. */
   get runs(): number {
     return this.#runs;
   }
 
-  /** Whether one more worker may run the call. */
+  /** Whether `maxRuns` allows one more worker to run the call. */
   get hasRunsLeft(): boolean {
     return this.#runs < this.rules.maxRuns;
   }
@@ -189,28 +216,31 @@ export class RetryPolicy {
     return this.#runs > 0;
   }
 
-  /** An attempt begins. */
+  /** Records that an attempt begins. */
   attempted(now: number): void {
     this.#attemptedAt = now;
     this.#runs++;
   }
 
-  /** A call begins, the first one or a resumption. */
+  /** Records that a call begins, which is either the first call or a resumption of a stream. */
   beginCall(): void {
     this.#countedAttempts = 0;
     this.#lastFailure = undefined;
     this.#isResumed ||= this.wasServed;
-    // A resumption has another request, and the workers may have been updated since.
+    // A resumption sends a different request, and the workers may have been upgraded in the
+    // meantime, so workers that could not decode the previous request are tried again.
     if (this.isTooNew) this.#unfit = undefined;
     this.#unread = undefined;
   }
 
-  /** A worker has sent the response, or the first item of a stream. */
+  /** Records that a worker has sent the response, or the first item of a stream. */
   served(): void {
     this.#wasServed = true;
   }
 
-  /** An attempt has failed, before or after its first item. */
+  /**
+   * Records that an attempt has failed. For a stream, that can be before or after its first item.
+   */
   failed(failure: Failure, now: number): void {
     const { kind, error, nodeId, hasCrashed } = failure;
     this.#lastFailure = failure;
@@ -224,35 +254,43 @@ export class RetryPolicy {
     this.#isOver ||= this.#hasCrashedTwice || !this.hasRunsLeft;
   }
 
-  /** The worker whose crash was counted last has turned out to be alive. */
+  /**
+   * Forgets the last crash. Called when a worker that seemed to have crashed turns out to be alive.
+   */
   forgetCrash(): void {
     this.#crashedAt = undefined;
   }
 
-  /** Marks a worker as {@link unfit}. */
+  /** Adds a worker to {@link incompatibleWorkers}, so that the call is never sent there again. */
   exclude(nodeId: string): void {
     this.#unfit = new Set(this.#unfit).add(nodeId);
   }
 
-  /** An attempt has failed while its hedge still runs, so {@link delayMs} is not asked. */
+  /**
+   * Counts an attempt that failed while a parallel (hedged) attempt is still running.
+   * {@link delayMs}, which normally counts attempts, is not called in that case.
+   */
   failedBesideHedge({ kind, error }: Failure): void {
     if (!error.notTaken && kind !== 'shutdown') this.#countedAttempts++;
   }
 
-  /** No worker came in time. */
+  /** Prevents any further resumption, for example because no worker became available in time. */
   giveUp(): void {
     this.#isOver = true;
   }
 
-  /** Whether a second attempt may run beside the first one, which may still fail too. */
+  /**
+   * Whether a second (hedged) attempt may start while the first is running. The first attempt is
+   * counted as if it had already failed, because it still may.
+   */
   mayHedge(maxAttempts: number, now: number): boolean {
     if (this.rules.isRelayed) return this.hasRunsLeft;
     return !this.#hasRecentCrash(now) && this.#countedAttempts + 1 < Math.max(maxAttempts, 2);
   }
 
   /**
-   * Whether the call can risk an attempt at a worker that has failed it, and still have one left
-   * for another worker.
+   * Whether the call could fail once more and still be retried. If so, the call can risk an attempt
+   * at a worker that has already failed it.
    */
   hasSpareAttempt(maxAttempts: number, now: number): boolean {
     if (this.#hasRecentCrash(now)) return false;
@@ -260,16 +298,18 @@ export class RetryPolicy {
   }
 
   /**
-   * Returns the milliseconds until the next call of a resumed stream. @throws RpcError the error of
-   * the stream, if there is none.
+   * Returns how many milliseconds to wait before a failed stream is resumed with a new call.
+   * @throws RpcError the error of the stream, if the stream must not be resumed.
    */
   resumeDelayMs(call: BrokenCall, random: Random): number {
     const { error, now, startedAt } = call;
     if (this.#isOver || !isResumable(error)) throw error;
     const askedMs = askedPauseMs(error) ?? 0;
-    // A stream that gains one item with each call must not spin either.
+    // Space out repeated resumptions even if they make progress. Otherwise a stream that delivers
+    // one item and then fails every time would be resumed in a tight loop.
     const spacingMs = this.#setbacks === 0 ? 0 : startedAt + RESUME_SPACING_MS - now;
-    // The wait for a slot does not count as the call's time.
+    // Measure from the start of the last attempt, so that time spent waiting for a free slot does
+    // not count as progress.
     const isProgress = hasProgressed(call, Math.max(startedAt, this.#attemptedAt));
     if (isProgress) this.#forgetSetbacks();
     if (isFromShutdown(error) || this.#lastFailure?.kind === 'shutdown') return askedMs;
@@ -286,8 +326,8 @@ export class RetryPolicy {
   }
 
   /**
-   * Returns the milliseconds until the next attempt. @throws RpcError the error of the call, if
-   * there is none.
+   * Returns how many milliseconds to wait before the next attempt after a failure.
+   * @throws RpcError the error of the call, if the call must not be retried.
    */
   delayMs(failure: Failure, facts: RetryFacts): number {
     const { kind, error } = failure;
@@ -299,22 +339,24 @@ export class RetryPolicy {
     if (error.code !== 'UNAVAILABLE') throw error;
     if (this.#isOver) throw this.explain(error);
     if (kind === 'shutdown') return 0;
-    // Once a stream has been resumed, its own backoff follows each failure.
+    // A stream that has already been resumed after a failure is not retried here. The error goes to
+    // `resumeDelayMs` instead, which has its own backoff.
     if (this.#setbacks > 0) throw error;
     return this.#backOff(failure, facts);
   }
 
   /**
-   * Adds to the error of a call that a worker had taken that two workers have crashed, if they
-   * have.
+   * Returns the error with which an accepted call fails. If two workers have crashed while handling
+   * the call, the message says so; otherwise the error is returned unchanged.
    */
   explain(error: RpcError): RpcError {
     return this.#hasCrashedTwice ? gaveUp(error, '2 workers broke down while they handled it') : error;
   }
 
   /**
-   * Returns the error of a call that has ended without a response. If a worker could not read its
-   * request, and none has answered it otherwise, the error says what that worker has refused.
+   * Returns the error for a call that has ended without a response. If one worker could not decode
+   * the request and no other worker gave a more specific result, the returned error includes that
+   * worker's reason, which is the likely cause of the failure.
    */
   explainUnread(error: RpcError): RpcError {
     const unread = this.#unread;
@@ -341,7 +383,8 @@ export class RetryPolicy {
   #afterRun({ kind, error }: Failure, { outlook, random }: RetryFacts): number {
     if (this.#isOver || kind === 'callError' || kind === 'cancelled') throw error;
     if (outlook === 'otherWorker') return 0;
-    // The caller of the gateway can wait as long as the only server asks.
+    // The only remaining server has asked for a pause. Pass its error on, so that the gateway's
+    // client can do the waiting.
     if (error.retryAfterMs !== undefined) throw error;
     return backoffMs(Math.max(this.#runs, 1), BACKOFF, random);
   }
@@ -367,8 +410,9 @@ export class RetryPolicy {
 }
 
 /**
- * A handler whose own call has timed out has failed. Another run would repeat that call, which may
- * still do its work.
+ * Whether a stream may be resumed after this error. A timeout is resumable, unless a call that the
+ * handler itself made has timed out: resuming would repeat that inner call, which may still be
+ * running.
  */
 function isResumable({ retryable, code, metadata }: RpcError): boolean {
   return retryable || (code === 'DEADLINE_EXCEEDED' && metadata[INNER_TIMEOUT_KEY] === undefined);
@@ -379,19 +423,23 @@ function isWorkerError({ kind }: Failure): boolean {
 }
 
 /**
- * A subscription repeats its request, and may be silent for days. Only time tells it from a job
- * that starts over.
+ * Whether a failed call of a resumed stream counts as progress, which resets the stream's failure
+ * count. Items alone do not prove progress: a job that starts over each time also sends items,
+ * while a healthy subscription repeats its request and may be silent for days. So a call that
+ * repeated its input must also have lasted for a minimum time.
  */
 function hasProgressed(
   { error, now, lastItemAt, hasNewItem, itemCount, repeated }: BrokenCall,
   startedAt: number,
 ): boolean {
-  // The silence before a timeout is no sign of life.
+  // A call that ended with a timeout may have been hanging since its last item, so only the time up
+  // to that item counts. After `UNAVAILABLE`, the whole duration counts.
   const aliveMs = (error.code === 'UNAVAILABLE' && !error.notTaken ? now : (lastItemAt ?? startedAt)) - startedAt;
   if (itemCount === 0) return aliveMs >= LASTING_MS;
   if (repeated === 'request') return aliveMs >= (hasNewItem ? BRIEF_MS : STREAMING_MS);
   if (repeated === 'upload') return hasNewItem && aliveMs >= LASTING_MS;
-  // The first item of a job may be new each time, such as its id.
+  // A single new item proves nothing, because a job that starts over may begin with a different
+  // item each time, such as a new job id.
   if (repeated === 'unknown') return (hasNewItem && itemCount > 1) || aliveMs >= LASTING_MS;
   return true;
 }
@@ -400,7 +448,9 @@ function gaveUp(error: RpcError, reason: string): RpcError {
   return changedError(error, { message: `${error.message} (gave up: ${reason})` });
 }
 
-/** Codes of calls that reached no handler, and that another worker may take. */
+/**
+ * The error codes of refused calls (which reached no handler) that may be sent to another worker.
+ */
 const REFUSALS: ReadonlySet<ErrorCode> = new Set([
   'UNAVAILABLE',
   'RESOURCE_EXHAUSTED',
@@ -409,10 +459,13 @@ const REFUSALS: ReadonlySet<ErrorCode> = new Set([
   'FAILED_PRECONDITION',
 ]);
 const BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 1_000, jitter: 0.2 };
-/** One less than the most attempts of a call. */
+/** A call makes at most five attempts, so it has to remember at most four failed workers. */
 const MAX_AVOIDED = 4;
 const MAX_SETBACKS = 5;
-/** About 13 s in all, so that a stream outlasts a short outage behind its workers. */
+/**
+ * The backoff between resumptions of a stream. The pauses add up to about 13 s, so that a stream
+ * survives a short outage of a service that its workers depend on.
+ */
 const RESUME_BACKOFF: BackoffSettings = { firstMs: 100, factor: 5, maxMs: 10_000, jitter: 0.2 };
 const RESUME_SPACING_MS = 1_000;
 const BRIEF_MS = 5_000;

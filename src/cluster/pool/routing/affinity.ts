@@ -5,46 +5,57 @@ import { MAX_PROMPT_BYTES, type Prompt, SentPrompts } from './sent-prompts.ts';
 import type { Candidate } from './strategies.ts';
 
 /**
- * What a call belongs with: other calls with the same key, or calls whose text begins like
- * `prefixOf`.
+ * Says which calls should go to the same worker: calls with the same string key, or calls whose
+ * `prefixOf` texts begin alike.
  */
 export type Affinity =
   | string
   | {
       readonly prefixOf: string;
-      /** Stands for the text, if the caller knows its messages. @internal */
+      /**
+       * A prompt that is already hashed, used instead of `prefixOf`. The model gateway sets it,
+       * because the gateway knows where each message of the prompt ends. @internal
+       */
       readonly prompt?: Prompt;
     };
 
 /**
- * Sends calls that belong together to the same worker, for example because it has a cache that they
- * can use.
+ * Cache-aware load balancing: sends related calls to the same worker, for example so that they can
+ * use that worker's cache.
  *
- * A string key hashes to an order of the workers, which is the same in every process, and goes to
- * the first worker that takes it. When a worker goes away, only its own keys move. A busy worker
- * takes up to 1.25 times its share of the calls. Each key also hashes to a rank, and a worker takes
- * the lower ranks first. So every caller moves the same keys to the next worker, where they find
- * their cache again.
+ * String keys use rendezvous hashing with bounded loads. A key's hash puts the workers in an order
+ * that is the same in every process, and the call goes to the first worker that is within its load
+ * bound. When a worker goes away, only its own keys move. A busy worker gets up to 1.25 times its
+ * share of the calls. Each key also hashes to a rank, and a worker at its bound keeps the keys with
+ * the lower ranks. So all callers move the same keys to the next worker, and those keys still get
+ * cache hits there.
  *
- * A prompt goes to the worker with the lowest score: roughly, the bytes of the prompt that the
- * worker has not seen, times its calls in flight. A prompt has a key too, and the worker of that
- * key is its home. The home wins when scores are close. If another caller seems to have sent the
- * previous turn of a conversation, this caller assumes that the home has that turn. So callers
- * choose alike without talking to each other, also after a restart.
+ * A prompt goes to the worker with the lowest score, which is roughly the number of prompt bytes
+ * that the worker has not seen, times the worker's calls in flight. A prompt also has a key, and
+ * the worker for that key is the prompt's "affinity target". The target wins when the scores are
+ * close. If another caller seems to have sent the previous turn of a conversation, this caller
+ * assumes that the target has cached that turn. Callers therefore make the same choices without
+ * communicating, even after a restart.
  */
 export class AffinityChoice {
   readonly #sent = new SentPrompts();
   /** Caches the hashes of each call's prompt, because a call may look for a worker many times. */
   readonly #prompts = new WeakMap<object, Prompt & { readonly text: string }>();
-  /** How many bytes of each call's prompt its last worker had got before. */
+  /**
+   * For each call's prompt, the worker that was last chosen, and how many bytes of the prompt that
+   * worker had received before. {@link recordRefusal} needs this to undo the choice.
+   */
   readonly #lengthsBefore = new WeakMap<Prompt, { readonly nodeId: string; readonly length: number }>();
-  /** Where the last call with a key went. */
+  /** The node id of the worker that got the last call with each string key, by the key's hash. */
   readonly #lastWorkers = new Map<string, string>();
-  /** By node id. */
+  /** The recent calls with an affinity at each worker, by node id. */
   readonly #recent = new Map<string, RecentCalls>();
   #counted = 0;
 
-  /** Returns the index of the worker for a call. `poolSize` includes the workers that are full. */
+  /**
+   * Returns the index of the candidate that gets the call. `poolSize` is the number of all matching
+   * workers, including full ones that are not among the candidates.
+   */
   choose(candidates: readonly Candidate[], affinity: Affinity, poolSize: number): number {
     const subject = typeof affinity === 'string' ? hashText(affinity) : this.#promptOf(affinity);
     const index =
@@ -60,7 +71,10 @@ export class AffinityChoice {
     return index;
   }
 
-  /** The chosen worker has refused the call, so its prompt is not in that worker's cache. */
+  /**
+   * Records that the chosen worker refused the call, so that the call's prompt no longer counts as
+   * cached at that worker.
+   */
   noteRefusal(nodeId: string, affinity: Affinity): void {
     if (typeof affinity === 'string') return;
     const prompt = this.#promptOf(affinity);
@@ -69,8 +83,9 @@ export class AffinityChoice {
   }
 
   /**
-   * The worker that is most likely to have the cache for a call, if any. A new key goes to the
-   * first of `preferred` in its order.
+   * Returns the node id of the worker that most likely has the cache for a call. If no worker
+   * stands out, for example because the key is new, the key's hash selects one of the `preferred`
+   * workers.
    */
   homeOf(all: readonly Candidate[], affinity: Affinity, preferred: readonly Candidate[]): string | undefined {
     if (typeof affinity === 'string') {
@@ -93,7 +108,7 @@ export class AffinityChoice {
     return prompt ?? (this.#prompts.get(affinity) as Prompt);
   }
 
-  /** How many bytes of the prompt each worker has in its cache. */
+  /** Returns, for each candidate, how many leading bytes of the prompt it has probably cached. */
   #cachedLengths(candidates: readonly Candidate[], prompt: Prompt): number[] {
     return candidates.map(({ nodeId }) => {
       const length = this.#sent.lengthAt(nodeId, prompt);
@@ -106,11 +121,13 @@ export class AffinityChoice {
     const cached = this.#cachedLengths(candidates, prompt);
     const calls = callsOf(candidates);
     const [longest, fewest] = [Math.max(...cached), Math.min(...calls)];
-    // A system prompt counts as cached at every worker, so that it does not draw all calls to one.
+    // Treat a widely shared prefix, such as a system prompt, as cached at every worker. Otherwise
+    // the first worker that received it would attract all calls.
     const common = Math.max(Math.min(...cached), this.#sent.popularLength(prompt));
     const home = this.#place(candidates, keyOf(prompt, common));
     const lostAtHome = longest - (cached[home] as number);
-    // A plain text has no turns to count. So assume a missed turn if the workers' loads show that
+    // Decide whether another caller sent the previous turn of this conversation. A plain text has
+    // no message boundaries that would show this, so assume it if the workers' loads show that
     // other callers make many calls.
     const hasMissedTurn =
       prompt.key === undefined
@@ -131,8 +148,8 @@ export class AffinityChoice {
   }
 
   /**
-   * The first worker in the key's order that takes it. A key that is too popular for all of them
-   * goes to the one with the fewest calls.
+   * Returns the index of the first worker in the key's hash order that is within its load bound. If
+   * the first few workers are all over their bounds, returns the least loaded worker.
    */
   #place(candidates: readonly Candidate[], key: number): number {
     const hasWeights = candidates.every(({ capacity }) => Number.isFinite(capacity));
@@ -156,7 +173,8 @@ export class AffinityChoice {
         rank,
         Math.max(MAX_LOAD_FACTOR * share * taken, share * taken + FEW_CALLS / 2),
       );
-      // A slow worker has no more than its share of the calls, and still falls behind.
+      // Also compare the calls in flight, because a slow worker builds up a backlog even if it gets
+      // no more than its share of the calls.
       const isBehind = candidate.callsInFlight >= 2 * share * inFlight + FEW_CALLS;
       if (candidate.callsInFlight === 0 || (fits && !isBehind)) return index;
       passed.add(index);
@@ -181,16 +199,21 @@ export class AffinityChoice {
 }
 
 /**
- * The key of a plain text is its first prefix beyond the `common` bytes, such as a system prompt.
+ * Returns the key that determines a prompt's affinity target. A plain text has no key of its own,
+ * so it uses the hash of its first prefix that is longer than `common`, the number of bytes that
+ * all prompts share (such as a system prompt).
  */
 function keyOf({ key, prefixes, whole }: Prompt, common: number): number {
   return key ?? (prefixes.find(({ length }) => length > common) ?? whole).hash;
 }
 
 /**
- * Whether another caller sent the previous turn of this conversation. A client that drops its
- * oldest messages looks the same, but its key changes each time. Moving it to each new home would
- * lose the cache of its system prompt.
+ * Whether another caller seems to have sent the previous turn of this conversation, because this
+ * caller has sent less of the prompt to any worker than that turn contained.
+ *
+ * A client that drops its oldest messages looks the same, but its key, and so its affinity target,
+ * changes with every turn. The second condition keeps such a client from being moved each time,
+ * which would lose the cache of its system prompt.
  */
 function lacksTurn({ earlierLength, keyEnd = 0 }: Prompt, longest: number, lostAtHome: number): boolean {
   return (
@@ -199,28 +222,35 @@ function lacksTurn({ earlierLength, keyEnd = 0 }: Prompt, longest: number, lostA
   );
 }
 
-/** The load of each worker in calls, as if none had more capacity than the smallest. */
+/**
+ * Returns each worker's load as a number of calls, scaled as if every worker had the smallest
+ * capacity among the candidates.
+ */
 function callsOf(candidates: readonly Candidate[]): number[] {
   const slots = Math.min(...candidates.map(({ capacity }) => capacity));
   return candidates.map(({ cost, capacity }) => (Number.isFinite(capacity) ? cost * slots : cost));
 }
 
-/** Whether other callers make many of the calls. */
+/** Whether other callers make a large share of the calls that these workers are handling. */
 function isShared(candidates: readonly Candidate[]): boolean {
   const ownShare = ({ cost, capacity, callsInFlight }: Candidate): number =>
     cost * (Number.isFinite(capacity) ? capacity : 1) - MIN_COST_ALONE * callsInFlight;
   return candidates.reduce((sum, candidate) => sum + ownShare(candidate), 0) < 0;
 }
 
-/** The latest calls with an affinity at one worker. Older ones count less and less. */
+/**
+ * Counts the recent calls with an affinity at one worker. The counts are halved regularly, so that
+ * older calls weigh less.
+ */
 class RecentCalls {
   taken = 0;
-  /** The calls that were offered to the worker, by the rank of their key. */
+  /** The number of calls for which this worker was considered, by the rank of their key. */
   readonly #offered = new Float32Array(RANKS);
 
   /**
-   * Counts a call. Returns whether all of its rank fit into `limit` calls, after the lower ranks
-   * that do.
+   * Counts a call whose key has this rank, and returns whether the worker should accept it. The
+   * worker's `limit` of calls is given to whole ranks, the lowest first, skipping any rank that
+   * does not fit. The call is accepted if all calls of its rank fit into what remains.
    */
   offer(rank: number, limit: number): boolean {
     let left = limit;
@@ -230,7 +260,7 @@ class RecentCalls {
     return calls <= left;
   }
 
-  /** Returns how many calls still count as taken. */
+  /** Halves all counts, and returns the new count of accepted calls. */
   halve(): number {
     for (const [rank, calls] of this.#offered.entries()) this.#offered[rank] = calls / 2;
     this.taken /= 2;
@@ -239,39 +269,46 @@ class RecentCalls {
 }
 
 /**
- * How many times its share of the calls a busy worker takes. Below the documented 1.25, because an
- * idle worker takes any call.
+ * The load bound of a busy worker, as a multiple of its share of the calls. It is below the
+ * documented 1.25, because an idle worker accepts a call regardless of the bound.
  */
 const MAX_LOAD_FACTOR = 1.15;
 /**
- * The workers count as shared with other callers when their cost is below this share of their calls
- * in flight. Calls of other callers count half in a cost, so that is when they make over a quarter
- * of all calls.
+ * The workers count as shared with other callers when their total cost is below this fraction of
+ * their calls in flight. A call of another caller adds only half to the cost, so this threshold is
+ * reached when other callers make over a quarter of all calls.
  */
 const MIN_COST_ALONE = 7 / 8;
-/** What a call costs although its whole prompt is cached, as a share of that prompt. */
+/**
+ * The work that a call causes even if its whole prompt is cached, as a fraction of the prompt's
+ * length.
+ */
 const CACHED_COST = 0.15;
 /**
- * How many calls in flight are left out of the score of a prompt's home, if the whole prompt is
- * cached.
+ * The advantage of a prompt's affinity target: up to this many of the target's calls in flight are
+ * left out of its score, in proportion to how much of the prompt is cached.
  */
 const HOME_SLACK = 5;
-/** A second turn moves home if that costs less than this share of its prompt. */
+/**
+ * The second turn of a conversation moves to its affinity target if the move loses less than this
+ * fraction of the prompt from the cache.
+ */
 const MOVED_SHARE = 0.25;
-/** Unrelated texts can begin with this many equal bytes. */
+/** A common prefix of up to this many bytes can occur by chance between unrelated texts. */
 const CHANCE_BYTES = 32;
 /**
- * A loss of cache that is small enough to accept for moving a prompt home: about a thousand tokens.
+ * A prompt may move to its affinity target if that loses fewer cached bytes than this, which is
+ * about a thousand tokens.
  */
 const FEW_BYTES = 4_096;
 /**
- * A worker with fewer calls than this counts as idle. Half a call can come from an old report of a
- * call that has ended.
+ * A worker with fewer calls than this counts as idle. The threshold is above 0.5, because an
+ * outdated report of another caller's finished call still counts as half a call.
  */
 const IDLE_CALLS = 0.75;
 /**
- * Slack for comparing a worker's calls with its share: with fewer calls than this, shares say
- * little.
+ * The tolerance, in calls, when a worker's load is compared with its fair share. With fewer calls
+ * than this, the differences between workers are mostly random.
  */
 const FEW_CALLS = 6;
 const RANKS = 64;

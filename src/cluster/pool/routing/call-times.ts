@@ -1,22 +1,29 @@
 /**
- * How long the calls of one method take at one group of workers, and from that, when one is late,
- * overdue or hangs.
+ * Latency statistics for one method at one group of workers. They yield three thresholds for a
+ * running call: a *late* call may be hedged, an *overdue* call may count as a failure of its
+ * worker, and a *hanging* call always does.
  */
 export class CallTimes {
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
   readonly #streamMs = new Quantile(0.95);
   readonly #longest = new LongestTimes();
-  /** How many overdue calls are excused at a worker, by node id. */
+  /**
+   * For each worker, by node id, how many more overdue calls are tolerated before they count as
+   * failures.
+   */
   readonly #excuses = new Map<string, number>();
 
-  /** A call was answered after `ms` milliseconds. */
+  /** Records that a call got its response after `ms` milliseconds. */
   noteAnswer(ms: number): void {
     this.#usualMs.note(ms);
     this.#lateMs.note(ms);
   }
 
-  /** A stream ended well. After the first item, its reader waited for `ms` milliseconds in all. */
+  /**
+   * Records a stream that ended successfully. `ms` is the total time that its reader spent waiting
+   * for items after the first.
+   */
   noteStream(ms: number): void {
     this.#streamMs.note(ms);
   }
@@ -32,10 +39,12 @@ export class CallTimes {
   }
 
   /**
-   * A worker that has `inFlight` calls answered one after `ms` milliseconds. A response in time
-   * excuses one overdue call. A worker can save a few excuses, and one for each call in flight: of
-   * calls that begin together, the short ones end first, and then all long ones are overdue in a
-   * row.
+   * Records that a worker with `inFlight` calls responded to one of them after `ms` milliseconds.
+   *
+   * Each response that is not overdue adds one to the worker's allowance of overdue calls. The
+   * allowance is capped at a small number plus the calls in flight. The calls in flight are added
+   * because, when many calls start together, the short ones end first, and then all the long ones
+   * become overdue in a row.
    */
   noteWorkerAnswer(nodeId: string, ms: number, inFlight: number): void {
     this.#longest.note(nodeId, ms);
@@ -44,8 +53,8 @@ export class CallTimes {
   }
 
   /**
-   * Uses up one excuse of a worker for an overdue call. False if it has none left: then most of its
-   * calls are overdue.
+   * Charges an overdue call to the worker's allowance. Returns false if the allowance is used up,
+   * which means that most of the worker's recent calls were overdue.
    */
   tryExcuse(nodeId: string): boolean {
     const excuses = this.#excuses.get(nodeId) ?? SAVED_EXCUSES;
@@ -54,37 +63,39 @@ export class CallTimes {
   }
 
   /**
-   * After how many milliseconds a call at a worker has taken far longer than any that the others
-   * answered lately. Nothing excuses that. Without `nodeId`, the answers of all workers count.
+   * Returns the age in milliseconds at which a call at this worker counts as hanging: twice the
+   * longest recent response time of the other workers. The allowance of overdue calls does not
+   * cover a hanging call. Without `nodeId`, the response times of all workers count.
    */
   hangingMs(nodeId?: string): number {
     return HANGING_FACTOR * this.#longest.msWithout(nodeId);
   }
 
   /**
-   * After how many milliseconds a call is late: 19 of 20 take less. Infinity while too few were
-   * seen.
+   * The age in milliseconds at which a call counts as late, which is the 95th percentile of the
+   * response times. Infinity until there are enough samples.
    */
   get lateMs(): number {
     return Math.max(this.#lateMs.value, MIN_LATE_MS);
   }
 
   /**
-   * After how many milliseconds something may be wrong. Infinity while too few calls were seen. It
-   * does not follow the slowest calls: a quarter of the workers can hang without moving it much.
+   * The age in milliseconds at which a call counts as overdue, which suggests a problem at its
+   * worker. Infinity until there are enough samples. The threshold is a multiple of the 75th
+   * percentile, so it barely moves even if a quarter of the workers hang.
    */
   get overdueMs(): number {
     return Math.max(OVERDUE_FACTOR * this.#usualMs.value, MIN_OVERDUE_MS);
   }
 
-  /** After how many milliseconds three of four calls are answered. 0 before the first. */
+  /** The 75th percentile of the response times in milliseconds, or 0 before the first response. */
   get usualMs(): number {
     return this.#usualMs.guess;
   }
 
   /**
-   * Clears the map when it is full, because workers come and go. A worker without an entry has
-   * `SAVED_EXCUSES`.
+   * Sets a worker's allowance of overdue calls. The map is cleared when it is full, because it
+   * keeps the entries of workers that have left. A worker without an entry has `BASE_ALLOWANCE`.
    */
   #setExcuses(nodeId: string, excuses: number): void {
     if (this.#excuses.size >= MAX_WORKERS) this.#excuses.clear();
@@ -102,7 +113,7 @@ class Quantile {
     this.#share = share;
   }
 
-  /** Infinity while there are too few samples. */
+  /** The estimate, or Infinity while there are too few samples. */
   get value(): number {
     return this.#samples < MIN_SAMPLES ? Number.POSITIVE_INFINITY : this.#value;
   }
@@ -115,16 +126,16 @@ class Quantile {
   note(sample: number): void {
     this.#samples++;
     if (this.#samples === 1) this.#value = sample;
-    // Samples above move it further than those below, so it settles where the share is right. The
-    // first samples move it most.
+    // Step towards the sample. Upward and downward steps are weighted so that they cancel out when
+    // `share` of the samples are below the estimate. The first samples take the largest steps.
     const step = Math.max(1 / this.#samples, MIN_STEP) * Math.max(this.#value, MIN_MS);
     this.#value += sample > this.#value ? this.#share * step : (this.#share - 1) * step;
   }
 }
 
 /**
- * Follows the longest time that a response took, and the longest at any other worker. Both shrink
- * with each response.
+ * Tracks the longest response time with the worker that had it, and the longest response time at
+ * any other worker. Both values decay a little with each response.
  */
 class LongestTimes {
   #nodeId = '';
@@ -132,7 +143,8 @@ class LongestTimes {
   #elsewhereMs = 0;
 
   /**
-   * The longest time at any worker but this one, so that a slow worker is not compared with itself.
+   * Returns the longest response time at any worker other than `nodeId`, so that a slow worker is
+   * not compared with itself.
    */
   msWithout(nodeId: string | undefined): number {
     return nodeId === this.#nodeId ? this.#elsewhereMs : this.#ms;
@@ -154,11 +166,14 @@ const MIN_SAMPLES = 20;
 const MIN_LATE_MS = 5;
 const OVERDUE_FACTOR = 4;
 const HANGING_FACTOR = 2;
-/** The longest time is halved by about 1,400 responses. */
+/**
+ * The factor by which each response shrinks the longest times. About 1,400 responses halve them.
+ */
 const LONGEST_KEPT = 0.9995;
 const SAVED_EXCUSES = 10;
 /**
- * No call is overdue sooner, because a garbage collection or a lost packet can cause such a delay.
+ * The minimum age of an overdue call. A garbage collection or a lost packet can cause a shorter
+ * delay even at a healthy worker.
  */
 const MIN_OVERDUE_MS = 100;
 const MAX_WORKERS = 10_000;

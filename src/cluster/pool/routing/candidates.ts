@@ -23,21 +23,22 @@ export class CandidatePools {
   }
 
   /**
-   * Returns the workers that match now; valid until they change. @throws RpcError
-   * `INVALID_ARGUMENT` for a wrong filter.
+   * Returns the pool of workers that match a filter. Its lists are valid until the workers change.
+   * @throws RpcError `INVALID_ARGUMENT` for an invalid filter.
    */
   poolFor(input: TagFilterInput): CandidatePool {
     return (typeof input === 'function' ? this.#functionPool(input) : this.#pairsPool(input)).updated();
   }
 
-  /** Returns a pool that is shared with no other filter. */
+  /** Creates a pool for a filter without caching it, so that no other filter shares the pool. */
   create(filter: TagFilter): CandidatePool {
     return new CandidatePool(filter, { workers: this.#workers, onFailure: this.#onFailure });
   }
 
   /**
-   * The same object for all pools that have the same workers now. A pool keeps it while workers
-   * come and go, as long as the others of its group agree.
+   * Returns an object that is shared by all pools that currently have the same workers, so that
+   * statistics can be kept for that set of workers. A pool keeps its group object when workers join
+   * or leave, unless the pools of the group then no longer have the same workers.
    */
   groupOf(pool: CandidatePool): WorkerGroup {
     const workers = this.#workers.ordered;
@@ -55,7 +56,8 @@ export class CandidatePools {
   }
 
   #pairsPool(input: TagFilterInput): CandidatePool {
-    // An object is read each time, because it may have changed.
+    // Only string filters are cached by input. An object is parsed on every call, because the
+    // application may have modified it.
     const known = typeof input === 'string' ? this.#byInput.get(input) : undefined;
     if (known) return known;
     const filter = parseTagFilter(input);
@@ -67,29 +69,35 @@ export class CandidatePools {
 }
 
 /**
- * The workers that match one filter, and perhaps have one service. Each list is in ascending order
- * of node id.
+ * The workers that match one tag filter and, optionally, have one service. Each list is in
+ * ascending order of node id.
  */
 export class CandidatePool {
   readonly filter: TagFilter;
-  /** Undefined for the pool of a filter alone. */
+  /** The service that the workers must have. Undefined if the pool only applies the filter. */
   readonly service: string | undefined;
   /** The pool of the same filter without a service. */
   readonly anyService: CandidatePool;
-  /** What a strategy gets for calls without a key. Created once, because this is the hot path. */
+  /**
+   * The context that a strategy gets for calls without an affinity. It is created once, to avoid an
+   * allocation for each call.
+   */
   readonly context: PickContext = { pool: this };
   /** All workers of the pool, the local node included. */
   matching: readonly LiveWorker[] = [];
   healthy: readonly LiveWorker[] = [];
   suspect: readonly LiveWorker[] = [];
   /**
-   * The local node, if it could take the calls of this pool, and only the lack of `includeLocal`
-   * keeps it out of `healthy`.
+   * The local node, if it could serve the calls of this pool and is missing from `healthy` only
+   * because `includeLocal` is not set.
    */
   leftOut: LiveWorker | undefined;
-  /** The first worker that the filter threw for. */
+  /** The first error that the filter function threw, with the worker for which it threw. */
   failure: FilterFailure | undefined;
-  /** See {@link CandidatePools.groupOf}. */
+  /**
+   * The group of all pools with the same workers. Use {@link CandidatePools.groupOf} to read an
+   * up-to-date value.
+   */
   group: WorkerGroup = { nodeIds: NO_IDS };
   groupedBy: object | undefined;
   readonly #source: PoolSource;
@@ -130,8 +138,9 @@ export class CandidatePool {
   }
 
   /**
-   * The workers among which keys are shared: the ready ones. A worker that does not announce its
-   * services may lack this one, so it counts only while no worker of the pool does.
+   * The workers among which the service's keys are distributed: the members that are ready. A
+   * worker that does not announce its services may lack this service, so such workers count only if
+   * no worker of the pool announces any.
    */
   get owners(): readonly LiveWorker[] {
     if (this.#owners !== undefined) return this.#owners;
@@ -143,7 +152,8 @@ export class CandidatePool {
   }
 
   /**
-   * What the `matching` workers say about the pool's service, or without one about their servers.
+   * The readiness and capacity that the `matching` workers announce for the pool's service, or for
+   * their whole server if the pool has no service.
    */
   get serviceWorkers(): ServiceWorkers {
     this.#serviceWorkers ??= new ServiceWorkers(this.service ?? '', this.matching);
@@ -192,14 +202,20 @@ interface PoolSource {
   readonly onFailure: OnFilterFailure;
 }
 
-/** The workers that one or more filters match. */
+/**
+ * A set of workers that one or more filters match. Latency statistics and queues are kept for each
+ * group.
+ */
 export interface WorkerGroup {
   nodeIds: ReadonlySet<string>;
 }
 
 const NO_IDS: ReadonlySet<string> = new Set();
 
-/** The groups of pools, for as long as the workers stay the same. */
+/**
+ * Assigns pools with the same workers to the same group. An instance is valid for one version of
+ * the worker list, and is replaced when the workers change.
+ */
 class Groups {
   readonly workers: readonly LiveWorker[];
   readonly #byNodeIds = new Map<string, WorkerGroup>();
@@ -227,8 +243,9 @@ class Groups {
 }
 
 /**
- * A function of the application may throw, for example at a missing tag. The node then does not
- * match, so that one odd node does not fail all calls.
+ * Whether a node matches a filter. If the application's filter function throws, for example because
+ * a tag is missing, the error goes to `onFailure` and the node does not match. One unusual node
+ * therefore cannot make all calls fail.
  */
 export function isMatch(
   filter: TagFilter,
@@ -243,7 +260,7 @@ export function isMatch(
   }
 }
 
-/** What a filter threw for a node. */
+/** An error that a filter function threw for a node. */
 export interface FilterFailure {
   readonly filter: TagFilter;
   readonly nodeId: string;
@@ -252,7 +269,10 @@ export interface FilterFailure {
 
 type OnFilterFailure = (failure: FilterFailure) => void;
 
-/** The cache is limited, because filters may contain user input. */
+/**
+ * Adds a pool to a cache, and clears the cache first if it is full. The size is limited because
+ * filters may be built from user input.
+ */
 function remember(pools: Map<string, CandidatePool>, name: string, pool: CandidatePool): void {
   if (pools.size >= MAX_REMEMBERED_FILTERS) pools.clear();
   pools.set(name, pool);
@@ -260,31 +280,36 @@ function remember(pools: Map<string, CandidatePool>, name: string, pool: Candida
 
 const MAX_REMEMBERED_FILTERS = 1000;
 
-/** Workers by id, and in the order of their ids. */
+/** Stores the workers, both indexed by node id and sorted by node id. */
 export class WorkerTable {
   readonly #byId = new Map<string, LiveWorker>();
   #ordered: readonly LiveWorker[] = [];
   /**
-   * The id of the local node, unless `includeLocal` is set. Only calls that ask for this worker
-   * reach it.
+   * The id of the local node if `includeLocal` is not set. The local node then gets only calls that
+   * are addressed to it, by node id or by a key that it owns.
    */
   leftOutId: string | undefined;
-  /** The id of the local node, once it has left its cluster. It owns no keys then. */
+  /**
+   * The id of the local node after it has left its cluster. From then on, the node owns no keys.
+   */
   leavingId: string | undefined;
 
-  /** In ascending order of node id. Every change creates a new array. */
+  /**
+   * All workers in ascending order of node id. Every change creates a new array, so callers can
+   * detect changes by comparing references.
+   */
   get ordered(): readonly LiveWorker[] {
     return this.#ordered;
   }
 
-  /** As `ordered`, without the worker that is left out. */
+  /** The workers of `ordered`, without the local node unless `includeLocal` is set. */
   get listed(): readonly LiveWorker[] {
     return this.size === this.#ordered.length
       ? this.#ordered
       : this.#ordered.filter(({ nodeId }) => nodeId !== this.leftOutId);
   }
 
-  /** How many workers are `listed`. */
+  /** The number of workers in `listed`. */
   get size(): number {
     return this.#ordered.length - (this.leftOutId !== undefined && this.#byId.has(this.leftOutId) ? 1 : 0);
   }

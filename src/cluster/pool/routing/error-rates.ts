@@ -1,18 +1,24 @@
 import type { Candidate } from './strategies.ts';
 
 /**
- * How often the calls of one method end with an error at each worker, whatever the code.
+ * Tracks the error rate of one method at each worker, counting errors of every code.
  *
- * A worker that fails at once has no calls in flight, so it looks idle and would get most calls.
- * Ejection does not cover all such workers: the code may be one that is usually about the call, or
- * most workers may fail. So a worker that fails far more often than another gets at most one call
- * in each round, as with `roundRobin`. Errors that all workers return alike, such as those for bad
- * requests, change nothing.
+ * A worker that fails immediately has no calls in flight, so it looks idle and a load-based
+ * strategy would send it most calls. Ejection does not catch every such worker: the error code may
+ * be one that normally blames the call, or most workers may be failing. So a worker whose error
+ * rate is far above the lowest one gets at most one call in each round, as with `roundRobin`.
+ * Errors that all workers return equally often, such as those for bad requests, have no effect.
  */
 export class ErrorRates {
-  /** A moving average from 0 to 1, by node id. Only workers with recent errors. */
+  /**
+   * The error rate as a moving average from 0 to 1, by node id. Only workers with recent errors
+   * have an entry.
+   */
   readonly #rates = new Map<string, number>();
-  /** For each worker whose rate is above {@link MARGIN}: how many more choices leave it out. */
+  /**
+   * For each worker whose error rate is above {@link MARGIN}, the number of upcoming choices in
+   * which the worker is skipped.
+   */
   readonly #rests = new Map<string, number>();
 
   note(nodeId: string, hasFailed: boolean): void {
@@ -24,20 +30,20 @@ export class ErrorRates {
     else if (!this.#rests.has(nodeId)) this.#rests.set(nodeId, 0);
   }
 
-  /** The worker is gone, has restarted or recovered. */
+  /** Discards a worker's error rate, because the worker is gone, has restarted or has recovered. */
   forget(nodeId: string): void {
     this.#rates.delete(nodeId);
     this.#rests.delete(nodeId);
   }
 
-  /** Whether most calls fail at some worker. If not, {@link choose} leaves out none. */
+  /** Whether any worker has a high error rate. If none has, {@link choose} skips no candidate. */
   get hasFailing(): boolean {
     return this.#rests.size > 0;
   }
 
   /**
-   * Has `pick` choose among the candidates, without the failing ones that have had their call in
-   * this round.
+   * Calls `pick` to choose among the candidates, after removing the workers with a high error rate
+   * that have already had their one call in this round.
    */
   choose<T extends Candidate>(candidates: readonly T[], pick: (candidates: readonly T[]) => T): T {
     const limit = MARGIN + candidates.reduce((lowest, { nodeId }) => Math.min(lowest, this.#rateOf(nodeId)), 1);
@@ -57,8 +63,11 @@ export class ErrorRates {
   }
 }
 
-/** Five errors in a row exceed the margin. */
+/** The weight of each call in the moving average. Five errors in a row exceed {@link MARGIN}. */
 const CALL_WEIGHT = 0.1;
-/** By how much the rate of a worker may exceed the lowest one. Chance alone seldom does that. */
+/**
+ * How far a worker's error rate may exceed the lowest rate before the worker is throttled. Random
+ * variation alone rarely causes such a difference.
+ */
 const MARGIN = 0.4;
 const FORGOTTEN_BELOW = 0.01;

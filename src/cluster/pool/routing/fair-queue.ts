@@ -1,39 +1,40 @@
 import { type Linked, LinkedList, partitionPoint } from '../../../base/util/lists.ts';
 import { LearnedLimit, type Wait } from './learned-limit.ts';
 
-/** Something that waits for its turn. */
+/** An item that waits in a {@link FairQueue}. */
 export interface Waiting {
   /** Higher numbers go first. */
   readonly priority: number;
   readonly tenant: string;
   /**
-   * It had its turn already, but was sent back: it goes before the others of its tenant, and is
-   * never shed.
+   * Whether the item was dequeued before and has come back, for example because a worker refused
+   * it. A requeued item goes before the other items of its tenant, and is never shed.
    */
   readonly isBack: boolean;
   /**
-   * Requeued items are served oldest first. Ordering them by when they were requeued could starve
-   * some.
+   * When the item's call began. Requeued items are served in this order, because ordering them by
+   * the time of requeuing could starve some of them.
    */
   readonly startedAt: number;
 }
 
 /**
- * A fair queue: higher priorities go first, tenants with the same priority are served round-robin,
- * and the items of a tenant are served in the order of their arrival.
+ * A fair queue with support for load shedding. Higher priorities go first, tenants with the same
+ * priority are served round-robin, and the items of a tenant are served in the order of their
+ * arrival.
  *
- * Under lasting overload, that order alone would start every call just before its caller gives up,
- * and none would succeed. The queue therefore passes over an item that has waited longer than a
- * {@link LearnedLimit}, and serves that item only if nothing else of its priority waits, or once
- * the item would otherwise starve. Load shedding does not depend on whether an item was passed
- * over.
+ * Under sustained overload, that order alone would start every call just before its caller gives
+ * up, and no call would succeed. The queue therefore passes over an item that has waited longer
+ * than a {@link LearnedLimit}. Such an item is served only if nothing else of its priority is
+ * waiting, or when it would otherwise starve. Whether an item was passed over has no effect on
+ * which item is shed.
  */
 export class FairQueue<T extends Waiting & Linked<T>> {
-  /** The highest priority first. None is empty. */
+  /** One level for each priority that has waiting items, the highest priority first. */
   readonly #levels: Level<T>[] = [];
   /**
-   * The level that was emptied last. With many callers, the queue of each is often empty during an
-   * overload.
+   * The level that most recently became empty, kept so that its learned limit is not lost. When
+   * many callers share the workers, each caller's queue is often empty even during an overload.
    */
   #emptied: Level<T> | undefined;
   #size = 0;
@@ -42,7 +43,7 @@ export class FairQueue<T extends Waiting & Linked<T>> {
     return this.#size;
   }
 
-  /** The highest priority that waits. */
+  /** The highest priority among the waiting items. */
   get priority(): number | undefined {
     return this.#levels[0]?.priority;
   }
@@ -61,19 +62,22 @@ export class FairQueue<T extends Waiting & Linked<T>> {
     this.#size++;
   }
 
-  /** Whose turn it is. */
+  /** Returns the item that should be served next, without removing it. */
   peek(now: number): T | undefined {
     return this.#levels[0]?.peek(now);
   }
 
-  /** Whether a limit is in effect for items of this priority and tenant. */
+  /**
+   * Whether the queue has detected overload for this priority and tenant, and so passes over items
+   * that have waited too long.
+   */
   isOverloadedFor({ priority, tenant }: Waiting): boolean {
     return this.#levelOf(priority)?.isOverloadedFor(tenant) === true;
   }
 
   /**
-   * The next item of the highest priority that matches, among `count` items: in the order of
-   * tenants, then of their turns.
+   * Returns the first matching item among the next `count` items of the highest priority. The
+   * search visits the tenants in round-robin order, and each tenant's items in serving order.
    */
   findNext(matches: (item: T) => boolean, count: number): T | undefined {
     let left = count;
@@ -84,13 +88,13 @@ export class FairQueue<T extends Waiting & Linked<T>> {
     return undefined;
   }
 
-  /** Removes an item that has had its turn. Its tenant is then the last of its priority. */
+  /** Removes an item that is being served, and moves its tenant to the end of the round-robin. */
   take(item: T): void {
     this.#levels[this.#indexOf(item.priority)]?.recordDequeue(item.tenant);
     this.remove(item);
   }
 
-  /** Removes an item that is in the queue. */
+  /** Removes an item without counting it as served. The item must be in the queue. */
   remove(item: T): void {
     const index = this.#indexOf(item.priority);
     const level = this.#levels[index] as Level<T>;
@@ -105,13 +109,16 @@ export class FairQueue<T extends Waiting & Linked<T>> {
   }
 
   /**
-   * The newest item of the lowest priority and its largest tenant. In a tie, it is one of `tenant`.
+   * Returns the item to shed: the newest item of the tenant with the most items at the lowest
+   * priority. If the given `tenant` is tied for the most items, the item is one of that tenant's.
    */
   leastImportant(tenant: string): T | undefined {
     return this.#lowest?.newestOfLargest(tenant);
   }
 
-  /** Each tenant's oldest items first. */
+  /**
+   * Returns all items, grouped by priority and tenant, with each tenant's items in serving order.
+   */
   toArray(): T[] {
     return this.#levels.flatMap((level) => [...level.lines.values()].flatMap((line) => [...line.items('all')]));
   }
@@ -129,18 +136,24 @@ export class FairQueue<T extends Waiting & Linked<T>> {
   }
 }
 
-/** The tenants that wait with one priority. */
+/** The waiting items of one priority, with one queue for each tenant. */
 class Level<T extends Waiting & Linked<T>> {
   readonly priority: number;
-  /** Learns from all tenants, because a tenant with few calls has too few losses to learn from. */
+  /**
+   * The wait limit that all tenants of this priority share. It is needed because a tenant with few
+   * calls loses too few of them to learn a limit of its own.
+   */
   readonly limit = new LearnedLimit();
-  /** How many items are not requeued. */
+  /** The number of items that are not requeued, and so can be shed. */
   newCount = 0;
-  /** Each line has at least one item, and is in one of the next two lists. */
+  /** The queue of each tenant that has items. Each is in either `#rotation` or `#passedOver`. */
   readonly lines = new Map<string, Line<T>>();
-  /** The lines in round-robin order. */
+  /** The tenants' queues in round-robin order. */
   readonly #rotation = new LinkedList<Line<T>>();
-  /** The lines whose items have all been passed over, so that `peek` need not visit them again. */
+  /**
+   * The tenants' queues whose items have all been passed over. They are kept apart so that `peek`
+   * does not have to scan them again.
+   */
   readonly #passedOver = new LinkedList<Line<T>>();
 
   constructor(priority: number) {
@@ -157,7 +170,8 @@ class Level<T extends Waiting & Linked<T>> {
   }
 
   peek(now: number): T | undefined {
-    // A line that was passed over must not starve once its oldest item is eligible again.
+    // First check the tenant that was passed over earliest. Its oldest item becomes eligible again
+    // after a while, and must not starve.
     const overdue = this.#passedOver.first?.peek(now, this.limit);
     if (overdue) return overdue;
     for (let line = this.#rotation.first; line; line = this.#rotation.first) {
@@ -165,7 +179,8 @@ class Level<T extends Waiting & Linked<T>> {
       if (item) return item;
       moveToEnd(line, this.#passedOver);
     }
-    // Every item has waited too long. The one that was passed over last has the most time left.
+    // Every item has waited too long. Serve the newest item of the tenant that was passed over
+    // last, because that item has the most time left before its caller gives up.
     return this.#passedOver.last?.newest;
   }
 
@@ -200,7 +215,10 @@ class Level<T extends Waiting & Linked<T>> {
     this.lines.delete(item.tenant);
   }
 
-  /** Takes time for each tenant, unless all have one item. */
+  /**
+   * Returns the newest item of the tenant with the most items that can be shed, preferring `tenant`
+   * in a tie. This scans all tenants, unless each has exactly one item.
+   */
   newestOfLargest(tenant: string): T | undefined {
     let largest = this.lines.get(tenant);
     if (largest?.newCount === 1 && this.newCount === this.lines.size) return largest.newest;
@@ -209,21 +227,23 @@ class Level<T extends Waiting & Linked<T>> {
   }
 }
 
-/** What waits of one tenant. */
+/** The waiting items of one tenant at one priority. */
 class Line<T extends Waiting & Linked<T>> implements Linked<Line<T>> {
   readonly limit = new LearnedLimit();
-  /** How many items are not requeued. */
+  /** The number of items that are not requeued, and so can be shed. */
   newCount = 0;
   list: LinkedList<Line<T>> | undefined = undefined;
   previous: Line<T> | undefined = undefined;
   next: Line<T> | undefined = undefined;
-  /** The oldest last. */
+  /** The requeued items, sorted so that the oldest is last. */
   readonly #back: T[] = [];
   readonly #new = new LinkedList<T>();
   /** The first item of `#new` that has not been passed over. The cursor only moves forward. */
   #cursor: T | undefined;
 
-  /** A requeued item counts only if the line has no other items. */
+  /**
+   * The item that arrived last. A requeued item is returned only if the tenant has no other items.
+   */
   get newest(): T | undefined {
     return this.#new.last ?? this.#back[0];
   }
@@ -240,19 +260,25 @@ class Line<T extends Waiting & Linked<T>> implements Linked<Line<T>> {
     }
   }
 
-  /** Returns the first item that neither this tenant's limit nor `shared` passes over. */
+  /**
+   * Returns the first item that is passed over by neither this tenant's limit nor the `shared`
+   * limit of its priority.
+   */
   peek(now: number, shared: LearnedLimit): T | undefined {
     const isEligible = ({ startedAt }: T): boolean =>
       !this.limit.passesOver(now - startedAt) && !shared.passesOver(now - startedAt);
-    // The oldest items are eligible if they are within the limits, and again once they would
-    // starve.
+    // Check the oldest items first. An item is eligible while its age is within the limits, and
+    // becomes eligible again when it is so old that it would otherwise starve.
     for (const item of [this.#back.at(-1), this.#back[partitionPoint(this.#back, isEligible) - 1], this.#new.first])
       if (item && isEligible(item)) return item;
     while (this.#cursor && !isEligible(this.#cursor)) this.#cursor = this.#cursor.next;
     return this.#cursor;
   }
 
-  /** The requeued items, and then all new items or only those that have not been passed over. */
+  /**
+   * Yields the requeued items, oldest first, and then the other items. With `upcoming`, those other
+   * items that have been passed over are omitted.
+   */
   *items(which: 'all' | 'upcoming'): Generator<T> {
     for (let index = this.#back.length - 1; index >= 0; index--) yield this.#back[index] as T;
     for (let item = which === 'all' ? this.#new.first : this.#cursor; item; item = item.next) yield item;

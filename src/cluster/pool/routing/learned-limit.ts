@@ -5,7 +5,8 @@ export interface Wait {
 }
 
 /**
- * Learns how long a call may wait in a queue and still finish before its caller gives up.
+ * Learns how long a call may wait in a queue and still finish before its caller gives up. A call
+ * whose caller gives up is called a "loss".
  *
  * The limit is a multiple of the age at which callers give up. It is controlled by additive
  * increase and multiplicative decrease (AIMD): each dequeued call raises the limit a little, and
@@ -13,15 +14,18 @@ export interface Wait {
  * up, the limit is forgotten, because a later workload may have much shorter calls.
  */
 export class LearnedLimit {
-  /** The age at which the most patient of the recent callers gave up. */
+  /** The age of a call at which its caller gives up: the highest such age among recent losses. */
   #giveUpAgeMs = 0;
   /** The limit, as a multiple of `#giveUpAgeMs`. */
   #factor = MAX_FACTOR;
-  /** Losses with no arrival or dequeue between them count once, as when a batch is cancelled. */
+  /**
+   * Whether a call has arrived or been dequeued since the limit was last lowered. Several losses in
+   * a row, as when a batch is cancelled, lower the limit only once.
+   */
   #hasQueueMoved = true;
   #forgetAt = 0;
 
-  /** Whether the limit is low enough to pass calls over. */
+  /** Whether the limit has fallen far enough that the queue passes over calls that exceed it. */
   get isActive(): boolean {
     return this.#factor < STARVATION_FACTOR;
   }
@@ -31,7 +35,10 @@ export class LearnedLimit {
     return ageMs > this.#factor * this.#giveUpAgeMs && ageMs < STARVATION_FACTOR * this.#giveUpAgeMs;
   }
 
-  /** Records that a caller has given up `now`, by a timeout, a signal or leaving a stream. */
+  /**
+   * Records that a caller has just given up on a call, by a timeout, by an abort signal or by
+   * leaving a stream.
+   */
   recordLoss({ startedAt, waitedMs }: Wait, now: number): void {
     const ageMs = now - startedAt;
     this.#giveUpAgeMs = Math.max(ageMs, this.#giveUpAgeMs * GIVE_UP_AGE_DECAY);
@@ -58,7 +65,8 @@ export class LearnedLimit {
 /** The limit starts so high that five losses in a row do not activate it. */
 const MAX_FACTOR = 3.5;
 /**
- * A call this much older than the lost calls evidently has a patient caller, and must not starve.
+ * A call that reaches this multiple of the usual give-up age is no longer passed over. Its caller
+ * evidently waits longer than the others, and the call must not starve.
  */
 const STARVATION_FACTOR = 1.5;
 /** The limit is forgotten after this many give-up ages without a loss. */
@@ -66,7 +74,10 @@ const MEMORY_FACTOR = 10;
 const EARLY_FACTOR = 0.8;
 const GIVE_UP_AGE_DECAY = 0.98;
 const DECREASE = 0.85;
-/** Under lasting overload, probing for a higher limit wastes about one call in a hundred. */
+/**
+ * How much each dequeued call raises an active limit. Under sustained overload, this probing for a
+ * higher limit wastes about one call in a hundred.
+ */
 const INCREASE = 0.001;
 /** While the limit is not active, about eight dequeued calls make up for one loss. */
 const INACTIVE_INCREASE = 0.05;

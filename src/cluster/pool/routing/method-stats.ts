@@ -5,34 +5,37 @@ import { ErrorRates } from './error-rates.ts';
 import { type FailedCall, listSets, type NodeIds, type WorkerHealth } from './worker-health.ts';
 
 /**
- * What a client's calls have shown about one method: how long it usually takes, which workers do
- * not have it, and which to avoid.
+ * What a client has learned about one method from its calls: the usual latency, which workers lack
+ * the method, and which workers are ejected.
  *
- * A worker can be in trouble with one method and do the others well. So each method has its own
- * {@link WorkerHealth}, and all methods share another one, for workers that fail whatever they are
- * asked.
+ * A worker can fail one method and serve the others well. So each method has its own circuit
+ * breaker ({@link WorkerHealth}), and all methods share a second one that detects workers which
+ * fail regardless of the method.
  */
 export class MethodStats {
   readonly errorRates: ErrorRates = new ErrorRates();
-  /** The workers that have answered a request which another one could not read. */
+  /**
+   * The workers that have served a request which another worker could not decode, and so are known
+   * to have a newer definition of the method.
+   */
   readonly newerWorkers: Set<string> = new Set();
   readonly #shared: SharedHealth;
   readonly #health: WorkerHealth;
   /**
-   * Until when workers get no calls of this method, by node id. During an upgrade, some of them do
-   * not have it yet.
+   * For each worker that lacks this method, by node id, the time until which it gets no calls of
+   * the method. This happens during a rolling upgrade that adds the method.
    */
   readonly #missingUntil = new Map<string, number>();
-  /** Workers that did not have it when they were last asked. */
+  /** The workers that lacked this method when they were last called. */
   readonly #lacking = new Set<string>();
   readonly #peers = new WeakMap<WorkerGroup, NodeIds>();
   readonly #times = new WeakMap<WorkerGroup, CallTimes>();
-  /** Workers whose last call was overdue, but answered. */
+  /** The workers whose last call got a response, but only after it was overdue. */
   readonly #slow = new Set<string>();
   #wasTaken = false;
   #hasOtherDefinition = false;
   #askAgainAt = 0;
-  /** Since when the calls with an affinity key have failed. */
+  /** For each affinity key whose calls are failing, the time of the first failure. */
   readonly #failingKeys = new Map<string, number>();
   /** When a call last succeeded at a worker, by node id. */
   readonly #succeededAt = new Map<string, number>();
@@ -42,19 +45,23 @@ export class MethodStats {
     this.#health = health;
   }
 
-  /** The workers that should get calls of this method only if no other can take them. */
+  /**
+   * Returns the workers that are ejected or paused, for this method or for all methods. They get
+   * calls of this method only if no other worker can take them.
+   */
   avoided(now: number): readonly NodeIds[] {
     return listSets(this.#shared.health.avoided(now), this.#health.avoided(now));
   }
 
-  /**
-   * The workers that are avoided only because they have asked for a pause that is over by `until`.
-   */
+  /** Returns the workers that are healthy but have asked for a pause that ends by `until`. */
   paused(now: number, until: number): readonly string[] {
     return this.#health.paused(now, until).filter((nodeId) => !this.isDistrusted(nodeId, now));
   }
 
-  /** As {@link WorkerHealth.failing}. */
+  /**
+   * Returns the workers at which most calls fail, both for this method and for all methods. See
+   * {@link WorkerHealth.failing}.
+   */
   failing(now: number, excusesLate: boolean): readonly NodeIds[] {
     return [this.#shared.health.failing(now, excusesLate), this.#health.failing(now, excusesLate)];
   }
@@ -64,29 +71,38 @@ export class MethodStats {
     return avoided.length > 0 && avoided.some((nodeIds) => nodeIds.has(nodeId));
   }
 
-  /** As {@link WorkerHealth.isDistrusted}. */
+  /**
+   * Whether the worker is ejected or half-open, for this method or for all methods, while its peers
+   * are healthy.
+   */
   isDistrusted(nodeId: string, now: number): boolean {
     return this.#health.isDistrusted(nodeId, now) || this.#shared.health.isDistrusted(nodeId, now);
   }
 
-  /** Those of them that are avoided because of this method. */
+  /** Returns the workers that are ejected or paused by this method's own circuit breaker. */
   avoidedHere(now: number): ReadonlySet<string> {
     return this.#health.avoided(now);
   }
 
-  /** As {@link WorkerHealth.inTrouble}. */
+  /**
+   * Returns the workers that operators see as ejected for this method. See
+   * {@link WorkerHealth.ejectedOrHalfOpen}.
+   */
   inTrouble(now: number): readonly string[] {
     return [...this.#shared.health.inTrouble(now), ...this.#health.inTrouble(now)];
   }
 
-  /** Whether some worker lacks this method or is avoided because of it. */
+  /**
+   * Whether any worker lacks this method or is ejected for it. The method's calls then cannot use
+   * the same workers as the other methods of its service.
+   */
   hasOwnTrouble(now: number): boolean {
     return this.missing(now).size > 0 || this.avoidedHere(now).size > 0;
   }
 
   /**
-   * A call goes to the worker. One that lacked the method gets no others until it has taken this
-   * one.
+   * Records that a call is sent to the worker. If the worker lacked the method before, this call is
+   * a probe, and the worker is excluded again until it accepts the call.
    */
   begin(nodeId: string, now: number): void {
     if (this.#lacking.size > 0 && this.#lacking.has(nodeId)) this.#missingUntil.set(nodeId, now + MISSING_MS);
@@ -94,19 +110,23 @@ export class MethodStats {
     this.#health.begin(nodeId, now);
   }
 
-  /** As {@link WorkerHealth.streamed}. */
+  /**
+   * Records the first item of a stream in both circuit breakers. See {@link WorkerHealth.streamed}.
+   */
   streamed(nodeId: string, startedAt: number, now: number): void {
     this.#shared.health.streamed(nodeId, startedAt, now);
     this.#health.streamed(nodeId, startedAt, now);
   }
 
-  /** As {@link WorkerHealth.succeeded}. */
+  /** Records a successful call in both the method's circuit breaker and the shared one. */
   succeeded(nodeId: string, startedAt: number, now: number): void {
     this.#shared.health.succeeded(nodeId, startedAt, now);
     this.#health.succeeded(nodeId, startedAt, now);
   }
 
-  /** As {@link WorkerHealth.cleared}. */
+  /**
+   * Restores trust in the worker in both circuit breakers. See {@link WorkerHealth.restoreTrust}.
+   */
   cleared(nodeId: string, now: number): void {
     this.#shared.health.cleared(nodeId, now);
     this.#health.cleared(nodeId, now);
@@ -117,8 +137,8 @@ export class MethodStats {
   }
 
   /**
-   * A call succeeded at a worker; `key` is that of its affinity. Only needed while it
-   * {@link hasFailingKeys}.
+   * Records that a call succeeded at a worker. `key` is the call's affinity key, if it has one.
+   * This only needs to be called while {@link hasFailingKeys} is true.
    */
   noteWorking(nodeId: string, key: string | undefined, now: number): void {
     if (key !== undefined) this.#failingKeys.delete(key);
@@ -126,8 +146,10 @@ export class MethodStats {
   }
 
   /**
-   * A call with an affinity key failed. Returns whether the key is to blame: it failed before, and
-   * the worker has served others since. It would otherwise get one worker after another avoided.
+   * Records that a call with an affinity key failed, and returns whether the key rather than the
+   * worker is to blame. That is the case if the key has failed before and the worker has served
+   * other calls since then. Without this check, one bad key would get one worker after another
+   * ejected.
    */
   blameKey(nodeId: string, key: string, now: number): boolean {
     const since = this.#failingKeys.get(key) ?? now;
@@ -135,35 +157,44 @@ export class MethodStats {
     return (this.#succeededAt.get(nodeId) ?? since) > since;
   }
 
-  /** As {@link WorkerHealth.failed}. */
+  /**
+   * Records a failure of the worker in the method's circuit breaker, and usually also in the shared
+   * one.
+   */
   failed(nodeId: string, call: FailedCall, now: number): void {
     const { health, failedLast } = this.#shared;
     if (this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
     this.#health.failed(nodeId, call, now);
-    // A method that fails time and again says nothing about the others.
+    // Repeated failures of the same method say nothing about the worker's other methods, so only
+    // the first of them counts in the shared circuit breaker.
     if (failedLast.get(nodeId) === this) return health.dropped(nodeId, now);
     failedLast.set(nodeId, this);
     health.failed(nodeId, call, now);
   }
 
-  /** As {@link WorkerHealth.timedOut}. */
+  /** Records a timeout in both circuit breakers. See {@link WorkerHealth.timedOut}. */
   timedOut(now: number): void {
     this.#shared.health.timedOut(now);
     this.#health.timedOut(now);
   }
 
-  /** As {@link WorkerHealth.dropped}. */
+  /**
+   * Records in both circuit breakers that a call ended without showing whether its worker is
+   * healthy.
+   */
   dropped(nodeId: string, now: number): void {
     this.#shared.health.dropped(nodeId, now);
     this.#health.dropped(nodeId, now);
   }
 
-  /** The worker takes no calls of this method for a while. */
+  /** Records that the worker has asked not to get calls of this method before `until`. */
   refused(nodeId: string, until: number): void {
     this.#health.refused(nodeId, until);
   }
 
-  /** The worker is gone, has restarted or recovered. */
+  /**
+   * Discards everything known about a worker, because it is gone, has restarted or has recovered.
+   */
   forget(nodeId: string): void {
     this.#health.forget(nodeId);
     this.errorRates.forget(nodeId);
@@ -173,13 +204,18 @@ export class MethodStats {
     this.forgetMissing(nodeId);
   }
 
-  /** The worker may have got the method. */
+  /**
+   * Forgets that the worker lacked this method, because the worker may have registered it since.
+   */
   forgetMissing(nodeId: string): void {
     this.#lacking.delete(nodeId);
     this.#missingUntil.delete(nodeId);
   }
 
-  /** Those of a group that have the method, as far as known. Stays up to date. */
+  /**
+   * Returns the workers of a group that are not known to lack the method. The result is a live view
+   * that follows later changes.
+   */
   peersIn(group: WorkerGroup): NodeIds {
     const lacking = this.#lacking;
     const peers = this.#peers.get(group) ?? {
@@ -192,22 +228,23 @@ export class MethodStats {
     return peers;
   }
 
-  /** A worker said that it does not have the method, or has another definition of it. */
+  /** Records that a worker does not have the method, or has an incompatible definition of it. */
   noteMissing(nodeId: string, now: number, hasOtherDefinition = false): void {
     this.#hasOtherDefinition = hasOtherDefinition;
     this.#missingUntil.set(nodeId, now + MISSING_MS);
     this.#lacking.add(nodeId);
   }
 
-  /** A worker has taken a call, so it has the method. */
+  /** Records that a worker has accepted a call, which proves that the worker has the method. */
   noteTaken(nodeId: string): void {
     this.#wasTaken = true;
     if (this.#lacking.size > 0 && this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
   }
 
   /**
-   * Whether a call may go to a worker that lacked the method. While one {@link mayCome}, the other
-   * calls wait for the outcome.
+   * Returns whether a call may now probe a worker that lacked the method. While
+   * {@link mayBecomeAvailable} is true, only one probe is allowed every 250 ms, and the other calls
+   * wait for its result.
    */
   tryAskingAgain(now: number): boolean {
     if (this.mayCome && now < this.#askAgainAt) return false;
@@ -216,24 +253,30 @@ export class MethodStats {
   }
 
   /**
-   * Whether calls wait when no worker has the method. They do, unless the workers have another
-   * definition of it.
+   * Whether calls should wait when no worker has the method, because a worker may still register
+   * it. False if the last worker that refused it has an incompatible definition of the method.
    */
   get mayCome(): boolean {
     return !this.#hasOtherDefinition;
   }
 
-  /** Whether any worker has ever taken a call. */
+  /** Whether any worker has ever accepted a call of this method. */
   get wasTaken(): boolean {
     return this.#wasTaken;
   }
 
-  /** Like {@link missing}, with those that are due to be asked again. */
+  /**
+   * All workers that lacked the method when they were last called. Unlike {@link missing}, this
+   * includes the workers that are due to be probed again.
+   */
   get lacking(): NodeIds {
     return this.#lacking;
   }
 
-  /** The workers that do not have the method, as far as known. */
+  /**
+   * Returns the workers that currently get no calls of this method, because they recently lacked
+   * it.
+   */
   missing(now: number): NodeIds {
     if (this.#missingUntil.size === 0) return this.#missingUntil;
     for (const [nodeId, until] of this.#missingUntil) if (until <= now) this.#missingUntil.delete(nodeId);
@@ -241,8 +284,9 @@ export class MethodStats {
   }
 
   /**
-   * How long calls take at these workers. One method can stand for a large model at some, and for a
-   * small one at others.
+   * Returns the latency statistics of the method at a group of workers. Each group has its own
+   * statistics, because the same method can, for example, run a large model at some workers and a
+   * small model at others.
    */
   timesIn(group: WorkerGroup): CallTimes {
     let times = this.#times.get(group);
@@ -253,27 +297,33 @@ export class MethodStats {
     return times;
   }
 
-  /** A call has ended at a worker: with an overdue response, or otherwise. */
+  /** Records whether the call that has just ended at a worker got an overdue response. */
   noteSlow(nodeId: string, isSlow: boolean): void {
     if (isSlow) this.#slow.add(nodeId);
     else if (this.#slow.size > 0) this.#slow.delete(nodeId);
   }
 
-  /** Workers that work, but take far longer than the others. */
+  /** The workers that do respond, but whose last response took far longer than usual. */
   get slow(): NodeIds {
     return this.#slow;
   }
 }
 
-/** The histories of all methods that a client calls. */
+/** The {@link MethodStats} of all methods that a client calls. */
 export class MethodStatsTable {
-  /** By fingerprint and name: a worker may have only one of two definitions. */
+  /**
+   * The statistics by fingerprint and then by method name. Two definitions of a method are tracked
+   * separately, because a worker may have only one of them.
+   */
   readonly #byMethod = new Map<string, Map<string, MethodStats>>();
   readonly #histories: MethodStats[] = [];
   readonly #shared: SharedHealth;
   readonly #createHealth: () => WorkerHealth;
 
-  /** `createHealth` is called for each method; `shared` is what all know together. */
+  /**
+   * `createHealth` creates the circuit breaker of each method. `shared` is the circuit breaker that
+   * all methods have in common.
+   */
   constructor(createHealth: () => WorkerHealth, shared: WorkerHealth = createHealth()) {
     this.#createHealth = createHealth;
     this.#shared = { health: shared, failedLast: new Map() };
@@ -289,36 +339,39 @@ export class MethodStatsTable {
     return history;
   }
 
-  /** The workers that operators see as avoided, for each method that has some. */
+  /** Returns the workers that operators see as ejected, for each method that has any. */
   inTrouble(now: number): readonly { readonly method: string; readonly avoided: readonly string[] }[] {
     return [...this.#byMethod.values()]
       .flatMap((byName) => [...byName].map(([method, history]) => ({ method, avoided: history.inTrouble(now) })))
       .filter(({ avoided }) => avoided.length > 0);
   }
 
-  /** The workers that are avoided with any method, by node id. */
+  /** Returns the node ids of the workers that are ejected or paused for at least one method. */
   avoided(now: number): readonly string[] {
     const sets = [this.#shared.health.avoided(now), ...this.#histories.map((history) => history.avoidedHere(now))];
     return [...new Set(sets.flatMap((nodeIds) => [...nodeIds]))];
   }
 
-  /** The worker is gone, has restarted or recovered: its failures no longer count. */
+  /**
+   * Discards a worker's failures for all methods, because it is gone, has restarted or has
+   * recovered.
+   */
   forget(nodeId: string): void {
     this.#shared.health.forget(nodeId);
     this.#shared.failedLast.delete(nodeId);
     for (const history of this.#histories) history.forget(nodeId);
   }
 
-  /** The worker has announced another service, so it may have methods that it lacked. */
+  /** Forgets which methods a worker lacked. Called when the worker announces different services. */
   forgetMissing(nodeId: string): void {
     for (const history of this.#histories) history.forgetMissing(nodeId);
   }
 }
 
-/** What the methods know together. */
+/** The circuit breaker that all methods share. */
 interface SharedHealth {
   readonly health: WorkerHealth;
-  /** Which method failed last at a worker, by node id. */
+  /** The method that most recently failed at each worker, by node id. */
   readonly failedLast: Map<string, MethodStats>;
 }
 

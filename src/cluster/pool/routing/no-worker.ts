@@ -1,6 +1,6 @@
 /**
- * The errors of a call that has found no worker: what was looked for, what is there, and what to
- * check.
+ * Builds the errors for calls that found no worker. Each message says what the call was looking
+ * for, which workers exist, and what the user should check.
  */
 import { RpcError } from '../../../base/errors/rpc-error.ts';
 import { isActive, type NodeInfo, type Tags } from '../../swim/node-info.ts';
@@ -8,16 +8,19 @@ import { type CandidatePool, isMatch } from './candidates.ts';
 import type { TagFilter } from './tag-filter.ts';
 import { isServing, mayHaveService, type Worker } from './worker.ts';
 
-/** What a registry knows when a call fails. */
+/** The state of the worker registry that is needed to explain why a call found no worker. */
 export interface KnownWorkers {
   /** All workers, whatever the call's filter. */
   readonly workers: readonly Worker[];
   readonly workerFilter: TagFilter;
-  /** The result of {@link findElsewhere}. */
+  /** A hint about a node that has the service but gets no calls, from {@link findElsewhere}. */
   readonly elsewhere: string | undefined;
 }
 
-/** The error for a call that any worker of the pool could have taken. */
+/**
+ * Returns the error for a call that could have gone to any worker of the pool, but found none
+ * available.
+ */
 export function noWorkerError(pool: CandidatePool, { workers, workerFilter, elsewhere }: KnownWorkers): RpcError {
   const matching = [...pool.healthy, ...pool.suspect];
   const [example] = workers;
@@ -44,8 +47,8 @@ export function noWorkerError(pool: CandidatePool, { workers, workerFilter, else
 }
 
 /**
- * If no worker of the pool announces its service, returns a sentence that names a node which does,
- * and the tags that it lacks.
+ * If no worker of the pool announces the pool's service, but another node does, returns a sentence
+ * that names this node and the tags that it lacks.
  */
 export function findElsewhere(
   { service = '', matching, filter }: CandidatePool,
@@ -61,14 +64,15 @@ export function findElsewhere(
   return `The node ${node.nodeId} has ${service}, but ${lack}. Its tags are ${listTags(node.tags)}`;
 }
 
-/** The services of these nodes, each once. */
+/** Returns the names of the services that these nodes announce, without duplicates. */
 export function announcedServices(nodes: readonly NodeInfo[]): readonly string[] {
   return [...new Set(nodes.flatMap(({ services = [] }) => services))];
 }
 
 /**
- * The error for a call that names a node. The call's own error says which one. `worker` is the node
- * as a worker, if it is one.
+ * Returns the error for a call whose option `nodeId` names a node that cannot take the call. The
+ * message omits the node id, which the retry loop adds. `worker` is undefined if the node is not a
+ * worker.
  */
 export function namedWorkerError(pool: CandidatePool, { node, worker, workerFilter }: NamedNode): RpcError {
   const { service = '' } = pool;
@@ -106,7 +110,7 @@ function listTags(tags: Tags): string {
   return `${pairs.join(',') || 'none'}${hidden > 0 ? ` and ${hidden} more` : ''}`;
 }
 
-/** What to tell a node that could have served its own call. */
+/** The hint that is added to an error when the local node could have served its own call. */
 export const LOCAL_ADVICE = 'A node calls itself only with workers: { includeLocal: true }';
 const NOT_READY = 'their health is NOT_SERVING. If they are starting, raise waitForWorkerMs';
 const MAX_SHOWN_TAGS = 8;

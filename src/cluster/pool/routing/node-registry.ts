@@ -5,9 +5,9 @@ import { expectNodeSource, type NodeSource } from './node-source.ts';
 import { parseTagFilter, type TagFilterInput } from './tag-filter.ts';
 
 /**
- * A read-only view of all nodes of a cluster, with their state, tags and last contact. It keeps no
- * copy, so each answer is what the membership knows at that moment. Failed and departed nodes are
- * included until the membership forgets them.
+ * A read-only view of all nodes of a cluster, with their state, tags and last contact. The registry
+ * keeps no copy of the nodes, so each method returns what the membership knows at that moment.
+ * Nodes that have failed or left are included until the membership forgets them.
  *
  * @example
  * const registry = new NodeRegistry(cluster);
@@ -29,15 +29,16 @@ export class NodeRegistry {
     return this.#source.nodes().length;
   }
 
-  /** One node, in any state. */
+  /** Returns the node with this id, in any state, or undefined if the node is unknown. */
   node(nodeId: string): NodeInfo | undefined {
     const source = this.#source;
     return source.node ? source.node(nodeId) : source.nodes().find((node) => node.nodeId === nodeId);
   }
 
   /**
-   * The nodes whose tags match, in any state; without a filter, all of them. @throws RpcError
-   * `INVALID_ARGUMENT` for a wrong filter.
+   * Returns the nodes whose tags match the filter, in any state. Without a filter, returns all
+   * nodes.
+   * @throws RpcError `INVALID_ARGUMENT` for an invalid filter.
    */
   nodes(filter: TagFilterInput = {}): readonly NodeInfo[] {
     const { matches } = parseTagFilter(filter);
@@ -45,8 +46,8 @@ export class NodeRegistry {
   }
 
   /**
-   * Calls `listener` after every change, in order. Returns a function that unsubscribes it. A
-   * change of the load or the last contact has no event.
+   * Calls `listener` after every membership change, in order. Returns a function that unsubscribes
+   * the listener. Changes of a node's load or last contact do not cause an event.
    * @throws RpcError `FAILED_PRECONDITION` after {@link close}.
    */
   subscribe(listener: (event: MembershipEvent) => void): () => void {

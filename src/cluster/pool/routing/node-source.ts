@@ -1,7 +1,7 @@
 /**
- * This folder has the rules of a pool: which nodes are workers, how loaded each one is, which one
- * gets the next call, and which ones to avoid. Everything here is pure: it never probes, connects
- * or waits.
+ * This folder contains the routing rules of a worker pool: which nodes are workers, how loaded each
+ * worker is, which worker gets the next call (load balancing), and which workers are ejected
+ * (outlier detection). The code is pure: it never probes, connects or waits.
  */
 
 import { invalidArgument } from '../../../base/errors/expect.ts';
@@ -11,24 +11,28 @@ import type { MembershipEvent } from '../../swim/effects.ts';
 import type { NodeInfo } from '../../swim/node-info.ts';
 import type { ServiceLoads } from '../../swim/service-loads.ts';
 
-/** Where registries learn about nodes: a `ClusterMembership`, or anything like it. */
+/**
+ * The source from which a registry learns about nodes: a `ClusterMembership`, or any other object
+ * with these methods.
+ */
 export interface NodeSource {
-  /** Every node that is known now, including failed and departed ones that are still remembered. */
+  /** Returns all known nodes, including nodes that have failed or left and are still remembered. */
   nodes(): readonly NodeInfo[];
   /** Present if the source fetches its nodes only when a call needs them. @internal */
   readonly listing?: Listing;
-  /** One of them, without a search. @internal */
+  /** Looks up one node by its id, which is faster than searching `nodes()`. @internal */
   node?(nodeId: string): NodeInfo | undefined;
-  /** Whether the node that has this view reaches most of its cluster. @internal */
+  /** Whether the node that provides this view can reach a majority of its cluster. @internal */
   hasQuorum?(): boolean;
   /**
-   * Calls `listener` after every change, in order; with `coalesceMs` 0 at once. Returns a function
-   * that unsubscribes it.
+   * Calls `listener` after every membership change, in order. If `coalesceMs` is 0, the listener is
+   * called without delay. Returns a function that unsubscribes the listener.
    */
   subscribe(listener: (event: MembershipEvent) => void, options?: { readonly coalesceMs?: number }): () => void;
   /**
-   * Calls `listener` when the local node changes its tags or services, or leaves. No event says
-   * that. Returns a function that unsubscribes it. @internal
+   * Calls `listener` when the local node changes its tags or services, or leaves the cluster.
+   * {@link subscribe} has no events for these changes. Returns a function that unsubscribes the
+   * listener. @internal
    */
   onLocalChange?(listener: (node: NodeInfo) => void): () => void;
   /**
@@ -36,11 +40,14 @@ export interface NodeSource {
    * unsubscribes it. @internal
    */
   onLoad?(listener: (report: LoadReport) => void): () => void;
-  /** Keeps the loads that `balancer` wants fresh. Returns a function that ends this. @internal */
+  /**
+   * Keeps the load reports up to date for the nodes that `balancer` asks for. Returns a function
+   * that stops doing so. @internal
+   */
   followLoads?(balancer: LoadBalancer): () => void;
   /**
-   * Random numbers for the built-in strategies, the time for `worker.report`, and a log for filters
-   * that throw. @internal
+   * Provides random numbers for the built-in strategies, the clock for `worker.report`, and a
+   * logger for filters that throw. @internal
    */
   readonly runtime?: {
     readonly random: Random;
@@ -49,38 +56,54 @@ export interface NodeSource {
   };
 }
 
-/** @throws RpcError `INVALID_ARGUMENT` for anything but a {@link NodeSource}. @internal */
+/**
+ * Checks that an argument is a {@link NodeSource}.
+ * @throws RpcError `INVALID_ARGUMENT` if it is not.
+ * @internal
+ */
 export function expectNodeSource(source: NodeSource): void {
   if (typeof source?.nodes !== 'function' || typeof source.subscribe !== 'function')
     throw invalidArgument('source', 'a cluster: node.cluster, or the result of await server.enableCluster()', source);
 }
 
-/** How far a source is with fetching its nodes. */
+/** The progress of a {@link NodeSource} that has to fetch its list of nodes from the cluster. */
 export interface Listing {
-  /** Set during the first attempt, for a few seconds at most. Resolves whatever the outcome. */
+  /**
+   * Set while the first attempt to fetch the nodes is running, for a few seconds at most. The
+   * promise resolves whether or not the attempt succeeds.
+   */
   readonly pending: Promise<void> | undefined;
-  /** Whether no node is known, and waiting cannot change that. */
+  /**
+   * Whether no node is known and waiting cannot help, for example because the cluster has refused
+   * this caller.
+   */
   readonly isRefused: boolean;
-  /** Why the nodes are unknown or out of date; undefined while they are current. */
+  /**
+   * Returns the reason why the list of nodes is missing or out of date, or undefined if it is
+   * current.
+   */
   obstacle(): RpcError | undefined;
 }
 
-/** The load of a node, as it reported it. */
+/** The load that a node has reported. */
 export interface LoadReport {
   readonly nodeId: string;
-  /** Calls in flight on its server. */
+  /** The number of calls in flight on the node's server. */
   readonly load: number;
-  /** The same by service, if it has several and has said. @internal */
+  /**
+   * The calls in flight for each service, if the node has several services and reports them
+   * separately. @internal
+   */
   readonly serviceLoads?: ServiceLoads | undefined;
-  /** When the report came, on the monotonic clock. */
+  /** When the report arrived, in milliseconds on the monotonic clock. */
   readonly atMs: number;
 }
 
-/** Something that balances over nodes. */
+/** A load balancer that needs up-to-date load reports from some nodes. */
 export interface LoadBalancer {
   /**
-   * Returns the ids of the nodes whose loads it needs now. Called about once a second with the
-   * monotonic time.
+   * Returns the ids of the nodes whose loads the balancer currently needs. Called about once a
+   * second with the monotonic time.
    */
   wantedLoads(now: number): readonly string[];
 }

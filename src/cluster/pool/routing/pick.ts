@@ -1,14 +1,17 @@
 /**
- * The pick: the one place that ranks workers for a call. Other parts only mark workers, and a
- * strategy chooses among those that are left.
+ * The first step of load balancing, and the only place that ranks the workers for a call. Other
+ * modules only sort workers into the sets of {@link PickFilters}. This module applies those sets,
+ * and a strategy then chooses among the remaining workers.
  *
- * A call's address says which workers count ({@link addressedWorkers}). Then:
+ * If the call has an address (a node id or a key), only the worker at that address is considered:
+ * see {@link addressedWorkers}. Then these rules apply:
  *
- * 1. A barred worker never gets the call.
- * 2. Of the others, healthy workers go before suspect ones, then trusted before avoided ones, then
- *    those that have not failed the call.
- * 3. If the best workers are all full, the call waits for them, unless a spare worker is free.
- * 4. Among the free ones, preferred workers go first, unless all of those are failing.
+ * 1. An excluded worker never gets the call.
+ * 2. The other workers are ranked. Healthy workers go before suspect ones. Within each of those
+ *    groups, trusted workers go before ejected ones, and then workers that have not failed this
+ *    call go before those that have.
+ * 3. If all workers of the best rank are full, the call waits, unless a fallback worker is free.
+ * 4. Among the free workers, preferred ones go first, unless all of those are failing.
  */
 import { hashText } from '../../../base/util/hash-text.ts';
 import type { CandidatePool } from './candidates.ts';
@@ -17,18 +20,22 @@ import { firstAfter } from './strategies.ts';
 import type { LiveWorker } from './worker.ts';
 import type { NodeIds } from './worker-health.ts';
 
-/** The one worker that a call must reach. A call without an address goes to any worker. */
+/**
+ * Identifies the one worker that a call must reach: a node by its id, or the owner of a key. A call
+ * without an address can go to any worker.
+ */
 export type Address =
   | { readonly kind: 'node'; readonly nodeId: string }
   /**
-   * `hash` takes the place of the key's own, once a worker has said what its schema or interceptors
-   * make of the key.
+   * `hash`, if present, is used instead of the hash of `key`. A worker's schema or interceptors may
+   * transform the key, and a worker that then does not own the key reports the right hash in its
+   * refusal.
    */
   | { readonly kind: 'owner'; readonly key: string; readonly hash?: number };
 
 /**
- * What is known about the workers for one call, as sets of node ids. Usually all sets are empty,
- * and a pick then takes constant time.
+ * The sets of node ids that restrict or rank the workers for one call. Usually all sets are empty,
+ * and filtering then takes constant time.
  */
 export interface Marks {
   /**
@@ -36,40 +43,42 @@ export interface Marks {
    * just refused the call.
    */
   readonly barred: readonly NodeIds[];
-  /** Workers that a circuit breaker avoids, or that have asked for a pause. */
+  /** Workers that a circuit breaker has ejected, or that have asked for a pause. */
   readonly avoided: readonly NodeIds[];
   /** Workers that have failed this call. */
   readonly failed: readonly NodeIds[];
   /** Workers without a free slot. */
   readonly full: readonly NodeIds[];
   /**
-   * Avoided workers that are only slow, once the call has waited so long that a slow worker is
+   * Workers that are slow but do respond. They get the call instead of letting it wait, even if
+   * they are ejected. The set is empty until the call has waited so long that a slow worker is
    * better than none.
    */
   readonly spare: readonly NodeIds[];
   /**
-   * Workers that lose against any other free worker of their rank. This mark never makes a call
-   * wait.
+   * Workers that are chosen only if no other worker of the same rank is free. The call never waits
+   * in order to avoid these workers.
    */
   readonly last: readonly NodeIds[];
   /**
-   * Workers that the call or the option `prefer` prefers. Each set narrows those of the one before.
-   * This mark never makes a call wait either.
+   * Workers that the call itself or the option `prefer` prefers. Each set narrows the result of the
+   * previous set. The call never waits for a preferred worker.
    */
   readonly preferred: readonly NodeIds[];
   /**
-   * Workers at which most calls fail. They need not be avoided, because a circuit breaker avoids at
-   * most half of the workers.
+   * Workers at which most calls fail, and which therefore lose their preference. They are not
+   * necessarily ejected, because a circuit breaker ejects at most half of the workers.
    */
   readonly failing: readonly NodeIds[];
 }
 
-/** The workers that count for a call, each list in ascending order of node id. */
+/** The workers that are considered for a call. Each list is in ascending order of node id. */
 export type Workers = Pick<CandidatePool, 'healthy' | 'suspect'>;
 
 /**
- * Returns the workers that a call may reach whose address stands for `worker`. A suspect owner gets
- * no call until its fate is known.
+ * Returns the workers to consider for a call whose address resolves to `worker`. A suspect worker
+ * still gets calls that name its node id. Calls for its keys wait until the worker either recovers
+ * or is declared failed.
  */
 export function addressedWorkers(worker: LiveWorker | undefined, address: Address): Workers {
   return {
@@ -79,8 +88,8 @@ export function addressedWorkers(worker: LiveWorker | undefined, address: Addres
 }
 
 /**
- * Returns the worker of the pool that an address stands for now. That can be the local node,
- * whatever `includeLocal` says.
+ * Returns the worker of the pool that an address currently resolves to. The result can be the local
+ * node, even if `includeLocal` is not set.
  */
 export function workerAt(pool: CandidatePool, address: Address): LiveWorker | undefined {
   if (address.kind === 'owner') return pool.owners[chooseByHash(pool.owners, address.hash ?? hashText(address.key))];
@@ -88,7 +97,9 @@ export function workerAt(pool: CandidatePool, address: Address): LiveWorker | un
   return worker?.nodeId === address.nodeId ? worker : undefined;
 }
 
-/** Returns the workers that a strategy may choose from. The call has to wait if there is none. */
+/**
+ * Returns the workers from which a strategy may choose. If the list is empty, the call has to wait.
+ */
 export function freeWorkers(workers: Workers, marks: Marks): readonly LiveWorker[] {
   const { barred, failed, full, spare, last } = marks;
   const free = without(bestWorkers(workers, marks), full);
@@ -98,13 +109,13 @@ export function freeWorkers(workers: Workers, marks: Marks): readonly LiveWorker
   return without(spares, [...barred, ...failed, ...full]);
 }
 
-/** Returns the workers of the best rank that has any, whether they are free or not. */
+/** Returns the workers of the best rank that is not empty, including those that are full. */
 export function bestWorkers({ healthy, suspect }: Workers, { barred, avoided, failed }: Marks): readonly LiveWorker[] {
   const ready = without(healthy, barred);
   return unmarkedIfAny(unmarkedIfAny(ready.length > 0 ? ready : without(suspect, barred), avoided), failed);
 }
 
-/** Whether some worker is in none of the sets. */
+/** Whether at least one of the workers is in none of the given sets. */
 export function hasUnmarked({ healthy, suspect }: Workers, marked: readonly NodeIds[]): boolean {
   const isUnmarked = ({ nodeId }: LiveWorker): boolean => !isAmong(nodeId, marked);
   return healthy.some(isUnmarked) || suspect.some(isUnmarked);
@@ -118,13 +129,16 @@ function preferredAmong(workers: readonly LiveWorker[], { preferred, failing }: 
   }, workers);
 }
 
-/** Leaves the marked workers out, unless no other one is left. */
+/** Returns the workers that are in none of the sets, or all workers if that would leave none. */
 function unmarkedIfAny(workers: readonly LiveWorker[], marked: readonly NodeIds[]): readonly LiveWorker[] {
   const others = without(workers, marked);
   return others.length > 0 ? others : workers;
 }
 
-/** Returns the same list if all sets are empty: strategies cache by it. */
+/**
+ * Returns the workers that are in none of the sets. If all sets are empty, the same array is
+ * returned, because strategies use the array as a cache key.
+ */
 function without(workers: readonly LiveWorker[], marked: readonly NodeIds[]): readonly LiveWorker[] {
   return isEmpty(marked) ? workers : workers.filter(({ nodeId }) => !isAmong(nodeId, marked));
 }

@@ -1,12 +1,13 @@
 /**
- * Rendezvous hashing, which gives a key its owner or its first choice. All callers must agree on
- * it: see docs/internals/protocol.md.
+ * Rendezvous hashing (highest random weight, Thaler and Ravishankar 1998). It determines the owner
+ * of a key, and the preferred worker for an affinity key. All callers must compute the same result,
+ * so the algorithm is part of the protocol: see docs/internals/protocol.md.
  */
 import { hashText } from '../../../base/util/hash-text.ts';
 
 /**
- * Returns the index of the worker whose id scores highest with the key, leaving out the indexes in
- * `passed`. The first one wins a tie.
+ * Returns the index of the worker with the highest score for a key, ignoring the indexes in
+ * `skipped`. In a tie, the earlier worker wins.
  */
 export function chooseByHash(
   workers: readonly HashedWorker[],
@@ -26,8 +27,8 @@ export function chooseByHash(
 }
 
 /**
- * The last step of MurmurHash3, shortened: makes the score depend on all bits of both hashes.
- * Otherwise similar hashes would get uneven shares.
+ * A shortened version of MurmurHash3's finalizer, which makes the result depend on all bits of the
+ * input. Without this step, workers with similar id hashes would get uneven shares of the keys.
  */
 export function mix(hash: number): number {
   const mixed = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);

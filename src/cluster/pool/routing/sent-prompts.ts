@@ -1,37 +1,50 @@
 import { crc32 } from '../../../base/util/hash-text.ts';
 import { partitionPoint } from '../../../base/util/lists.ts';
 
-/** The first `length` bytes of a prompt. */
+/** The hash of the first `length` bytes of a prompt. */
 export interface Prefix {
   readonly length: number;
   readonly hash: number;
 }
 
-/** A prompt as the hashes of its prefixes, the shortest first. */
+/**
+ * A prompt, represented by the hashes of its prefixes. Each list begins with the shortest prefix.
+ */
 export interface Prompt {
   readonly whole: Prefix;
   /**
-   * At the same lengths for every prompt, each 3 % longer than the one before: 1 MiB has 280 of
-   * them.
+   * Prefixes at fixed lengths that are the same for every prompt. Each is about 3 % longer than the
+   * previous one, so a prompt of 1 MiB has 280 of them.
    */
   readonly prefixes: readonly Prefix[];
-  /** Further ones near its end, which tell short turns behind a long system prompt apart. */
+  /**
+   * Additional prefixes that end close to the end of the prompt. They distinguish conversations
+   * that differ only in a few short turns after a long system prompt.
+   */
   readonly tail: readonly Prefix[];
-  /** The same for all turns of a conversation, at every caller. A plain text has none. */
+  /**
+   * A hash of one early message, which identifies the conversation. It is the same for all turns
+   * and at every caller. A plain text has no key.
+   */
   readonly key?: number;
-  /** Where the message of the key ends. */
+  /** The byte offset at which the message that `key` was computed from ends. */
   readonly keyEnd?: number;
-  /** A worker that has got fewer bytes of the prompt counts as having none. Default 0. */
+  /**
+   * A worker that has received a shorter prefix of the prompt than this counts as having nothing
+   * cached. Default 0.
+   */
   readonly minCacheLength?: number;
   /**
-   * 0 for a first turn. With a key: how many bytes the worker of the previous turn has at least.
+   * 0 for the first turn of a conversation, and positive for later turns. If the prompt has a
+   * `key`, this is a lower bound on the bytes that the worker of the previous turn has cached.
    */
   readonly earlierLength: number;
 }
 
 /**
- * Hashes the first MiB of `parts`. `tailLengths` are in ascending order. `extend` can be the faster
- * `crc32` of Node.js.
+ * Hashes the prefixes of a prompt, which is the concatenation of `parts`, up to its first MiB.
+ * `tailLengths` are the lengths of the `tail` prefixes, in ascending order. Callers may pass the
+ * faster `crc32` of Node.js as `extend`.
  */
 export function hashPrompt(
   parts: readonly Uint8Array[],
@@ -46,7 +59,7 @@ export function hashPrompt(
       crc = extend(piece, crc);
       at += piece.length;
       length += piece.length;
-      // With 31 bits, a hash takes no memory of its own in a set.
+      // Shorten the hash to 31 bits, so that V8 stores it as a small integer without an allocation.
       if (length === tailLengths[tail.length]) tail.push({ length, hash: crc >> 1 });
       if (length < next) continue;
       prefixes.push({ length, hash: crc >> 1 });
@@ -56,18 +69,20 @@ export function hashPrompt(
 }
 
 /**
- * What each worker was sent lately: a guess at its prefix cache. It has two generations of at most
- * {@link MAX_HASHES} hashes each.
+ * Remembers the prompt prefixes that were recently sent to each worker, as an estimate of the
+ * worker's prefix cache. To bound memory, the hashes are kept in two generations of at most
+ * {@link MAX_HASHES} each, and the older generation is dropped when the newer one is full.
  */
 export class SentPrompts {
   #recent = new Map<string, Set<number>>();
   #older = new Map<string, Set<number>>();
   #size = 0;
-  /** The newest first. */
+  /** The prompts that were most recently sent to any worker, the newest first. */
   #latest: readonly (Pick<Prompt, 'whole' | 'earlierLength'> & { readonly hashes: readonly number[] })[] = [];
 
   /**
-   * A plain text has no messages. It is known to be a later turn only if it continues the last one.
+   * Hashes a plain text as a prompt. A plain text has no message boundaries, so it is recognized as
+   * a later turn of a conversation only if it extends the most recently sent prompt.
    */
   read(text: string): Prompt {
     const bytes = Buffer.from(text.slice(0, MAX_PROMPT_BYTES));
@@ -80,19 +95,23 @@ export class SentPrompts {
     return { ...hashPrompt([bytes], tail), earlierLength: continuesLast ? text.length : 0 };
   }
 
-  /** How many bytes of a prompt a worker has got. */
+  /**
+   * Returns the length in bytes of the longest prefix of the prompt that was sent to this worker.
+   */
   lengthAt(nodeId: string, prompt: Prompt): number {
     const [recent, older] = [this.#recent.get(nodeId), this.#older.get(nodeId)];
     return longestKnown(prompt, ({ hash }) => recent?.has(hash) === true || older?.has(hash) === true);
   }
 
   /**
-   * The length of the system prompt: what a new conversation shares with the last prompt, or where
-   * three of the latest ones part from it.
+   * Estimates the length of the prefix that many conversations share, such as a system prompt. That
+   * is the prefix that a new conversation shares with the previous prompt, or the point at which at
+   * least three recent prompts diverge from this one.
    */
   popularLength(prompt: Prompt): number {
     const isNew = prompt.earlierLength === 0;
-    // Fixed examples look like earlier turns, but always end at the same place.
+    // A prompt with few-shot examples looks like a later turn of a conversation. Unlike real turns,
+    // the examples always end at the same offset, so compare prompts with the same `earlierLength`.
     const others = this.#latest.filter(({ earlierLength }) => isNew || earlierLength === prompt.earlierLength);
     const shared = others.map(({ hashes }) => longestKnown(prompt, ({ hash }) => hashes.includes(hash)));
     return Math.max(
@@ -114,8 +133,8 @@ export class SentPrompts {
   }
 
   /**
-   * Undoes {@link add}. The worker keeps the first `keptLength` bytes, which it got with earlier
-   * prompts.
+   * Undoes {@link add}. The hashes of the first `keptLength` bytes are kept, because the worker had
+   * already received those bytes with earlier prompts.
    */
   remove(nodeId: string, { prefixes, tail, whole }: Prompt, keptLength: number): void {
     const sent = this.#recent.get(nodeId);
@@ -133,6 +152,7 @@ function longestKnown({ prefixes, tail }: Prompt, isKnown: (prefix: Prefix) => b
   );
 }
 
+/** Only this many leading bytes of a prompt are hashed. */
 export const MAX_PROMPT_BYTES: number = 1024 * 1024;
 const LATEST = 9;
 const MIN_STEP = 16;

@@ -3,13 +3,16 @@ import { capacityOf, isServing, type LiveWorker } from './worker.ts';
 import type { WorkerLoads } from './worker-loads.ts';
 
 /**
- * What the tags of the workers say about one service: who is not ready for it, and who has which
- * capacity. Valid until they change.
+ * The per-service information in the workers' tags: which workers are not ready for one service,
+ * and what capacity each worker has for it. An instance is valid until the workers change.
  */
 export class ServiceWorkers {
-  /** By node id. */
+  /** The node ids of the workers that are not ready for the service. */
   readonly notServing: ReadonlySet<string>;
-  /** Copies of the workers for which the capacity or the load of the service is what counts. */
+  /**
+   * Maps a worker to a copy that has the capacity and load of this service instead of those of the
+   * whole worker. Only workers for which the two can differ have a copy.
+   */
   readonly #weighted = new Map<LiveWorker, LiveWorker>();
   readonly #hash: number;
   /** Whether the load of some worker includes calls of other services. */
@@ -26,9 +29,9 @@ export class ServiceWorkers {
   }
 
   /**
-   * The candidates as a strategy compares them: with their capacity for the service, and the share
-   * of it that is in use. The calls of other services only break ties. For a built-in choice by
-   * affinity, they do not count at all.
+   * Returns the candidates as a strategy should compare them: with their capacity for this service,
+   * and with a cost that is the used share of that capacity. Calls of other services only break
+   * ties. When a built-in strategy chooses by affinity, those calls do not count at all.
    */
   weigh(candidates: readonly LiveWorker[], loads: WorkerLoads, isByAffinity: boolean): readonly LiveWorker[] {
     if (this.#weighted.size === 0) return candidates;
@@ -50,7 +53,7 @@ function slotsOf({ capacity }: LiveWorker): number {
   return Number.isFinite(capacity) ? capacity : 1;
 }
 
-/** With its getters. */
+/** Returns a copy of the worker with a different capacity. The copy keeps the worker's getters. */
 function copyOf(worker: LiveWorker, capacity: number): LiveWorker {
   return Object.assign(Object.create(Object.getPrototypeOf(worker), Object.getOwnPropertyDescriptors(worker)), {
     capacity,

@@ -5,17 +5,17 @@ import type { Tags } from '../../swim/node-info.ts';
 import { type Affinity, AffinityChoice } from './affinity.ts';
 
 /**
- * How one of several workers is chosen.
+ * A load balancing strategy, which chooses one of several workers for a call.
  *
- * The registry decides who can be chosen at all: a strategy sees neither failed nor excluded
- * workers, and suspect ones only when there are no others.
+ * The registry decides which workers are eligible. A strategy never sees failed or excluded
+ * workers, and sees suspect workers only when there are no others.
  */
 export interface Strategy {
-  /** For messages and logs, for example `leastConnections`. */
+  /** The name used in messages and logs, for example `leastConnections`. */
   readonly name: string;
   /**
-   * Whether it looks at loads. If so, the loads of the workers are kept fresh while calls are made.
-   * Default true.
+   * Whether the strategy reads the workers' loads. If so, the loads are kept up to date while calls
+   * are being made. Default true.
    */
   readonly usesLoad?: boolean;
   /**
@@ -23,42 +23,50 @@ export interface Strategy {
    * the array must not be changed or kept.
    */
   pick<T extends Candidate>(candidates: readonly T[], context: PickContext): T;
-  /** How a built-in strategy follows affinities. @internal */
+  /** The state with which a built-in strategy routes calls that have an affinity. @internal */
   readonly affinities?: AffinityChoice;
 }
 
-/** What a strategy can look at when it chooses. */
+/** A worker that a {@link Strategy} can choose, with the information that the strategy can use. */
 export interface Candidate {
   readonly nodeId: string;
   readonly tags: Tags;
-  /** Calls in flight on it: those of this process, and those of others as of its last report. */
+  /**
+   * The number of calls in flight at the worker: those from this process, plus those from other
+   * clients as of the worker's last report.
+   */
   readonly callsInFlight: number;
   /**
-   * The load to compare workers by: lower is better. Calls from this process count in full, those
-   * of others half, because all clients send their calls to a worker that reports to be idle. Old
-   * reports count less. Calls of other services than the called one only break ties.
+   * The load by which workers are compared; lower is better. Calls from this process count in full.
+   * Calls from other clients count half, because all clients would otherwise rush to a worker that
+   * reports being idle. Old reports count less. Calls of services other than the called one only
+   * break ties.
    */
   readonly cost: number;
   /**
-   * How many calls it takes at once; Infinity when it did not say. `roundRobin` and `random` choose
-   * workers in proportion to it.
+   * The number of calls that the worker accepts at once, or Infinity if it has announced no limit.
+   * `roundRobin` and `random` choose workers in proportion to their capacity.
    */
   readonly capacity: number;
-  /** Saves hashing its id for each call. @internal */
+  /** The hash of `nodeId`, cached so that it is not computed for each call. @internal */
   readonly idHash?: number;
 }
 
-/** What a worker is chosen for. */
+/** Information about the call for which a {@link Strategy} chooses a worker. */
 export interface PickContext {
   /**
-   * The same object for every call of one service with an equal filter. A strategy that remembers
-   * something can do so per pool.
+   * An opaque object that is the same for all calls of one service with an equal filter. A strategy
+   * that keeps state can use it as a key, to keep separate state for each set of workers.
    */
   readonly pool: object;
-  /** Calls that belong together should go to the same worker, for as long as it is a candidate. */
+  /**
+   * The call's affinity, if it has one. Calls with the same affinity should go to the same worker
+   * for as long as that worker is a candidate.
+   */
   readonly affinity?: Affinity;
   /**
-   * With an affinity: how many workers match the filter, those that are full included. @internal
+   * The number of workers that match the filter, including full ones. Set only for calls with an
+   * affinity. @internal
    */
   readonly poolSize?: number;
 }
@@ -67,7 +75,8 @@ export interface PickContext {
 export type StrategyName = 'leastConnections' | 'powerOfTwoChoices' | 'roundRobin' | 'random';
 
 /**
- * Creates a built-in strategy. Calls with an affinity go by that.
+ * Creates a built-in strategy. Whatever the name, calls with an affinity are routed by their
+ * affinity instead.
  * @throws RpcError `INVALID_ARGUMENT` for an unknown name.
  */
 export function createStrategy(name: StrategyName, random: Random): Strategy {
@@ -103,7 +112,8 @@ const CHOICES: Readonly<Record<StrategyName, (random: Random) => Choose>> = {
 };
 
 /**
- * Draws candidates until one passes: those with half of the largest capacity pass half of the time.
+ * Weights a choice by capacity, using rejection sampling: calls `draw` until a candidate is
+ * accepted. A candidate with half of the largest capacity is accepted half of the time.
  */
 function chooseByCapacity(candidates: readonly Candidate[], random: Random, draw: () => number): number {
   const largest = largestCapacity(candidates);
@@ -114,7 +124,10 @@ function chooseByCapacity(candidates: readonly Candidate[], random: Random, draw
   }
 }
 
-/** Infinity also when a worker has none: capacities can then not be compared. */
+/**
+ * Returns the largest capacity among the candidates. The result is Infinity if any candidate has no
+ * limit, and the choice is then not weighted.
+ */
 function largestCapacity(candidates: readonly Candidate[]): number {
   let largest = largestCapacities.get(candidates);
   if (largest === undefined) {
@@ -124,11 +137,15 @@ function largestCapacity(candidates: readonly Candidate[]): number {
   return largest;
 }
 
-/** By list of candidates, which stays the same while the workers do. */
+/**
+ * Caches the largest capacity for each array of candidates. The same array is reused until the
+ * workers change.
+ */
 const largestCapacities = new WeakMap<readonly Candidate[], number>();
 
 /**
- * Two workers at random, and the less loaded one of them: costs the same for any number of workers.
+ * The "power of two choices": draws two workers at random and returns the less loaded one. This
+ * takes constant time for any number of workers.
  */
 function cheaperOfTwo(candidates: readonly Candidate[], random: Random): number {
   const first = randomInteger(random, candidates.length);
@@ -138,9 +155,10 @@ function cheaperOfTwo(candidates: readonly Candidate[], random: Random): number 
 }
 
 /**
- * Each worker in turn, separately for each filter. It starts anywhere, so that clients that start
- * together do not all begin with the same worker. It remembers the last worker instead of a
- * position, so that it continues with the next one when workers come and go.
+ * Chooses the workers in rotation, separately for each filter. The rotation starts at a random
+ * worker, so that clients that start together do not all begin with the same one. It remembers the
+ * last worker's id instead of an index, so that it continues with the right worker when workers
+ * join or leave.
  */
 function roundRobin(random: Random): Choose {
   const lastIds = new WeakMap<object, string>();
@@ -157,17 +175,18 @@ function roundRobin(random: Random): Choose {
 }
 
 /**
- * Returns the index of the first candidate whose id comes after `nodeId`, or their number if there
- * is none.
+ * Returns the index of the first candidate whose id sorts after `nodeId`, or the number of
+ * candidates if there is none.
  */
 export function firstAfter(candidates: readonly Candidate[], nodeId: string): number {
   return partitionPoint(candidates, (candidate) => candidate.nodeId <= nodeId);
 }
 
 /**
- * Chooses at random among workers with the same cost. Otherwise every client would send its first
- * calls to the same worker. Of very many workers it compares a part, which begins anywhere: the
- * best of those is hardly worse, and the choice stays fast.
+ * Returns the index of the worker with the lowest cost. Ties are broken at random, because every
+ * client would otherwise send its first calls to the same worker. In a very large pool, only
+ * {@link MAX_COMPARED} consecutive workers from a random start are compared, which keeps the choice
+ * fast and gives almost as good a result.
  */
 function chooseCheapest(candidates: readonly Candidate[], random: Random): number {
   const { length } = candidates;

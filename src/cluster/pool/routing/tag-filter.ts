@@ -3,26 +3,28 @@ import type { RpcError } from '../../../base/errors/rpc-error.ts';
 import type { Tags } from '../../swim/node-info.ts';
 
 /**
- * Selects nodes by their tags: all pairs of `"role=worker,zone=eu"` or of
- * `{ role: 'worker', zone: 'eu' }`, or a function. The function must look at the tags only, because
- * its result is remembered until a node changes. A worker for which it throws does not match, and a
- * warning is logged.
+ * Selects nodes by their tags. A filter is a string such as `"role=worker,zone=eu"`, an object such
+ * as `{ role: 'worker', zone: 'eu' }`, or a function. A node matches a string or an object if it
+ * has all the listed tags.
+ *
+ * A function must depend only on the tags, because its result is cached until a node changes. If
+ * the function throws for a worker, that worker does not match, and a warning is logged.
  */
 export type TagFilterInput = string | Tags | ((tags: Tags) => boolean);
 
-/** A {@link TagFilterInput} that was read and checked. */
+/** A {@link TagFilterInput} that has been parsed and validated. */
 export interface TagFilter {
   matches(tags: Tags): boolean;
   /**
-   * For messages: `role=worker,zone=eu`, `any tags`, or the name of the function. Equal for filters
-   * with the same pairs.
+   * The text that represents the filter in messages: for example `role=worker,zone=eu`, `any tags`,
+   * or the name of the function. Filters with the same pairs have the same description.
    */
   readonly description: string;
 }
 
 /**
- * `name` is what errors call the filter. @throws RpcError `INVALID_ARGUMENT` that says what is
- * wrong with it.
+ * Parses and validates a filter. `name` is the name of the argument or option in error messages.
+ * @throws RpcError `INVALID_ARGUMENT` with a message that says what is wrong with the filter.
  */
 export function parseTagFilter(input: TagFilterInput, name = 'filter'): TagFilter {
   if (typeof input === 'string')
@@ -31,14 +33,18 @@ export function parseTagFilter(input: TagFilterInput, name = 'filter'): TagFilte
     const description = DESCRIPTIONS.get(input) ?? (input.name ? `the function ${input.name}` : 'a function');
     return { matches: (tags) => input(tags) === true, description };
   }
-  // A promise or a map has no properties, and would match every worker.
+  // Reject objects such as a promise or a `Map`. They have no enumerable properties, so they would
+  // be an empty filter that matches every worker.
   if (Object.prototype.toString.call(input) !== '[object Object]') throw invalidArgument(name, EXPECTED, input);
   for (const [key, value] of Object.entries(input))
     if (typeof value !== 'string') throw invalidArgument(`${name}.${key}`, 'a string', value);
   return pairsFilter(Object.entries(input));
 }
 
-/** Returns the function as a filter that messages and metrics show as these tags. */
+/**
+ * Registers a description for a filter function, and returns the function. Messages and metrics
+ * then show the filter as the tags in `shownAs`.
+ */
 export function describedFilter(shownAs: Tags, matches: (tags: Tags) => boolean): TagFilterInput {
   DESCRIPTIONS.set(matches, parseTagFilter(shownAs).description);
   return matches;
@@ -56,7 +62,7 @@ function pairsFilter(pairs: Pair[]): TagFilter {
   };
 }
 
-/** Returns the error for a filter in text, given what is wrong with it. */
+/** Creates the error for an invalid filter string from the reason why it is invalid. */
 type WrongFilter = (reason: string) => RpcError;
 
 function parsePairs(text: string, wrongFilter: WrongFilter): Pair[] {
@@ -86,7 +92,10 @@ function parsePair(part: string, wrongFilter: WrongFilter): Pair {
   return [key, value];
 }
 
-/** Keeps the descriptions of different filters different. */
+/**
+ * Quotes a key or value that is empty or contains special characters, so that two different filters
+ * never get the same description.
+ */
 function quoteIfNeeded(text: string): string {
   return /^[^\s,="]+$/.test(text) ? text : JSON.stringify(text);
 }

@@ -1,37 +1,42 @@
 /**
- * Knows which workers to avoid, from the outcomes of calls, long before the cluster notices that
- * something is wrong.
+ * Outlier detection with a circuit breaker for each worker. A moving average of call outcomes shows
+ * which workers to eject, long before the cluster's failure detector notices a problem.
  *
- * | state | gets calls | until |
+ * | state | gets calls | next state |
  * |---|---|---|
- * | trusted | its share | most of its calls fail: ejected |
- * | ejected | none | 250 ms have passed: on trial |
- * | on trial | one at a time | one succeeds: trusted; one fails: ejected again, for twice as long, up to 60 s |
+ * | trusted | its share | ejected, when most of its calls fail |
+ * | ejected | none | half-open, after the ejection time (250 ms at first) |
+ * | half-open | one probe call at a time | trusted if a probe succeeds, ejected if one fails |
  *
- * The first ejection is short, because the others may not cope with all calls: they would be
- * ejected in turn, and so on without end.
+ * Each repeated ejection lasts twice as long as the previous one, up to 60 s. The first ejection is
+ * short because the remaining workers may be unable to handle all calls. They would then be ejected
+ * in turn, and the cycle would never end.
  *
- * A call may take long, and a stream may never end. So the next call may follow after a first item,
- * or after 30 s without an answer; and all may, once a trial has lasted four times as long as the
- * last call that ended with an error. The worker stays on trial, because the call can still fail.
- * It is trusted a minute after that item.
+ * A probe call may take long, and a stream may never end. So the next probe may start once the
+ * previous one has delivered its first item, or has had no response for 30 s. And once a probe has
+ * lasted four times as long as the call whose error caused the ejection, any number of calls may go
+ * to the worker. The worker stays half-open meanwhile, because the probe can still fail. It becomes
+ * trusted a minute after a probe's first item.
  *
- * When most workers fail, the cause is elsewhere, and avoiding some of them would only overload the
- * rest. So none is avoided for failing then. Only workers that could have taken the failed call
- * count for that: its peers. A worker that is read-only is avoided for as long as it asks.
+ * When most workers fail, the cause lies elsewhere, and ejecting some would only overload the rest.
+ * So no worker is kept from calls for its failures then. This comparison uses only the worker's
+ * "peers": the workers that could have taken the failed call. A worker that asks for a pause, for
+ * example because it is read-only, is treated as ejected for that time.
  *
  * Times are monotonic milliseconds.
  */
 export class WorkerHealth {
-  /** Only workers with something against them. */
+  /**
+   * The records by node id. Only workers that have recently failed or asked for a pause have one.
+   */
   readonly #records = new Map<string, HealthRecord>();
-  /** The peers of a call whose own are not known. */
+  /** The set of all workers, used as the peers for a failed call that does not specify any. */
   readonly #allWorkers: NodeIds;
   readonly #ejects: boolean;
   #avoided: ReadonlySet<string> = NO_WORKERS;
-  /** When the set of avoided workers changes next. */
+  /** The time at which the cached set of ejected workers has to be computed again. */
   #changesAt = Number.POSITIVE_INFINITY;
-  /** Which share of the latest calls timed out, at any worker. */
+  /** The share of recent calls that timed out at any worker, as a moving average. */
   #timeoutShare = 0;
   /** When an ejected worker was last trusted again. */
   #returnedAt = Number.NEGATIVE_INFINITY;
@@ -46,15 +51,20 @@ export class WorkerHealth {
     this.#ejects = ejects;
   }
 
-  /** Returns the node ids that should get calls only if no other worker can take them. */
+  /**
+   * Returns the node ids of the workers that should get calls only if no other worker can take
+   * them: workers that are ejected, that are half-open with a probe in flight, or that have asked
+   * for a pause.
+   */
   avoided(now: number): ReadonlySet<string> {
     if (now >= this.#changesAt) this.#update(now);
     return this.#avoided;
   }
 
   /**
-   * The workers at which most calls fail, and those that are ejected or on trial, however their
-   * peers do. `excusesLate` leaves out those whose last failure was only a delay.
+   * Returns the workers at which most calls fail, and those that are ejected or half-open,
+   * regardless of how their peers are doing. With `ignoresSlow`, workers whose last failure was
+   * only a slow call are omitted.
    */
   failing(now: number, excusesLate: boolean = false): ReadonlySet<string> {
     if (this.#records.size === 0) return NO_WORKERS;
@@ -64,29 +74,34 @@ export class WorkerHealth {
     return new Set(failing.filter(([, { wasLate }]) => !(excusesLate && wasLate)).map(([nodeId]) => nodeId));
   }
 
-  /** The workers that have asked for a pause which still lasts, and is over by `until`. */
+  /**
+   * Returns the workers that are currently in a pause that they asked for and that ends by `until`.
+   */
   paused(now: number, until: number): readonly string[] {
     return [...this.#records]
       .filter(([, { refusesUntil }]) => refusesUntil > now && refusesUntil <= until)
       .map(([nodeId]) => nodeId);
   }
 
-  /** Whether the worker is ejected or on trial, although its peers do well. */
+  /** Whether the worker is ejected or half-open while its peers are healthy. */
   isDistrusted(nodeId: string, now: number): boolean {
     const record = this.#recordIfAny(nodeId);
     return record !== undefined && record.ejectionMs > 0 && !this.#areFailing(record.peers, now);
   }
 
   /**
-   * The avoided workers and those on trial. Operators see these, so that a worker does not look
-   * healthy while it waits for its next call.
+   * Returns the workers that are ejected, paused or half-open. This is the list that operators see,
+   * so that a half-open worker does not look healthy while it waits for its next probe.
    */
   inTrouble(now: number): readonly string[] {
     const avoided = this.avoided(now);
     return [...this.#records.keys()].filter((nodeId) => avoided.has(nodeId) || this.isDistrusted(nodeId, now));
   }
 
-  /** A call goes to the worker. */
+  /**
+   * Records that a call is sent to the worker. If the worker is half-open, the call becomes its
+   * probe.
+   */
   begin(nodeId: string, now: number): void {
     const record = this.#recordIfAny(nodeId);
     if (record === undefined || record.ejectionMs === 0 || now < record.ejectedUntil || now < record.triedUntil) return;
@@ -96,7 +111,10 @@ export class WorkerHealth {
     this.#changesAt = now;
   }
 
-  /** The first item has come of a stream that began at `startedAt`. */
+  /**
+   * Records the first item of a stream that began at `startedAt`. If the stream is a probe, the
+   * next probe may start.
+   */
   streamed(nodeId: string, startedAt: number, now: number): void {
     const record = this.#recordIfAny(nodeId);
     if (record === undefined || record.ejectionMs === 0 || startedAt < record.ejectedAt) return;
@@ -106,15 +124,16 @@ export class WorkerHealth {
   }
 
   /**
-   * A call that began at `startedAt` was answered, perhaps with an error that is about the call and
-   * not the worker.
+   * Records that a call that began at `startedAt` got a response. An error that blames the call
+   * rather than the worker also counts as a success.
    */
   succeeded(nodeId: string, startedAt: number, now: number): void {
     this.#timeoutShare *= 1 - CALL_WEIGHT;
     const record = this.#recordIfAny(nodeId);
     if (record === undefined) return;
     if (record.ejectionMs === 0) record.note(0, now);
-    // Answers to calls from before the ejection prove nothing.
+    // A response to a call that began before the ejection does not prove that the worker has
+    // recovered.
     else if (startedAt < record.ejectedAt) return;
     else {
       record.trust(now);
@@ -123,18 +142,25 @@ export class WorkerHealth {
     this.#changesAt = now;
   }
 
-  /** A call that had counted as hanging has ended well, so the worker is trusted again. */
+  /**
+   * Trusts the worker again, because a call that had been counted as hanging has completed
+   * successfully.
+   */
   cleared(nodeId: string, now: number): void {
     this.#recordIfAny(nodeId)?.trust(now);
     this.#changesAt = now;
   }
 
-  /** A call failed because of the worker, or takes far longer than usual. */
+  /**
+   * Records that a call failed because of the worker or is taking far longer than usual, and ejects
+   * the worker if necessary.
+   */
   failed(nodeId: string, call: FailedCall, now: number): void {
     const { startedAt, peers = this.#allWorkers } = call;
     const record = this.#recordOf(nodeId);
     record.wasLate = call.lateAfterMs !== undefined;
-    // A call that only this worker can take says nothing about the others.
+    // While the worker is ejected, keep the largest set of peers. A call that only this worker
+    // could take gives no basis for comparing it with the others.
     if (record.ejectionMs === 0 || peers.size >= record.peers.size) record.peers = peers;
     this.#changesAt = now;
     if (record.ejectionMs === 0) {
@@ -148,8 +174,9 @@ export class WorkerHealth {
   }
 
   /**
-   * A call timed out, whatever the cause. If many do, the trusted workers may have too much work,
-   * so the others are tried every second.
+   * Records that a call timed out, for whatever reason. If many calls time out, the trusted workers
+   * may be overloaded, so ejections are shortened to one second in order to probe the other workers
+   * sooner.
    */
   timedOut(now: number): void {
     this.#timeoutShare += CALL_WEIGHT * (1 - this.#timeoutShare);
@@ -159,7 +186,10 @@ export class WorkerHealth {
     this.#changesAt = now;
   }
 
-  /** A call ended and says nothing about its worker, because the caller gave it up. */
+  /**
+   * Records that a call ended without showing whether the worker is healthy, for example because
+   * the caller cancelled it. If the worker is half-open, the next probe may start.
+   */
   dropped(nodeId: string, now: number): void {
     const record = this.#recordIfAny(nodeId);
     if (record === undefined) return;
@@ -167,13 +197,13 @@ export class WorkerHealth {
     this.#changesAt = now;
   }
 
-  /** The worker asked for a pause. */
+  /** Records that the worker has asked not to get calls before `until`. */
   refused(nodeId: string, until: number): void {
     this.#recordOf(nodeId).refusesUntil = until;
     this.#changesAt = Number.NEGATIVE_INFINITY;
   }
 
-  /** The worker is gone, has restarted or recovered: what was known no longer counts. */
+  /** Discards the record of a worker that is gone, has restarted or has recovered. */
   forget(nodeId: string): void {
     if (this.#records.delete(nodeId)) this.#changesAt = Number.NEGATIVE_INFINITY;
   }
@@ -199,7 +229,10 @@ export class WorkerHealth {
     this.#avoided = avoided.size === 0 ? NO_WORKERS : avoided;
   }
 
-  /** Whether those of the peers that are not ejected fail as well. */
+  /**
+   * Whether the peers that are not ejected are also failing, on average. If so, the cause is
+   * probably not a single worker.
+   */
   #areFailing(peers: NodeIds, now: number): boolean {
     let sum = 0;
     let others = peers.size;
@@ -212,21 +245,24 @@ export class WorkerHealth {
   }
 
   /**
-   * Whether a call may have been slow because its worker is still catching up with the calls that
-   * it took in place of an ejected one.
+   * Whether an ejected worker returned so recently that this slow call may be a side effect of that
+   * ejection: the call's worker may still be working off the extra calls that it received.
    */
   #isAftermath({ lateAfterMs = 0 }: FailedCall, now: number): boolean {
     return now - this.#returnedAt < AFTERMATH_FACTOR * lateAfterMs;
   }
 
-  /** At most half of the peers are ejected. */
+  /** Whether one more worker may be ejected. At most half of the peers may be ejected at a time. */
   #mayEject(peers: NodeIds): boolean {
     let ejected = 1;
     for (const [nodeId, { ejectionMs }] of this.#records) if (ejectionMs > 0 && peers.has(nodeId)) ejected++;
     return this.#ejects && ejected <= peers.size / 2;
   }
 
-  /** Usually no worker has a record, and every call asks several times. */
+  /**
+   * Returns the worker's record, if it has one. The size check is a fast path: usually no worker
+   * has a record, and this method runs several times for each call.
+   */
   #recordIfAny(nodeId: string): HealthRecord | undefined {
     return this.#records.size === 0 ? undefined : this.#records.get(nodeId);
   }
@@ -244,9 +280,12 @@ export class WorkerHealth {
 /** A call that failed because of its worker. */
 export interface FailedCall {
   readonly startedAt: number;
-  /** After how long it counted as too slow. Absent if it ended with an error of the worker. */
+  /**
+   * If the call failed by being too slow, the age in milliseconds at which it counted as too slow.
+   * Absent if the call ended with an error of the worker.
+   */
   readonly lateAfterMs?: number | undefined;
-  /** The workers that could have taken it, this one included. Default: all. */
+  /** The workers that could have taken the call, including the one that failed it. Default: all. */
   readonly peers?: NodeIds | undefined;
 }
 
@@ -256,33 +295,46 @@ export interface NodeIds {
   has(nodeId: string): boolean;
 }
 
-/** Returns the sets as a list. Usually all are empty, and one shared empty list stands for them. */
+/**
+ * Returns the sets as a list. If all are empty, which is the usual case, returns a shared empty
+ * list to avoid an allocation.
+ */
 export function listSets(a: NodeIds, b: NodeIds = NO_WORKERS, c: NodeIds = NO_WORKERS): readonly NodeIds[] {
   return a.size + b.size + c.size === 0 ? NO_SETS : [a, b, c];
 }
 
+/** The shared empty list of sets. */
 export const NO_SETS: readonly NodeIds[] = [];
 
 class HealthRecord {
-  /** Those of its last failed call; while it is ejected, of the one that had the most. */
+  /**
+   * The workers that could have taken this worker's last failed call. While the worker is ejected,
+   * this is the largest such set among its failed calls.
+   */
   peers: NodeIds = NO_WORKERS;
   /**
-   * Which share of the latest calls failed, from 0 to 1. Each call counts a fifth, so that the
-   * fifth failure in a row ejects a worker.
+   * The share of recent calls that failed, as a moving average from 0 to 1. Each call has a weight
+   * of one fifth, so the fifth failure in a row ejects a worker.
    */
   failureShare = 0;
-  /** Whether its last failure was only a delay. */
+  /** Whether the worker's last failure was a slow call rather than an error. */
   wasLate = false;
   refusesUntil = Number.NEGATIVE_INFINITY;
   ejectedAt = Number.NEGATIVE_INFINITY;
   ejectedUntil = Number.NEGATIVE_INFINITY;
-  /** 0 while the worker is trusted. */
+  /** The length of the current ejection, or 0 while the worker is trusted. */
   ejectionMs = 0;
-  /** On trial: for how long a call keeps others away; 0 once one has lasted that long. */
+  /**
+   * How long a probe of the half-open worker blocks other calls. It becomes 0 once a probe has
+   * lasted that long without failing, unless it is at its maximum.
+   */
   trialMs = 0;
-  /** On trial: until when a call in flight keeps others away. */
+  /** The time until which the probe in flight blocks other calls to the half-open worker. */
   triedUntil = Number.NEGATIVE_INFINITY;
-  /** On trial: when a stream has proven the worker, unless it is ejected before. */
+  /**
+   * The time at which the half-open worker becomes trusted because a probe stream has delivered an
+   * item, unless the worker is ejected again before then.
+   */
   trustedAt = Number.POSITIVE_INFINITY;
   #lastEjectionMs = 0;
   #notedAt = 0;
@@ -293,7 +345,7 @@ class HealthRecord {
     this.#notedAt = now;
   }
 
-  /** What happened long ago counts less. */
+  /** Returns the failure share after exponential decay, so that old failures count less. */
   failureShareAt(now: number): number {
     return this.failureShare === 0 ? 0 : this.failureShare * 0.5 ** ((now - this.#notedAt) / HALF_LIFE_MS);
   }

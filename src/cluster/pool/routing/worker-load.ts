@@ -2,15 +2,18 @@ import type { ServiceLoads } from '../../swim/service-loads.ts';
 import type { LiveWorker } from './worker.ts';
 
 /**
- * The calls of one service at a worker: those from here in flight, and those of others at the last
- * report.
+ * The calls of one service at a worker. `own` counts the calls in flight from this process, and
+ * `others` the calls from other clients as of the worker's last report.
  */
 export interface ServiceShare {
   own: number;
   others: number;
 }
 
-/** The load of one node. Its reports include the calls from here; the rest are calls of others. */
+/**
+ * Estimates the load of one node. The node's reports include the calls from this process, so those
+ * are subtracted to get the calls from other clients.
+ */
 export class WorkerLoad {
   readonly nodeId: string;
   /**
@@ -18,32 +21,38 @@ export class WorkerLoad {
    * not a worker.
    */
   worker: LiveWorker | undefined;
-  /** Calls from here in flight. */
+  /** The number of calls in flight from this process. */
   own = 0;
   /**
-   * How many calls of `own` went to an earlier process of this name. Such calls take no slot at the
-   * present process.
+   * How many of the `own` calls were sent before the worker restarted. These calls occupy no slot
+   * at the new process.
    */
   ownBeforeRestart = 0;
   restarts = 0;
   #epoch: number | undefined;
-  /** How many assignments count. */
+  /**
+   * The number of recent assignments, which are choices of this worker that were not followed by a
+   * call from this process. Each counts as a call for a while: see `WorkerLoads`.
+   */
   assigned = 0;
   reported = 0;
-  /** Calls of others at the last report, minus the assignments, which may be the same calls. */
+  /**
+   * The calls from other clients in the last report, minus `assigned`. The subtraction avoids
+   * counting a call twice, because an assignment usually leads to a call from another client.
+   */
   unexplained = 0;
-  /** Calls of others at the last report. */
+  /** The number of calls from other clients in the last report. */
   #others = 0;
   #reportedAtMs: number | undefined;
   #weight = OTHERS_WEIGHT;
   /**
-   * What replaces the calls of others while the report is old: a share of the average of all
-   * workers.
+   * An estimate that gradually replaces the calls from other clients as the report gets old. It is
+   * a fraction of the average over all workers.
    */
   #estimate = 0;
   #isFull = false;
   #serviceLoads: ServiceLoads | undefined;
-  /** By the hashes of the services that this process calls. */
+  /** The calls of each service that this process uses, by the hash of the service's name. */
   readonly #shares = new Map<number, ServiceShare>();
   readonly #unnamed: ServiceShare = { own: 0, others: 0 };
   readonly #onFullChange: (isFull: boolean) => void;
@@ -62,8 +71,8 @@ export class WorkerLoad {
   }
 
   /**
-   * Without a service, it is that of the calls that a program counts itself. They count for every
-   * service.
+   * Returns the counters for the service with this hash. Without a service, returns the counters
+   * for calls that the application tracks itself with `acquire`, which count towards every service.
    */
   shareOf(service: number | undefined): ServiceShare {
     if (service === undefined) return this.#unnamed;
@@ -75,13 +84,13 @@ export class WorkerLoad {
     return share;
   }
 
-  /** The part of `callsInFlight` that may belong to a service. */
+  /** Returns the part of the worker's `callsInFlight` that may belong to a service. */
   callsOf(service: number): number {
     const share = this.shareOf(service);
     return share.own + this.#unnamed.own + this.#othersOf(share);
   }
 
-  /** The part of `cost` that may belong to a service, in calls. */
+  /** Returns the part of the worker's `cost` that may belong to a service, as a number of calls. */
   costOf(service: number): number {
     const share = this.shareOf(service);
     const part = this.#others === 0 ? 0 : this.#othersOf(share) / this.#others;
@@ -90,7 +99,10 @@ export class WorkerLoad {
     );
   }
 
-  /** A worker that reports no loads by service may have all its calls in this one. */
+  /**
+   * Returns the calls of a service from other clients. If the worker does not report loads by
+   * service, all of its calls are assumed to belong to this service.
+   */
   #othersOf({ others }: ServiceShare): number {
     return this.#serviceLoads === undefined ? this.#others : Math.min(others, this.#others);
   }
@@ -110,7 +122,10 @@ export class WorkerLoad {
     this.update();
   }
 
-  /** An old report is ignored; `atMs` is undefined if the source does not say when reports came. */
+  /**
+   * Applies a load report from the worker, unless the report is no newer than the previous one.
+   * `atMs` is undefined if the source does not provide the arrival times of reports.
+   */
   report(load: number, atMs: number | undefined, serviceLoads: ServiceLoads | undefined): void {
     if (atMs === undefined ? load === this.reported : this.#reportedAtMs !== undefined && atMs <= this.#reportedAtMs)
       return;
@@ -136,8 +151,8 @@ export class WorkerLoad {
   }
 
   /**
-   * The older a report is than {@link FRESH_MS}, the less it counts. The average of all workers
-   * takes its place.
+   * Reduces the weight of a report that is older than {@link FRESH_MS}, and makes up the difference
+   * with the average load of all workers.
    */
   age(now: number, averageOthers: number): void {
     const ageMs = this.#reportedAtMs === undefined ? Number.POSITIVE_INFINITY : now - this.#reportedAtMs;
@@ -147,9 +162,9 @@ export class WorkerLoad {
   }
 
   /**
-   * Updates the worker. `cost` is rounded to halves, so that nearly equal workers count as equal
-   * and one of them is chosen at random. For a worker with a capacity, it is the share that is in
-   * use.
+   * Recomputes the worker's `callsInFlight` and `cost`. The load is rounded to half calls, so that
+   * nearly equal workers tie and one of them is chosen at random. If the worker has a capacity, its
+   * cost is the share of that capacity in use.
    */
   update(): void {
     const { worker } = this;
@@ -170,9 +185,13 @@ function toHalves(calls: number): number {
 }
 
 /**
- * How much the calls of others count. All clients learn at the same moment that a worker is idle.
- * If they took the report at face value, they would all call that worker and overload it.
+ * The weight of a call from another client, relative to a call from this process. All clients learn
+ * at the same moment that a worker is idle. If they took the report at face value, they would all
+ * call that worker and overload it.
  */
 const OTHERS_WEIGHT = 0.5;
-/** How long a report counts in full. Asking 256 workers in turn takes less. */
+/**
+ * How long a report keeps its full weight. This is longer than it takes to poll 256 workers in
+ * turn.
+ */
 const FRESH_MS = 6_000;

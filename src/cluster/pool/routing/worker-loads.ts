@@ -3,47 +3,50 @@ import type { LoadReport } from './node-source.ts';
 import type { LiveWorker } from './worker.ts';
 import { type ServiceShare, WorkerLoad } from './worker-load.ts';
 
-/** A call that counts on its worker until it is released. */
+/** Represents a call that counts towards its worker's load until the token is released. */
 export interface CallToken {
-  /** The call has ended, successfully or not. Only the first call has an effect. */
+  /**
+   * Records that the call has ended, successfully or not. Releasing a token again has no effect.
+   */
   release(): void;
 }
 
 /**
- * How loaded each worker is, as far as this process knows. It counts its own calls, and learns
- * about those of other clients from the reports of the workers.
+ * Estimates the load of each worker. This process counts its own calls, and learns about the calls
+ * of other clients from the workers' load reports.
  *
- * A director chooses workers for other programs and makes no calls itself. Reports come about once
- * a second, and until the next one it would choose the same idle worker again and again. So each
- * choice without a call, an _assignment_, counts as a call for a while.
+ * A director is a process that chooses workers for other programs and makes no calls itself.
+ * Reports arrive only about once a second, so a director would keep choosing the same idle worker
+ * until the next report. To prevent that, each choice that is not followed by a call (an
+ * _assignment_) counts as a call for a while.
  *
- * Only the latest assignments count: as many as the workers report calls, all together. If every
- * call follows from an assignment made here, that is how many calls are in flight. If there are
- * other callers too, assignments count for longer than their calls last, which only spreads them
- * more evenly.
+ * Only the latest assignments count, and their number equals the total number of calls that the
+ * workers report. If every call results from an assignment by this process, that matches the calls
+ * in flight. If there are other callers too, assignments count for longer than their calls last,
+ * which merely spreads the assignments more evenly.
  */
 export class WorkerLoads {
   /**
-   * By node id. A node that is no longer a worker is kept while it has calls from here, because it
-   * may become a worker again.
+   * The loads by node id. A node that is no longer a worker keeps its entry while it has calls from
+   * this process, because it may become a worker again.
    */
   readonly #loads = new Map<string, WorkerLoad>();
   readonly #assignments = new Queue<WorkerLoad>();
   /**
-   * The latest choice. It becomes an assignment with the next choice, unless a call from here
-   * follows first.
+   * The worker that was chosen last. The choice becomes an assignment when the next worker is
+   * chosen, unless this process calls the worker first.
    */
   #lastChoice: WorkerLoad | undefined;
   #maxAssignments = 64;
   /** The node ids of the workers whose tag `capacity` is used up by calls from this process. */
   readonly full: Set<string> = new Set();
-  /** Called when a worker that was full has a free slot again. */
+  /** Listeners that are called when a worker that was full has a free slot again. */
   readonly roomListeners: Set<(nodeId: string) => void> = new Set();
   /** Whether a worker was chosen since the last `refresh`. */
   #isInUse = false;
   #usedAtMs = Number.NEGATIVE_INFINITY;
 
-  /** From now on, keeps the load of `worker` up to date. */
+  /** Starts keeping the `callsInFlight` and `cost` of `worker` up to date. */
   attach(worker: LiveWorker, { isNewLife }: { readonly isNewLife: boolean }): void {
     const load = this.#loadOf(worker.nodeId);
     load.worker = worker;
@@ -52,7 +55,7 @@ export class WorkerLoads {
     load.update();
   }
 
-  /** The node is no longer a worker. */
+  /** Stops updating a node that is no longer a worker. */
   detach(nodeId: string): void {
     const load = this.#loadOf(nodeId);
     load.worker = undefined;
@@ -60,22 +63,27 @@ export class WorkerLoads {
     this.#dropIfUnused(load);
   }
 
-  /** A worker reported its load. Takes constant time, because every datagram has a report. */
+  /**
+   * Applies a worker's load report. This must take constant time, because every gossip datagram
+   * contains a report.
+   */
   report(report: Omit<LoadReport, 'atMs'> & { readonly atMs: number | undefined }): void {
     this.#loads.get(report.nodeId)?.report(report.load, report.atMs, report.serviceLoads);
   }
 
-  /** The load of a worker, by service. */
+  /** Returns an object from which a worker's load can be read for each service. */
   of(nodeId: string): Pick<WorkerLoad, 'callsOf' | 'costOf'> | undefined {
     return this.#loads.get(nodeId);
   }
 
-  /** Whether calls from here are in flight at a node. */
+  /** Whether this process has calls in flight at a node. */
   hasOwnCalls(nodeId: string): boolean {
     return (this.#loads.get(nodeId)?.own ?? 0) > 0;
   }
 
-  /** A worker was chosen. Call `acquire` next if this process makes the call itself. */
+  /**
+   * Records that a worker was chosen. Call `acquire` next if this process makes the call itself.
+   */
   noteChoice(nodeId: string): void {
     this.#isInUse = true;
     if (this.#lastChoice) this.#assignments.push(this.#lastChoice);
@@ -85,8 +93,9 @@ export class WorkerLoads {
   }
 
   /**
-   * A call from here begins. If its node was chosen just before, that choice is not an assignment.
-   * `service` is the hash of its service.
+   * Counts a call from this process until the returned token is released. If the node was the last
+   * one chosen, the call replaces that choice, which then does not become an assignment. `service`
+   * is the hash of the call's service name.
    */
   acquire(nodeId: string, service?: number): CallToken {
     const load =
@@ -101,9 +110,9 @@ export class WorkerLoads {
   }
 
   /**
-   * To be called about once a second: reduces the weight of old reports, and forgets old
-   * assignments. Returns the workers that should report their load: all of them if a worker was
-   * chosen lately, otherwise none.
+   * Reduces the weight of old reports, and drops old assignments. Call this about once a second.
+   * Returns the ids of the workers that should report their load: all workers if any was chosen in
+   * the last 10 s, and otherwise none.
    */
   refresh(now: number): readonly string[] {
     if (this.#isInUse) this.#usedAtMs = now;
@@ -141,7 +150,10 @@ export class WorkerLoads {
   };
 }
 
-/** A class for the reason given at `ItemResult`. */
+/**
+ * The token of one call from this process. It is a class rather than an object literal to avoid
+ * V8's pretenuring: see `ItemResult` in `rpc/streams/message-reader.ts`.
+ */
 class OwnCall implements CallToken {
   readonly #restarts: number;
   readonly #share: ServiceShare;
@@ -155,7 +167,7 @@ class OwnCall implements CallToken {
     this.#load = load;
   }
 
-  /** Applications may pass it on as a callback. */
+  /** This is an arrow function because applications may pass `release` on as a callback. */
   readonly release = (): void => {
     const load = this.#load;
     if (load === undefined) return;

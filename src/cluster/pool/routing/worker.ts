@@ -4,33 +4,33 @@ import { hasSameServices } from '../../swim/services.ts';
 import { hasSameTags } from '../../swim/tags.ts';
 import type { Candidate } from './strategies.ts';
 
-/** A node that takes calls. */
+/** A node of the cluster that serves calls. */
 export interface Worker extends Candidate {
   /** Identifies one process: after a restart, the same node id has a higher epoch. */
   readonly epoch: number;
-  /** A name for people: the tag `label`, or the node id. */
+  /** A human-readable name: the tag `label`, or the node id if there is no such tag. */
   readonly label: string;
-  /** `host:port` of its RPC server. */
+  /** The `host:port` of the worker's RPC server. */
   readonly address: string;
   /**
-   * The services that it has registered. Absent if it does not say. A worker without a list, or
-   * with an empty one, is tried for any service.
+   * The services that the worker has registered, or absent if the worker does not announce them. A
+   * worker without a list, or with an empty one, is tried for any service.
    */
   readonly services?: readonly string[];
   /**
-   * `suspect` if it failed a probe and has not answered yet: it gets calls only when no healthy
-   * worker matches.
+   * `suspect` if the worker has failed a probe and has not responded since. A suspect worker gets
+   * calls only when no healthy worker matches.
    */
   readonly health: 'healthy' | 'suspect';
   /**
-   * Reports how a call to it went that was not made by a `ClusterClient`: with its error, or
-   * without one if it was answered. A worker that mostly fails is avoided for a while, by
-   * `selectWorker` and by the clients of the same registry.
+   * Reports the result of a call to this worker that was not made through a `ClusterClient`. Pass
+   * the call's error, or nothing if the call succeeded. A worker that fails most calls is avoided
+   * for a while, both by `selectWorker` and by the clients of the same registry.
    */
   readonly report: (error?: unknown) => void;
 }
 
-/** What changed in the set of workers. */
+/** A change in the set of workers. */
 export type WorkerEvent =
   | { readonly kind: 'workerJoined'; readonly worker: Worker }
   /**
@@ -49,6 +49,7 @@ export type WorkerEvent =
 /** A worker whose load is kept up to date. */
 export type LiveWorker = Worker & { callsInFlight: number; cost: number };
 
+/** Creates the worker for a node, initially without any load. */
 export function createWorker(
   node: Pick<NodeInfo, 'nodeId' | 'epoch' | 'address' | 'tags' | 'services' | 'state'>,
   report: Worker['report'],
@@ -70,31 +71,36 @@ export function createWorker(
   };
 }
 
-/** Returns a copy of the worker as it is now, for programs. */
+/** Returns a copy of the worker's current state that can be handed to the application. */
 export function toSnapshot(live: LiveWorker): Worker {
-  // Not in the parameter, whose declaration would then name a member that the published types lack.
+  // `idHash` is internal. Destructuring it in the parameter list would put its name into the
+  // published declaration of this function, although the published `Worker` type omits it.
   const { idHash: _, ...worker } = live;
   return worker;
 }
 
-/** How many calls a worker takes at once, from its tag; Infinity when it did not say. */
+/**
+ * Returns the capacity (the number of concurrent calls) in the given tag, or Infinity if the tag is
+ * missing or not a positive number.
+ */
 export function capacityOf(tags: Tags, tag: string): number {
   const capacity = Number(tags[tag] ?? Number.POSITIVE_INFINITY);
   return capacity > 0 ? capacity : Number.POSITIVE_INFINITY;
 }
 
 /**
- * The tag with which a worker says what is not ready. The empty name among `services` is the whole
- * server.
+ * Returns the tag with which a worker announces the services that are not ready. An empty name in
+ * `services` stands for the whole server.
  */
 export function notServingTags(services: readonly string[]): Tags {
   return services.length === 0 ? {} : { notServing: services.includes('') ? '*' : services.toSorted().join() };
 }
 
 /**
- * False if the worker has only other services. A worker without any is tried, because a program may
- * register its first service after it has joined. Nodes do not announce the library's own services,
- * such as `rpcnet.health`.
+ * Returns false only if the worker announces services and this service is not among them. A worker
+ * without any services is tried, because a program may register its first service after it has
+ * joined. The library's own services, such as `rpcnet.health`, are never announced, so every worker
+ * may have them.
  */
 export function mayHaveService({ services }: Pick<Worker, 'services'>, service: string): boolean {
   return (
@@ -102,12 +108,15 @@ export function mayHaveService({ services }: Pick<Worker, 'services'>, service: 
   );
 }
 
-/** Whether a worker is ready for a service; for the empty name, whether its server is. */
+/**
+ * Whether a worker's tags say that it is ready for a service. The empty name stands for the whole
+ * server.
+ */
 export function isServing({ notServing }: Tags, service: string): boolean {
   return notServing === undefined || (notServing !== '*' && !notServing.split(',').includes(service));
 }
 
-/** Whether the worker for `node` would be the same, apart from its load. */
+/** Whether `worker` still matches the current state of its node, apart from the load. */
 export function isSameWorker(worker: Worker, node: NodeInfo): boolean {
   return (
     worker.epoch === node.epoch &&
@@ -122,5 +131,8 @@ function healthOf(node: Pick<NodeInfo, 'state' | 'tags'>): Worker['health'] {
   return node.state === 'alive' && node.tags[NOT_RESPONDING_TAG] === undefined ? 'healthy' : 'suspect';
 }
 
-/** The tag of a sidecar whose server is silent. Such a worker counts as suspect. */
+/**
+ * The tag that a sidecar sets while its model server is not responding. A worker with this tag
+ * counts as suspect.
+ */
 export const NOT_RESPONDING_TAG = 'notResponding';
