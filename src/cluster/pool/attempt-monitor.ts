@@ -7,14 +7,14 @@ import type { CallHandle, CallOptions } from '../../rpc/channel.ts';
 import type { Failure } from '../../rpc/retry/failure.ts';
 import type { RetryBudget } from '../../rpc/retry/retry-budget.ts';
 import type { RetryPolicy } from '../../rpc/retry/retry-policy.ts';
-import type { Route } from './route.ts';
+import type { MethodRoute } from './route.ts';
 import type { CallTimes } from './routing/call-times.ts';
 import type { Worker } from './routing/worker.ts';
 
 /** The part of an `Attempt` that {@link AttemptMonitor} uses. */
 interface MonitoredAttempt extends Pick<CallHandle, 'call' | 'cancelled'> {
   readonly owner: {
-    readonly route: Route;
+    readonly route: MethodRoute;
     readonly options: CallOptions;
     readonly policy: RetryPolicy;
     readonly deadlineAt: number;
@@ -44,7 +44,7 @@ export class AttemptMonitor implements DeadlineEntry {
   deadlineAt = 0;
   heapIndex: number = NOT_IN_HEAP;
   readonly #attempt: MonitoredAttempt;
-  readonly #route: Route;
+  readonly #route: MethodRoute;
   readonly #nodeId: string;
   readonly #times: CallTimes;
   readonly #isResumed: boolean;
@@ -59,7 +59,7 @@ export class AttemptMonitor implements DeadlineEntry {
    */
   #waitedMs = 0;
   /** How many request messages had been sent when the last response item arrived. */
-  #answeredCount = 0;
+  #sentCountAtLastItem = 0;
   /**
    * The age of the attempt when its slowness was last counted as a failure of the worker, or 0 if
    * that has not happened.
@@ -69,7 +69,7 @@ export class AttemptMonitor implements DeadlineEntry {
    * Whether the attempt is overdue, but is covered by its worker's allowance of overdue calls. See
    * {@link CallTimes.tryUseAllowance}.
    */
-  #isExcused = false;
+  #isWithinAllowance = false;
   /** Whether a parallel attempt at another worker began later and still responded first. */
   #isOvertaken = false;
 
@@ -87,17 +87,17 @@ export class AttemptMonitor implements DeadlineEntry {
   responded(now: number): void {
     const { worker, window, startedAt } = this.#attempt;
     const { context, stats, method } = this.#route;
-    context.connections.noteContact(worker, now);
+    context.connections.recordContact(worker, now);
     context.runtime.deadlines.remove(this);
     const ms = this.#workerMs(now);
     const isCurrent = context.registry.isCurrent(worker);
-    if (isCurrent) stats.noteTaken(this.#nodeId);
+    if (isCurrent) stats.recordAccepted(this.#nodeId);
     if (method.kind !== 'unary') stats.streamed(this.#nodeId, startedAt, now);
     if (this.#isResumed) return;
-    this.#times.noteAnswer(ms);
+    this.#times.recordResponse(ms);
     if (!isCurrent) return;
-    this.#times.noteWorkerAnswer(this.#nodeId, ms, window.inUse);
-    stats.noteSlow(this.#nodeId, this.#overdueAtMs > 0 || this.#isExcused);
+    this.#times.recordWorkerResponse(this.#nodeId, ms, window.inUse);
+    stats.recordSlow(this.#nodeId, this.#overdueAtMs > 0 || this.#isWithinAllowance);
   }
 
   /** Records that the stream's reader asks for the next item. */
@@ -108,11 +108,11 @@ export class AttemptMonitor implements DeadlineEntry {
   /** Records that the stream's reader has received an item. */
   itemReceived(): void {
     const { connections, runtime } = this.#route.context;
-    this.#answeredCount = this.#attempt.call?.sender?.sentCount ?? 0;
+    this.#sentCountAtLastItem = this.#attempt.call?.sender?.sentCount ?? 0;
     // If the item was already buffered, it does not prove that the worker is still alive now.
     if (this.#waitingSince === undefined) return;
     const now = runtime.clock.now();
-    connections.noteContact(this.#attempt.worker, now);
+    connections.recordContact(this.#attempt.worker, now);
     this.#waitedMs = this.#totalWaitMs(now);
     this.#waitingSince = undefined;
   }
@@ -124,7 +124,7 @@ export class AttemptMonitor implements DeadlineEntry {
   overtaken(now: number): void {
     if (this.#isResumed) return;
     this.#isOvertaken = true;
-    this.#times.noteAnswer(now - this.#attempt.startedAt);
+    this.#times.recordResponse(now - this.#attempt.startedAt);
   }
 
   /** Stops the periodic checks, because the call is no longer running at the worker. */
@@ -137,10 +137,10 @@ export class AttemptMonitor implements DeadlineEntry {
    * `abandoned` and `failed`, and then frees its slot.
    */
   succeeded(now: number): void {
-    if (this.#waitingSince !== undefined) this.#times.noteStream(this.#totalWaitMs(now));
-    this.#recordRate(false);
+    if (this.#waitingSince !== undefined) this.#times.recordStream(this.#totalWaitMs(now));
+    this.#recordErrorRate(false);
     this.#recordHealthy(now);
-    if (this.#overdueAtMs > 0 && this.#isRelayed) this.#route.stats.cleared(this.#nodeId, now);
+    if (this.#overdueAtMs > 0 && this.#isRelayed) this.#route.stats.restoreTrust(this.#nodeId, now);
   }
 
   /**
@@ -148,8 +148,8 @@ export class AttemptMonitor implements DeadlineEntry {
    * health.
    */
   abandoned(now: number): void {
-    this.#recordRate(false);
-    this.#route.stats.dropped(this.#nodeId, now);
+    this.#recordErrorRate(false);
+    this.#route.stats.endedInconclusively(this.#nodeId, now);
   }
 
   /**
@@ -160,33 +160,33 @@ export class AttemptMonitor implements DeadlineEntry {
     const { kind, error } = failure;
     const { stats, context } = this.#route;
     if (error.code === 'DEADLINE_EXCEEDED') stats.timedOut(now);
-    if (provesMethod(failure)) stats.noteTaken(this.#nodeId);
-    if (kind !== 'full' && kind !== 'shutdown') this.#recordRate(true);
+    if (provesMethod(failure)) stats.recordAccepted(this.#nodeId);
+    if (kind !== 'full' && kind !== 'shutdown') this.#recordErrorRate(true);
     // If the worker has left or restarted since the attempt began, the failure must not count
     // against the new process.
-    const verdict = context.registry.isCurrent(this.#attempt.worker) ? this.#judge(failure, now) : 'none';
-    if (verdict === 'none') return stats.dropped(this.#nodeId, now);
-    if (verdict === 'healthy') return this.#recordHealthy(now);
-    stats.noteSlow(this.#nodeId, false);
+    const assessment = context.registry.isCurrent(this.#attempt.worker) ? this.#assessWorker(failure, now) : 'none';
+    if (assessment === 'none') return stats.endedInconclusively(this.#nodeId, now);
+    if (assessment === 'healthy') return this.#recordHealthy(now);
+    stats.recordSlow(this.#nodeId, false);
     this.#recordUnhealthy(now, error.code === 'DEADLINE_EXCEEDED' || this.#isOvertaken);
   }
 
-  #judge({ kind, error }: Failure, now: number): 'unhealthy' | 'healthy' | 'none' {
+  #assessWorker({ kind, error }: Failure, now: number): 'unhealthy' | 'healthy' | 'none' {
     const { stats, context } = this.#route;
     if (this.#attempt.cancelled !== undefined) return this.#isOvertaken ? 'unhealthy' : 'none';
     switch (kind) {
       case 'missing':
-        stats.noteMissing(this.#nodeId, now, error.code === 'FAILED_PRECONDITION');
+        stats.recordMissing(this.#nodeId, now, error.code === 'FAILED_PRECONDITION');
         return 'none';
       case 'paused':
-        stats.refused(this.#nodeId, now + (askedPauseMs(error) ?? 0));
+        stats.pauseUntil(this.#nodeId, now + (askedPauseMs(error) ?? 0));
         return 'none';
       case 'unreachable':
       case 'lost':
         // When a connection breaks, all calls on it fail. Count only the first of them against the
         // worker.
-        return context.connections.lost(this.#attempt.worker, error) ? 'unhealthy' : 'none';
-      case 'unfit':
+        return context.connections.markUnreachable(this.#attempt.worker, error) ? 'unhealthy' : 'none';
+      case 'incompatible':
       case 'full':
       case 'refused':
       case 'shutdown':
@@ -201,12 +201,12 @@ export class AttemptMonitor implements DeadlineEntry {
     }
   }
 
-  #recordRate(hasFailed: boolean): void {
+  #recordErrorRate(hasFailed: boolean): void {
     const { cancelled, owner, worker } = this.#attempt;
     // Skip calls with an affinity or an address. They always go to the same worker, so a request
     // that would fail at any worker would raise only that worker's error rate.
     if (cancelled !== undefined || owner.options.affinity !== undefined || this.#route.address !== undefined) return;
-    if (this.#route.context.registry.isCurrent(worker)) this.#route.stats.errorRates.note(this.#nodeId, hasFailed);
+    if (this.#route.context.registry.isCurrent(worker)) this.#route.stats.errorRates.record(this.#nodeId, hasFailed);
   }
 
   #recordUnhealthy(now: number, isLate: boolean): void {
@@ -221,8 +221,8 @@ export class AttemptMonitor implements DeadlineEntry {
    */
   #recordHealthy(now: number): void {
     const { stats } = this.#route;
-    if (stats.hasFailingKeys) stats.noteWorking(this.#nodeId, this.#affinityKey, now);
-    if (this.#overdueAtMs > 0) stats.dropped(this.#nodeId, now);
+    if (stats.hasFailingKeys) stats.recordKeySuccess(this.#nodeId, this.#affinityKey, now);
+    if (this.#overdueAtMs > 0) stats.endedInconclusively(this.#nodeId, now);
     else stats.succeeded(this.#nodeId, this.#attempt.startedAt, now);
   }
 
@@ -241,13 +241,13 @@ export class AttemptMonitor implements DeadlineEntry {
     const isGone = !registry.isCurrent(attempt.worker);
     const ageMs = now - attempt.startedAt;
     // A worker that lacked the method would have refused the call by now, so this worker has it.
-    if (!isGone && attempt.call !== undefined && ageMs >= CHECK_MS) stats.noteTaken(this.#nodeId);
-    if (!isGone && !this.#isResumed && this.#isTroubling(now)) this.#recordUnhealthy(now, true);
+    if (!isGone && attempt.call !== undefined && ageMs >= MAX_CHECK_INTERVAL_MS) stats.recordAccepted(this.#nodeId);
+    if (!isGone && !this.#isResumed && this.#countsAsFailure(now)) this.#recordUnhealthy(now, true);
     // Also check whether the worker is half-open, because a short ejection can begin and end
     // between two checks.
-    const isStuck = this.#overdueAtMs > 0 && stats.isDistrusted(this.#nodeId, now);
+    const isStuck = this.#overdueAtMs > 0 && stats.isOutlier(this.#nodeId, now);
     if (isGone) attempt.replace();
-    else if (!this.#mayBeQuiet && (isStuck || stats.isAvoided(this.#nodeId, now))) attempt.hedge(retries);
+    else if (!this.#mayBeQuiet && (isStuck || stats.isEjected(this.#nodeId, now))) attempt.hedge(retries);
     else if (hedges !== undefined && ageMs >= this.#times.lateMs) attempt.hedge(hedges);
     this.#schedule(now);
   }
@@ -271,13 +271,13 @@ export class AttemptMonitor implements DeadlineEntry {
    * its allowance of overdue calls. A hanging call always counts, and counts again each time its
    * age doubles.
    */
-  #isTroubling(now: number): boolean {
+  #countsAsFailure(now: number): boolean {
     const ms = this.#workerMs(now);
     if (ms < this.#times.overdueMs || ms < 2 * this.#overdueAtMs) return false;
     if (ms < this.#times.hangingMs(this.#isRelayed ? undefined : this.#nodeId)) {
       if (this.#overdueAtMs > 0) return false;
-      this.#isExcused ||= this.#times.tryExcuse(this.#nodeId);
-      if (this.#isExcused) return false;
+      this.#isWithinAllowance ||= this.#times.tryUseAllowance(this.#nodeId);
+      if (this.#isWithinAllowance) return false;
     }
     this.#overdueAtMs = ms;
     return true;
@@ -285,16 +285,19 @@ export class AttemptMonitor implements DeadlineEntry {
 
   /**
    * Schedules the next check: when the call becomes late, then when it becomes overdue, and after
-   * that at growing intervals of up to {@link CHECK_MS}.
+   * that at growing intervals of up to {@link MAX_CHECK_INTERVAL_MS}.
    */
   #schedule(now: number): void {
     const { context, stats } = this.#route;
     const { overdueMs } = this.#times;
     const ms = now - this.#attempt.startedAt;
-    let waitMs = ms < overdueMs ? Math.min(overdueMs - ms, CHECK_MS) : Math.min(Math.max(overdueMs, ms / 4), CHECK_MS);
+    let waitMs =
+      ms < overdueMs
+        ? Math.min(overdueMs - ms, MAX_CHECK_INTERVAL_MS)
+        : Math.min(Math.max(overdueMs, ms / 4), MAX_CHECK_INTERVAL_MS);
     // Being late only matters if hedging is on or the worker is ejected or being probed. Otherwise,
     // skip the check at that threshold.
-    if (this.#route.budgets.hedges !== undefined || stats.isAvoided(this.#nodeId, now)) {
+    if (this.#route.budgets.hedges !== undefined || stats.isEjected(this.#nodeId, now)) {
       const { lateMs } = this.#times;
       if (ms < lateMs) waitMs = Math.min(waitMs, lateMs - ms);
     }
@@ -308,7 +311,10 @@ export class AttemptMonitor implements DeadlineEntry {
    */
   #workerMs(now: number): number {
     const sender = this.#attempt.call?.sender;
-    if (sender === undefined || (this.#route.method.kind === 'bidirectional' && sender.sentCount > this.#answeredCount))
+    if (
+      sender === undefined ||
+      (this.#route.method.kind === 'bidirectional' && sender.sentCount > this.#sentCountAtLastItem)
+    )
       return now - this.#attempt.startedAt;
     return Math.max(0, now - sender.waitsForServerSince);
   }
@@ -371,4 +377,4 @@ function provesMethod({ kind, error: { code, notTaken, retryAfterMs } }: Failure
  * The longest interval between two checks of an attempt. Even a call whose usual latency is long or
  * unknown has to be checked, because its worker may be gone.
  */
-const CHECK_MS = 2_000;
+const MAX_CHECK_INTERVAL_MS = 2_000;

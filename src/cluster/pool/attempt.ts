@@ -10,14 +10,14 @@ import type { RetryPolicy } from '../../rpc/retry/retry-policy.ts';
 import type { Metadata } from '../../rpc/wire/metadata.ts';
 import { CRASHED_KEY } from '../../rpc/wire/payloads.ts';
 import { AttemptMonitor } from './attempt-monitor.ts';
-import type { Route } from './route.ts';
+import type { MethodRoute } from './route.ts';
 import type { Worker } from './routing/worker.ts';
 import type { CallToken } from './routing/worker-loads.ts';
 import type { WorkerWindow } from './service-capacity.ts';
 
 /** The state that all attempts of one call share. */
 export interface AttemptedCall {
-  readonly route: Route;
+  readonly route: MethodRoute;
   readonly options: CallOptions;
   /** Aborts when the caller gives up. Use this signal instead of `options.signal`. */
   readonly signal: AnySignal | undefined;
@@ -25,7 +25,7 @@ export interface AttemptedCall {
   /** The deadline of the whole call, including all attempts, on the monotonic clock. */
   readonly deadlineAt: number;
   /** How many attempts the call has made. */
-  readonly made: number;
+  readonly attemptCount: number;
   /**
    * Coordinates parallel (hedged) attempts. Undefined if the call must not run at two workers at
    * once.
@@ -59,7 +59,7 @@ export class Attempt implements CallHandle {
    * attempt may run, because the response has to come from the same worker.
    */
   isCommitted = false;
-  readonly #load: CallToken;
+  readonly #loadToken: CallToken;
   readonly #meter: MethodMeter | undefined;
   /** Whether the call is a stream of a method with `@ownerOf`. */
   readonly #followsKey: boolean;
@@ -71,10 +71,10 @@ export class Attempt implements CallHandle {
     const { context, capacity, method } = owner.route;
     this.owner = owner;
     this.worker = worker;
-    this.number = owner.made;
+    this.number = owner.attemptCount;
     this.startedAt = now;
     this.monitor = new AttemptMonitor(this);
-    this.#load = context.registry.acquireFor(worker.nodeId, owner.route.capacity.serviceHash);
+    this.#loadToken = context.registry.acquireFor(worker.nodeId, owner.route.capacity.serviceHash);
     this.#meter = context.callsMade.begin(worker.nodeId, method.name);
     this.window = capacity.begin(worker, owner.options.priority);
     this.#followsKey = method.ownerOf !== undefined && method.kind !== 'unary';
@@ -86,13 +86,13 @@ export class Attempt implements CallHandle {
    * until the call's deadline.
    */
   get callOptions(): CallOptions {
-    const { route, deadlineAt, options: given, signal } = this.owner;
+    const { route, deadlineAt, options: callerOptions, signal } = this.owner;
     // A call with a stream of requests may have waited for its connection since the attempt began,
     // so only a unary call can reuse `startedAt` as the current time.
     const sentAt = route.method.kind === 'unary' ? this.startedAt : this.#now();
     // The deadline may have passed while the worker was chosen, and 0 would mean no timeout.
     const timeoutMs = deadlineAt === Number.POSITIVE_INFINITY ? 0 : Math.max(deadlineAt - sentAt, 1);
-    const options = withSignal(given, signal);
+    const options = withSignal(callerOptions, signal);
     options.handle = this;
     options.timeoutMs = timeoutMs;
     if (options.onResponseMetadata !== undefined) options.onResponseMetadata = (metadata) => this.#onMetadata(metadata);
@@ -169,8 +169,8 @@ export class Attempt implements CallHandle {
   /** Cancels this attempt, because a parallel (hedged) attempt has responded first. */
   cancel(faster: Attempt): void {
     if (faster.startedAt > this.startedAt) this.monitor.overtaken(this.#now());
-    this.cancelled = SLOWER;
-    this.call?.cancel(SLOWER);
+    this.cancelled = LOST_RACE_ERROR;
+    this.call?.cancel(LOST_RACE_ERROR);
   }
 
   /**
@@ -205,14 +205,14 @@ export class Attempt implements CallHandle {
     if (this.#followsKey) route.context.keyedStreams.delete(this);
     if (error !== undefined && isFull) route.capacity.refused(this.window, askedPauseMs(error), options.priority);
     else route.capacity.end(this.window);
-    this.#load.release();
+    this.#loadToken.release();
   }
 
   /**
    * Converts any error that prevented the connection from opening, such as an invalid address or a
    * failed handshake, into `UNAVAILABLE`. Other errors are returned unchanged.
    */
-  translate(error: RpcError): RpcError {
+  normalizeConnectError(error: RpcError): RpcError {
     const { code, notTaken, message } = error;
     if (!notTaken || this.call !== undefined || code === 'CANCELLED' || CONNECTION_ERRORS.has(code)) return error;
     const { connections } = this.owner.route.context;
@@ -224,4 +224,4 @@ export class Attempt implements CallHandle {
   }
 }
 
-const SLOWER = new RpcError('CANCELLED', 'Another worker was faster');
+const LOST_RACE_ERROR = new RpcError('CANCELLED', 'Another worker was faster');

@@ -15,7 +15,7 @@ import { Attempt, type AttemptedCall } from './attempt.ts';
 import type { ClientContext, ClusterCall } from './client-context.ts';
 import { HedgeRace, type RacedCall, type Success } from './hedge-race.ts';
 import { ReplayableRequests } from './replayable-requests.ts';
-import { Route } from './route.ts';
+import { MethodRoute } from './route.ts';
 import type { Worker } from './routing/worker.ts';
 import { WorkerSearch } from './worker-search.ts';
 import { WorkerWait } from './worker-wait.ts';
@@ -38,7 +38,7 @@ export interface Sender<T> {
  * instead of being chained with `then`, because one more promise would cost as much time as
  * choosing a worker.
  */
-export interface Ending<T, TResult> {
+export interface OutcomeHandler<T, TResult> {
   succeeded(success: Success<T>): TResult;
   failed(error: RpcError): TResult;
 }
@@ -49,21 +49,21 @@ export interface Ending<T, TResult> {
  * idempotent. After a failure, the {@link RetryPolicy} decides whether and when to retry.
  */
 export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
-  readonly route: Route;
+  readonly route: MethodRoute;
   readonly options: CallOptions;
   readonly signal: AnySignal | undefined;
   readonly policy: RetryPolicy;
   readonly prefer: ClusterCall['prefer'];
-  readonly patience: ClusterCall['patience'];
+  readonly waitPolicy: ClusterCall['patience'];
   readonly startedAt: number;
   readonly deadlineAt: number;
   readonly waitForWorkerMs: number;
   readonly race: HedgeRace<T> | undefined;
-  made = 0;
+  attemptCount = 0;
   #request: unknown;
   readonly #onWait: ClusterCall['onWait'];
-  readonly #askForSecond: ClusterCall['secondRequest'];
-  #hasSecond: Promise<boolean> | undefined;
+  readonly #getSecondRequest: ClusterCall['secondRequest'];
+  #hasSecondRequest: Promise<boolean> | undefined;
   readonly #sender: Sender<T>;
   readonly #isIdempotent: boolean;
   readonly #streamsRequests: boolean;
@@ -79,7 +79,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   #lazyWait: WorkerWait | undefined;
   #failures: readonly FailedAttempt[] = NO_FAILURES;
   /** Whether a handler may have received any attempt of the call. */
-  #wasTaken = false;
+  #wasAccepted = false;
   /** Whether the last attempt ended because its worker shut down or its connection broke. */
   #hasLostWorker = false;
 
@@ -89,9 +89,9 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     const now = context.runtime.clock.now();
     warnOfWrongCall(context.runtime.logger, method, options);
     this.policy = call.policy ?? new RetryPolicy(SINGLE_CALL);
-    this.route = Route.of(context, call);
+    this.route = MethodRoute.of(context, call);
     this.prefer = call.prefer;
-    this.patience = call.patience;
+    this.waitPolicy = call.patience;
     this.#onWait = call.onWait;
     this.options = options;
     this.signal = sender.signal ?? signalOf(options);
@@ -99,7 +99,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     this.deadlineAt = timeoutMs === 0 ? Number.POSITIVE_INFINITY : now + timeoutMs;
     this.waitForWorkerMs = call.isBroadcast ? 0 : context.waitForWorkerMs;
     this.#request = request;
-    this.#askForSecond = call.secondRequest;
+    this.#getSecondRequest = call.secondRequest;
     this.#sender = sender;
     this.#isIdempotent = isIdempotentCall(method, options);
     this.#streamsRequests = method.kind === 'clientStreaming' || method.kind === 'bidirectional';
@@ -119,7 +119,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
    * attempt, `UNAVAILABLE` if no worker became available in time, or `CANCELLED` if the caller gave
    * up.
    */
-  async run<TResult>(ending: Ending<T, TResult>): Promise<TResult> {
+  async run<TResult>(outcomeHandler: OutcomeHandler<T, TResult>): Promise<TResult> {
     let outcome: Success<T> | Failure;
     try {
       for (let reason: keyof AttemptCounts = 'first', now = this.startedAt; ; now = this.#now()) {
@@ -136,18 +136,18 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
       }
     } catch (error) {
       this.#requests?.close();
-      this.noteEarlyEnd();
-      return ending.failed(this.#withAttempts(this.policy.explainUnread(RpcError.from(error))));
+      this.recordEarlyEnd();
+      return outcomeHandler.failed(this.#withAttempts(this.policy.explainUnread(RpcError.from(error))));
     }
-    return ending.succeeded(outcome);
+    return outcomeHandler.succeeded(outcome);
   }
 
   /**
    * Records that a response stream failed after its first item, and returns the error for the
    * caller.
    */
-  brokeOff(attempt: Attempt, error: RpcError): RpcError {
-    this.noteEarlyEnd();
+  recordStreamFailure(attempt: Attempt, error: RpcError): RpcError {
+    this.recordEarlyEnd();
     this.#record(attempt, attempt.fail(error));
     return this.#withAttempts(this.policy.explain(error));
   }
@@ -156,8 +156,8 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
    * Records that the call has failed or that its caller has abandoned it, so that the queue can
    * learn whether the call had waited too long. Idempotent.
    */
-  noteEarlyEnd(): void {
-    this.#lazyWait?.noteEnd();
+  recordEarlyEnd(): void {
+    this.#lazyWait?.recordEnd();
   }
 
   /**
@@ -185,9 +185,9 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   failed(attempt: Attempt, thrown: unknown): Failure {
-    const failure = attempt.fail(attempt.translate(RpcError.from(thrown)));
+    const failure = attempt.fail(attempt.normalizeConnectError(RpcError.from(thrown)));
     this.#record(attempt, failure);
-    if (!attempt.cancelled) this.#search.noteFailure(failure, this.#now());
+    if (!attempt.cancelled) this.#search.recordFailure(failure, this.#now());
     return failure;
   }
 
@@ -203,11 +203,11 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
 
   async replacementOf({ worker }: Attempt, signal: AbortSignal): Promise<Attempt | undefined> {
     if (!this.#mayHedge(this.#now()) || this.route.context.registry.isCurrent(worker)) return undefined;
-    this.#hasSecond ??= this.#askForSecond?.().then(
-      (source) => this.#switchTo(source),
+    this.#hasSecondRequest ??= this.#getSecondRequest?.().then(
+      (source) => this.#switchUploadTo(source),
       () => false,
     );
-    if (this.#hasSecond && (!(await this.#hasSecond) || signal.aborted)) return undefined;
+    if (this.#hasSecondRequest && (!(await this.#hasSecondRequest) || signal.aborted)) return undefined;
     return this.#wait.forReplacement(worker, (other, now) => this.#attemptAt(other, 'hedge', now), signal);
   }
 
@@ -216,7 +216,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
    * original, if the new upload can be read only once: a full worker may refuse an attempt, and the
    * upload would then have to be sent again.
    */
-  #switchTo(source: unknown): boolean {
+  #switchUploadTo(source: unknown): boolean {
     const requests = toRequests(source as Iterable<unknown>);
     if (isReplayable(requests)) this.#request = requests;
     else releaseRequests(requests);
@@ -227,7 +227,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     return now < this.deadlineAt && !this.signal?.aborted && this.policy.mayHedge(this.maxAttempts, now);
   }
 
-  lostOne(failure: Failure): void {
+  recordParallelFailure(failure: Failure): void {
     this.policy.failedBesideHedge(failure);
   }
 
@@ -241,15 +241,15 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   }
 
   #waitForWorker(reason: keyof AttemptCounts): Promise<Attempt> {
-    if (this.patience?.() === 'nothing')
+    if (this.waitPolicy?.() === 'nothing')
       throw new RpcError('NOT_FOUND', 'No further worker has a free slot', { notTaken: true });
     this.#onWait?.();
-    return this.#wait.forWorker((worker, now) => this.#attemptAt(worker, reason, now), this.#wasTaken);
+    return this.#wait.forWorker((worker, now) => this.#attemptAt(worker, reason, now), this.#wasAccepted);
   }
 
   #attemptAt(worker: Worker, reason: keyof AttemptCounts, now: number): Attempt {
     const { attempts, runtime } = this.route.context;
-    this.made++;
+    this.attemptCount++;
     this.policy.attempted(now);
     attempts[reason]++;
     runtime.meter.attempts[reason]++;
@@ -261,7 +261,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     const now = this.#now();
     const failed = { worker: worker.label, ms: Math.round(now - startedAt), code: error.code };
     this.#failures = [...this.#failures.slice(1 - MAX_SHOWN_ATTEMPTS), failed];
-    this.#wasTaken ||= !error.notTaken;
+    this.#wasAccepted ||= !error.notTaken;
     this.#hasLostWorker = failure.kind === 'lost' || failure.kind === 'shutdown';
     if (!cancelled) this.policy.failed(failure, now);
   }
@@ -278,12 +278,12 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     if (this.#streamsRequests && (!(error.notTaken || mayRunAgain) || this.#requests?.rewind() === false)) throw error;
     if (signal?.aborted) throw abortError(method.name, signal);
     const now = this.#now();
-    this.#wait.noteFailure(failure);
+    this.#wait.recordFailure(failure);
     const ms = this.policy.delayMs(failure, {
       now,
       isIdempotent: this.#isIdempotent,
       maxAttempts: this.maxAttempts,
-      outlook: this.#search.outlook(failure, now),
+      alternatives: this.#search.alternatives(failure, now),
       isStuck: () => this.#wait.remainingMs(now) <= 0,
       budget: this.route.budgets.retries,
       random: context.runtime.random,
@@ -325,7 +325,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     // Name the worker in the message only if the error concerns the worker rather than the call.
     const isAboutWorker = (error.notTaken && !isUnreadable(error)) || this.#hasLostWorker;
     const message = nodeId !== undefined && isAboutWorker ? `Worker "${nodeId}": ${error.message}` : error.message;
-    return changedError(error, { message, attempts: this.#failures, notTaken: error.notTaken && !this.#wasTaken });
+    return changedError(error, { message, attempts: this.#failures, notTaken: error.notTaken && !this.#wasAccepted });
   }
 
   get maxAttempts(): number {

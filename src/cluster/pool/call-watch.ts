@@ -2,7 +2,7 @@ import { channel } from 'node:diagnostics_channel';
 import type { Clock } from '../../base/interfaces/environment.ts';
 import type { CallOptions, Channel } from '../../rpc/channel.ts';
 import { type Interceptor, intercept } from '../../rpc/interceptors.ts';
-import type { AvoidedWorkers, CallsAtWorker, FirstItems } from '../../rpc/meters/service-meter.ts';
+import type { CallsAtWorker, EjectedWorkers, FirstItems } from '../../rpc/meters/service-meter.ts';
 import { isInternal } from '../../rpc/observed-calls.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
 import { DONE } from '../../rpc/streams/iteration.ts';
@@ -47,18 +47,25 @@ export const CALL_WATCH_CHANNEL = 'rpcnet:call-watch';
 export class CallWatch {
   readonly #host: PoolHost;
   readonly #atWorkers: () => readonly CallsAtWorker[];
-  readonly #avoided: () => readonly AvoidedWorkers[];
+  readonly #ejected: () => readonly EjectedWorkers[];
   readonly #ownCalls: OwnCalls;
   readonly #tracers: CallTracer[] = [];
 
   /** `atWorkers` and `listEjected` are called only when statistics are read. */
-  constructor(host: PoolHost, atWorkers: () => readonly CallsAtWorker[], inTrouble: MethodStatsTable['inTrouble']) {
+  constructor(
+    host: PoolHost,
+    atWorkers: () => readonly CallsAtWorker[],
+    listEjected: MethodStatsTable['ejectedOrHalfOpen'],
+  ) {
     this.#ownCalls = host.ownCalls;
     this.#host = host;
     this.#atWorkers = atWorkers;
-    this.#avoided = () =>
-      inTrouble(host.runtime.clock.now()).map(({ method, avoided }) => ({ name: serviceOf(method), avoided }));
-    host.meters.serviceMeters.avoided.add(this.#avoided);
+    this.#ejected = () =>
+      listEjected(host.runtime.clock.now()).map(({ method, ejected }) => ({
+        name: serviceOf(method),
+        avoided: ejected,
+      }));
+    host.meters.serviceMeters.ejected.add(this.#ejected);
     host.meters.serviceMeters.callers.add(atWorkers);
     channel(CALL_WATCH_CHANNEL).publish({ tracers: this.#tracers } satisfies CallWatchMessage);
   }
@@ -113,7 +120,7 @@ export class CallWatch {
 
   close(): void {
     this.#host.meters.serviceMeters.callers.delete(this.#atWorkers);
-    this.#host.meters.serviceMeters.avoided.delete(this.#avoided);
+    this.#host.meters.serviceMeters.ejected.delete(this.#ejected);
   }
 
   #tracedStream<TCall extends WatchedCall, T>(

@@ -188,7 +188,7 @@ export class ClusterClient {
       watch: new CallWatch(
         host,
         () => this.#context.capacities.atWorkers(),
-        (now) => this.#context.methodStats.inTrouble(now),
+        (now) => this.#context.methodStats.ejectedOrHalfOpen(now),
       ),
       runtime: host.runtime,
       maxAttempts: maxAttempts,
@@ -196,7 +196,7 @@ export class ClusterClient {
       waitForWorkerMs,
     };
     this.#unsubscribe = registry.subscribeWithLocal((event) => this.#onWorkerEvent(event));
-    this.#unsubscribeCapacity = registry.onRoom((nodeId) => waiting.dispatch(nodeId));
+    this.#unsubscribeCapacity = registry.onFreeSlot((nodeId) => waiting.dispatch(nodeId));
     const { clusterClients } = host.runtime.meter;
     // A pool from `createPool` is registered with the process's meter only while it is in use.
     // Otherwise that reference would keep an idle pool from being garbage-collected.
@@ -212,7 +212,7 @@ export class ClusterClient {
     return this.#channel({ filter, isBroadcast: false });
   }
 
-  #channel(scope: Scope): Channel {
+  #channel(scope: ChannelScope): Channel {
     const { watch, runtime, defaultTimeoutMs } = this.#context;
     return {
       timing: { clock: runtime.clock, defaultTimeoutMs },
@@ -249,12 +249,14 @@ export class ClusterClient {
       expectPublic(name);
       if (method.ownerOf !== undefined) throw keyedMethodError(method, 'broadcast');
       const pool = ofFilter.withService(serviceOf(name));
-      return await this.#withTimeLeft(name, options, async (left) => {
+      return await this.#withTimeLeft(name, options, async (remainingOptions) => {
         const workers = pool.updated().members.filter(({ services }) => services?.length !== 0);
         if (workers.length === 0) this.registry.warnOfEmpty('broadcast', pool);
         // The pool may have begun to close while it was fetching its workers. The broadcast was
         // admitted before that, so its calls to the workers must be admitted too.
-        const [result] = await this.#ownCalls.whileOpening(async () => [task(workers.map(toSnapshot), left)] as const);
+        const [result] = await this.#ownCalls.whileOpening(
+          async () => [task(workers.map(toSnapshot), remainingOptions)] as const,
+        );
         return await result;
       });
     };
@@ -407,8 +409,8 @@ export class ClusterClient {
     // remain allowed for compatibility.
     if (options.nodeId !== undefined || Object(options.affinity).ownerOf !== undefined)
       expectNoAddress('callAllWorkers', options as CallOptions);
-    return this.#withTimeLeft(method, options as CallOptions, (left) =>
-      this.#callEach(this.registry.workers(filter), { method, request, options: left }),
+    return this.#withTimeLeft(method, options as CallOptions, (remainingOptions) =>
+      this.#callEach(this.registry.workers(filter), { method, request, options: remainingOptions }),
     );
   }
 
@@ -440,7 +442,7 @@ export class ClusterClient {
         let error: RpcError | undefined;
         try {
           const value = await this.#connections.client(worker).unary(rawUnaryMethod(method), request, options);
-          this.#connections.noteContact(worker);
+          this.#connections.recordContact(worker);
           return { worker, ok: true, value };
         } catch (thrown) {
           error = passedOn(thrown, method);
@@ -460,7 +462,7 @@ export class ClusterClient {
     return {
       attempts: { ...attempts },
       retriesLeft: budgets.retriesLeft(now),
-      ejectedWorkers: methodStats.avoided(now),
+      ejectedWorkers: methodStats.ejected(now),
       unreachableWorkers: this.#connections.unreachableIds,
       waitingCalls: waiting.size,
     };
@@ -552,7 +554,7 @@ async function waitForListing(
 const LISTING_CHECK_MS = 100;
 
 /** The settings that all calls of one channel share. */
-type Scope = Pick<ClusterCall, 'filter' | 'isBroadcast'>;
+type ChannelScope = Pick<ClusterCall, 'filter' | 'isBroadcast'>;
 
 /**
  * A call made through a channel. It is a class rather than an object literal, because V8 could
@@ -566,7 +568,7 @@ class ChannelCall implements ClusterCall {
   readonly filter: TagFilterInput | undefined;
   readonly isBroadcast: boolean | undefined;
 
-  constructor({ filter, isBroadcast }: Scope, { method, request, options }: WatchedCall) {
+  constructor({ filter, isBroadcast }: ChannelScope, { method, request, options }: WatchedCall) {
     this.method = method;
     this.request = request;
     this.options = options;

@@ -7,14 +7,14 @@
 import type { AnySignal } from '../../base/util/abort.ts';
 import type { Wait } from './routing/learned-limit.ts';
 
-interface LimitedCall {
+interface CallLimits {
   readonly signal: AnySignal | undefined;
   readonly deadlineAt: number;
 }
 
 /** Records that a call has been dequeued, so that the next call of its handler is recognized. */
-export function noteTurn({ signal, deadlineAt }: LimitedCall, first: Wait): void {
-  if (signal && Number.isFinite(deadlineAt)) TURNS.set(signal, { deadlineAt, first });
+export function recordDequeue({ signal, deadlineAt }: CallLimits, firstWait: Wait): void {
+  if (signal && Number.isFinite(deadlineAt)) DEQUEUED_CALLS.set(signal, { deadlineAt, firstWait });
 }
 
 /**
@@ -22,12 +22,12 @@ export function noteTurn({ signal, deadlineAt }: LimitedCall, first: Wait): void
  * first call. Each dequeued call entitles the handler to only one follow-up call, so a handler that
  * fans out cannot bypass the queue.
  */
-export function claimTurn({ signal, deadlineAt }: LimitedCall): Wait | undefined {
-  const turn = signal && TURNS.get(signal);
-  if (!turn || Math.abs(deadlineAt - turn.deadlineAt) > ROUNDING_MS) return undefined;
-  TURNS.delete(signal);
-  return turn.first;
+export function claimFollowUp({ signal, deadlineAt }: CallLimits): Wait | undefined {
+  const dequeued = signal && DEQUEUED_CALLS.get(signal);
+  if (!dequeued || Math.abs(deadlineAt - dequeued.deadlineAt) > ROUNDING_MS) return undefined;
+  DEQUEUED_CALLS.delete(signal);
+  return dequeued.firstWait;
 }
 
-const TURNS = new WeakMap<AnySignal, { readonly deadlineAt: number; readonly first: Wait }>();
+const DEQUEUED_CALLS = new WeakMap<AnySignal, { readonly deadlineAt: number; readonly firstWait: Wait }>();
 const ROUNDING_MS = 5;

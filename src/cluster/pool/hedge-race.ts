@@ -28,7 +28,7 @@ export interface RacedCall<T> {
    */
   replacementOf(attempt: Attempt, signal: AbortSignal): Promise<Attempt | undefined>;
   /** Records that one attempt has failed while the other is still running. */
-  lostOne(failure: Failure): void;
+  recordParallelFailure(failure: Failure): void;
   discard(response: T): void;
 }
 
@@ -43,12 +43,12 @@ export class HedgeRace<T> {
    * The caller's async context. A shared timer starts the hedge, and interceptors and strategies
    * must not run in that timer's context.
    */
-  readonly #scope = new AsyncResource('RpcAttempts');
+  readonly #asyncScope = new AsyncResource('RpcAttempts');
   readonly #running: Attempt[] = [];
   /** Set while a second attempt waits for a slot. */
-  #queued: AbortController | undefined;
+  #queuedReplacement: AbortController | undefined;
   /** The attempt whose worker was declared failed, and for which a replacement was requested. */
-  #stranded: Attempt | undefined;
+  #attemptAtFailedWorker: Attempt | undefined;
   /**
    * Set when one of two attempts was cancelled, for example because the source of an upload cannot
    * be opened twice. A replacement would end the same way, so none is started, and the remaining
@@ -76,12 +76,12 @@ export class HedgeRace<T> {
   hedge(attempt: Attempt, budget: RetryBudget): void {
     if (!this.#isAlone(attempt)) return;
     try {
-      this.#scope.runInAsyncScope(() => {
+      this.#asyncScope.runInAsyncScope(() => {
         const second = this.#call.hedgeOf(attempt, budget);
         if (second) this.#start(second);
       });
     } catch (thrown) {
-      warnOf(attempt, thrown);
+      logHedgeError(attempt, thrown);
     }
   }
 
@@ -91,26 +91,28 @@ export class HedgeRace<T> {
    */
   replace(attempt: Attempt): void {
     if (!this.#isAlone(attempt) || this.#staysAlone) return;
-    this.#stranded = attempt;
-    this.#queued = new AbortController();
-    const { signal } = this.#queued;
-    void this.#scope.runInAsyncScope(async () => {
+    this.#attemptAtFailedWorker = attempt;
+    this.#queuedReplacement = new AbortController();
+    const { signal } = this.#queuedReplacement;
+    void this.#asyncScope.runInAsyncScope(async () => {
       const second = await this.#call
         .replacementOf(attempt, signal)
-        .catch((thrown: unknown) => void warnOf(attempt, thrown));
+        .catch((thrown: unknown) => void logHedgeError(attempt, thrown));
       if (signal.aborted) return void second?.abandon();
-      this.#queued = undefined;
+      this.#queuedReplacement = undefined;
       if (second) this.#start(second);
     });
   }
 
   #isAlone(attempt: Attempt): boolean {
-    return this.#running.length === 1 && this.#running[0] === attempt && !this.#queued && !attempt.isCommitted;
+    return (
+      this.#running.length === 1 && this.#running[0] === attempt && !this.#queuedReplacement && !attempt.isCommitted
+    );
   }
 
   #leaveQueue(): void {
-    this.#queued?.abort();
-    this.#queued = undefined;
+    this.#queuedReplacement?.abort();
+    this.#queuedReplacement = undefined;
   }
 
   /**
@@ -141,11 +143,11 @@ export class HedgeRace<T> {
     if (attempt.cancelled) return;
     this.#running.splice(this.#running.indexOf(attempt), 1);
     if (failure.kind === 'callError' || this.#running.length === 0) return this.#finish(attempt, failure);
-    this.#call.lostOne(failure);
+    this.#call.recordParallelFailure(failure);
     this.#staysAlone ||= failure.kind === 'cancelled';
     // A full worker has refused the replacement, so queue it again. A full worker reserves its next
     // free slot only for a call that is waiting in the queue.
-    if (failure.kind === 'full' && this.#stranded) this.replace(this.#stranded);
+    if (failure.kind === 'full' && this.#attemptAtFailedWorker) this.replace(this.#attemptAtFailedWorker);
   }
 
   #finish(attempt: Attempt, outcome: Success<T> | Failure): void {
@@ -160,7 +162,7 @@ export class HedgeRace<T> {
  * Logs an error that was thrown while starting a second attempt, for example by a custom strategy.
  * The call does not fail, because its first attempt may still succeed.
  */
-function warnOf({ owner }: Attempt, thrown: unknown): void {
+function logHedgeError({ owner }: Attempt, thrown: unknown): void {
   const { context, method } = owner.route;
   if (context.connections.isClosed) return;
   context.registry.warn('could not choose a second worker for a slow call', RpcError.from(thrown), {

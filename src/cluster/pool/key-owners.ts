@@ -66,23 +66,23 @@ export class KeyOwners {
   subscribe(listener: OwnersListener): () => void {
     if (typeof listener !== 'function') throw invalidArgument('listener', 'a function', listener);
     this.#registry.warnOfEmpty('onOwnersChange', this.#pool);
-    let known = this.#describe();
+    let known = this.#ownersFingerprint();
     const keys = hostOf(this.#registry.source)?.keys;
-    const leaveKeys = keys?.subscribe(this.#service, this.#toSubscription(listener));
-    const leaveRegistry = this.#registry.subscribeWithLocal(() => {
+    const unsubscribeKeys = keys?.subscribe(this.#service, this.#toSubscription(listener));
+    const unsubscribeRegistry = this.#registry.subscribeWithLocal(() => {
       if (keys?.has(this.#service)) return;
       // A pool from `createPool` forgets all nodes when it becomes idle. That is not a change of
       // the owners.
       if (this.#registry.source.listing && this.#registry.source.nodes().length === 0) return;
       this.#registry.warnOfEmpty('onOwnersChange', this.#pool);
-      const present = this.#describe();
-      if (present === known) return;
-      known = present;
+      const current = this.#ownersFingerprint();
+      if (current === known) return;
+      known = current;
       Promise.resolve(listener((key) => this.ownerOf(key), { isStale: false })).catch(this.#logFailure);
     });
     return () => {
-      leaveKeys?.();
-      leaveRegistry();
+      unsubscribeKeys?.();
+      unsubscribeRegistry();
     };
   }
 
@@ -121,7 +121,7 @@ export class KeyOwners {
    * Returns a string that changes whenever the set of owners does. It includes the epochs, because
    * a restarted worker owns the same keys but has lost their state.
    */
-  #describe(): string {
+  #ownersFingerprint(): string {
     return JSON.stringify(this.#pool.updated().owners.map(({ nodeId, epoch }) => [nodeId, epoch]));
   }
 }

@@ -42,7 +42,7 @@ export class KeyedStreams {
    * The failed process that each stream last moved away from. The key is the stream's retry policy,
    * because that object is shared by all attempts of the stream.
    */
-  readonly #lastLeft = new WeakMap<RetryPolicy, WorkerProcess>();
+  readonly #lastFailedProcess = new WeakMap<RetryPolicy, WorkerProcess>();
   #hasNewFailure = false;
   #isCheckScheduled = false;
 
@@ -63,10 +63,10 @@ export class KeyedStreams {
    * alive again. That process was only paused or partitioned, and did not crash.
    */
   #forgetCrashIfBack(policy: RetryPolicy): void {
-    const left = this.#lastLeft.get(policy);
+    const left = this.#lastFailedProcess.get(policy);
     const node = left && this.#registry.source.nodes().find(({ nodeId }) => nodeId === left.nodeId);
     if (node === undefined || node.epoch !== left?.epoch || !isActive(node.state)) return;
-    this.#lastLeft.delete(policy);
+    this.#lastFailedProcess.delete(policy);
     policy.forgetCrash();
   }
 
@@ -144,7 +144,7 @@ export class KeyedStreams {
     if (route.target === undefined || route.pool.suspect.length > 0 || attempt.call?.isEnded !== false) return;
     this.#orphans.delete(attempt);
     this.#forgetCrashIfBack(policy);
-    this.#lastLeft.set(policy, failed);
+    this.#lastFailedProcess.set(policy, failed);
     const message = `${attempt.worker.label}, the owner of this call's key, has failed. A stream follows its key with the option resume`;
     attempt.leaveFailedOwner(new RpcError('UNAVAILABLE', message));
   }

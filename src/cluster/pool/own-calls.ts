@@ -30,7 +30,7 @@ export class OwnCalls {
   hasClient = false;
   readonly #clock: Clock;
   readonly #streams = new LinkedList<StreamRef>();
-  readonly #dropped = new FinalizationRegistry<StreamRef>((ref) => this.endStream(ref));
+  readonly #droppedStreams = new FinalizationRegistry<StreamRef>((ref) => this.endStream(ref));
   readonly #closed = new Deferred<void>();
   #unaryCount = 0;
   #streamCount = 0;
@@ -40,7 +40,7 @@ export class OwnCalls {
   #isOpen = true;
   #isClosed = false;
   #idle: Deferred<void> | undefined;
-  #sweeping: ScheduledTask | undefined;
+  #sweepTimer: ScheduledTask | undefined;
 
   constructor(clock: Clock, owner: CallOwner = { name: 'node' }) {
     this.owner = owner;
@@ -74,7 +74,7 @@ export class OwnCalls {
 
   endUnary(): void {
     this.#unaryCount--;
-    this.#noteEnd();
+    this.#recordEnd();
   }
 
   /**
@@ -101,12 +101,12 @@ export class OwnCalls {
   beginStream(stream: Cancellable): StreamRef | undefined {
     if (!this.#isOpen && this.#openingCount === 0) return undefined;
     const ref = new StreamRef(stream);
-    this.noteRunning(ref);
+    this.recordRunning(ref);
     return ref;
   }
 
   /** Records that the stream has a call in flight, either its first call or a resumption. */
-  noteRunning(ref: StreamRef): void {
+  recordRunning(ref: StreamRef): void {
     // After `close`, do not count the stream, because `onBusy` would reactivate the closed pool.
     // The call fails anyway, since the connections are closed.
     if (ref.list === this.#streams || this.#isClosed) return;
@@ -118,19 +118,19 @@ export class OwnCalls {
   }
 
   /** Records that the stream's call has ended, although its reader may still have items to read. */
-  noteBuffered(ref: StreamRef): void {
+  recordBuffered(ref: StreamRef): void {
     if (ref.list === this.#buffered) return;
     const wasRunning = this.#remove(ref);
     this.#buffered.push(ref);
-    if (wasRunning) this.#noteEnd();
+    if (wasRunning) this.#recordEnd();
   }
 
   endStream(ref: StreamRef): void {
     const wasRunning = this.#remove(ref);
-    if (ref.weak) this.#dropped.unregister(ref);
+    if (ref.weak) this.#droppedStreams.unregister(ref);
     ref.strong = undefined;
     ref.weak = undefined;
-    if (wasRunning) this.#noteEnd();
+    if (wasRunning) this.#recordEnd();
     else if (this.#isIdle) this.#idle?.resolve();
   }
 
@@ -181,7 +181,7 @@ export class OwnCalls {
     this.#closed.resolve();
     if (this.#streams.first || this.#buffered.first) await this.#nextIteration();
     for (const ref of this.#refs) ref.stream?.cancel();
-    this.#sweeping?.cancel();
+    this.#sweepTimer?.cancel();
     // Wait for two event-loop iterations: refused calls fail in the first, so their callers'
     // callbacks have run by the second.
     await this.#nextIteration();
@@ -189,15 +189,15 @@ export class OwnCalls {
   }
 
   #sweepLater(): void {
-    this.#sweeping ??= this.#clock.schedule(SWEEP_MS, this.#sweep, { unref: true });
+    this.#sweepTimer ??= this.#clock.schedule(SWEEP_MS, this.#sweep, { unref: true });
   }
 
   readonly #sweep = (): void => {
-    this.#sweeping = undefined;
+    this.#sweepTimer = undefined;
     for (const ref of this.#refs) {
       if (ref.strong === undefined) continue;
       ref.weak = new WeakRef(ref.strong);
-      this.#dropped.register(ref.strong, ref, ref);
+      this.#droppedStreams.register(ref.strong, ref, ref);
       ref.strong = undefined;
     }
   };
@@ -210,7 +210,7 @@ export class OwnCalls {
     return this.size === 0 && this.#buffered.first === undefined;
   }
 
-  #noteEnd(): void {
+  #recordEnd(): void {
     if (this.size === 0) this.owner.onBusy?.(false);
     if (this.#idle !== undefined && this.#isIdle) this.#idle.resolve();
   }
@@ -287,7 +287,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   #isCancelled = false;
   #isCallOver = false;
   readonly #signal: AnySignal | undefined;
-  #leaveSignal: (() => void) | undefined;
+  #removeAbortListener: (() => void) | undefined;
 
   constructor(open: (watcher: CallWatcher) => AsyncIterator<T>, calls: OwnCalls, call: StreamCall) {
     super();
@@ -300,7 +300,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   onCallBegun(): void {
     if (!this.#isCallOver || this.#ref === undefined) return;
     this.#isCallOver = false;
-    this.#calls.noteRunning(this.#ref);
+    this.#calls.recordRunning(this.#ref);
     this.followSignal();
   }
 
@@ -309,8 +309,8 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
     this.#isCallOver = true;
     // Remove the abort listener, so that a long-lived signal does not keep a dropped stream in
     // memory. From here on, an abort only matters during a drain.
-    if (this.#calls.isOpen) this.#leaveSignal?.();
-    this.#calls.noteBuffered(this.#ref);
+    if (this.#calls.isOpen) this.#removeAbortListener?.();
+    this.#calls.recordBuffered(this.#ref);
   }
 
   pull(): Pulled<T> {
@@ -352,8 +352,8 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   followSignal(): void {
     const signal = this.#signal;
     if (signal?.aborted) return this.#end();
-    this.#leaveSignal?.();
-    this.#leaveSignal = signal && onAbort(signal, () => this.#end());
+    this.#removeAbortListener?.();
+    this.#removeAbortListener = signal && onAbort(signal, () => this.#end());
   }
 
   readonly #onResult = (result: IteratorResult<T>): IteratorResult<T> => {
@@ -376,7 +376,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
   };
 
   #end(): void {
-    this.#leaveSignal?.();
+    this.#removeAbortListener?.();
     const ref = this.#ref;
     this.#ref = undefined;
     if (ref) this.#calls.endStream(ref);

@@ -1,7 +1,7 @@
 import type { AnySignal } from '../../base/util/abort.ts';
 import { type DeadlineTimer, NOT_IN_HEAP } from '../../base/util/deadlines.ts';
 import type { QueueKey } from './queue-entry.ts';
-import type { Waiting } from './routing/fair-queue.ts';
+import type { QueueItem } from './routing/fair-queue.ts';
 import type { Wait } from './routing/learned-limit.ts';
 import type { WaitingCalls } from './waiting-calls.ts';
 import type { SearchingCall } from './worker-search.ts';
@@ -20,38 +20,39 @@ export class PastWait {
    * The time until which the wait makes up more than a quarter of the call's age. If the caller
    * gives up later, the wait is not blamed.
    */
-  readonly #mattersUntil: number;
+  readonly #waitIsBlamedUntil: number;
   /**
    * The wait to report. Undefined once the end of the call has been recorded, so that it is
    * reported at most once.
    */
-  #item: (Waiting & Wait) | undefined;
+  #item: (QueueItem & Wait) | undefined;
 
   /** `first` is the wait of this call, or of an earlier call of the same handler. */
   constructor(
     waiting: WaitingCalls,
     key: QueueKey,
-    { call, first }: { readonly call: SearchingCall; readonly first: Wait },
+    { call, firstWait }: { readonly call: SearchingCall; readonly firstWait: Wait },
   ) {
     const { priority = 0, tenant = '' } = call.options;
     this.#waiting = waiting;
     this.#key = key;
     this.#signal = call.signal;
     this.#deadlineAt = call.deadlineAt;
-    this.#mattersUntil = first.startedAt + 4 * Math.max(first.waitedMs, waiting.clock.now() - call.startedAt);
-    this.#item = { priority, tenant, isBack: false, ...first };
+    this.#waitIsBlamedUntil =
+      firstWait.startedAt + 4 * Math.max(firstWait.waitedMs, waiting.clock.now() - call.startedAt);
+    this.#item = { priority, tenant, isRequeued: false, ...firstWait };
   }
 
   /**
    * Records that the call has ended early, and reports a loss to the queue if the caller gave up
    * and the wait is to blame. Idempotent.
    */
-  noteEnd(): void {
+  recordEnd(): void {
     const now = this.#waiting.clock.now();
     // Allow 1 ms of tolerance. The worker receives the timeout in whole milliseconds, so it can
     // time out slightly before the deadline.
     const hasGivenUp = this.#signal?.aborted || now >= this.#deadlineAt - 1;
-    if (this.#item && hasGivenUp && now < this.#mattersUntil) this.#waiting.recordLoss(this.#key, this.#item);
+    if (this.#item && hasGivenUp && now < this.#waitIsBlamedUntil) this.#waiting.recordLoss(this.#key, this.#item);
     this.#item = undefined;
   }
 
@@ -63,12 +64,12 @@ export class PastWait {
    */
   watchHandler(deadlines: DeadlineTimer): void {
     const signal = this.#signal;
-    if (!signal || !this.#item || this.#deadlineAt >= this.#mattersUntil) return;
+    if (!signal || !this.#item || this.#deadlineAt >= this.#waitIsBlamedUntil) return;
     const marginMs = (this.#deadlineAt - this.#item.startedAt) / 20;
-    const at = (deadlineAt: number, onDeadline: () => void): void =>
+    const scheduleAt = (deadlineAt: number, onDeadline: () => void): void =>
       deadlines.add({ deadlineAt, heapIndex: NOT_IN_HEAP, onDeadline });
-    at(this.#deadlineAt - marginMs, () => {
-      if (!signal.aborted) at(this.#deadlineAt + marginMs, () => signal.aborted && this.noteEnd());
+    scheduleAt(this.#deadlineAt - marginMs, () => {
+      if (!signal.aborted) scheduleAt(this.#deadlineAt + marginMs, () => signal.aborted && this.recordEnd());
     });
   }
 }

@@ -2,7 +2,7 @@ import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts'
 import { type AnySignal, onAbort } from '../../base/util/abort.ts';
 import type { Linked, LinkedList } from '../../base/util/lists.ts';
 import { Deferred } from '../../base/util/wait.ts';
-import type { Waiting } from './routing/fair-queue.ts';
+import type { QueueItem } from './routing/fair-queue.ts';
 
 /**
  * Identifies a queue, and so the set of workers that its calls wait for. Keys are compared by
@@ -15,7 +15,7 @@ export interface QueueKey {
 }
 
 /** A call that no worker can take right now. */
-export interface WaitingCall<T> extends Waiting {
+export interface WaitingCall<T> extends QueueItem {
   /**
    * Whether an earlier call of the same handler has already been dequeued. Under overload, this
    * call then goes first, because the work of the earlier call would otherwise be wasted.
@@ -25,15 +25,15 @@ export interface WaitingCall<T> extends Waiting {
    * For a call with an affinity, returns whether the worker that has its cache is full. While that
    * is so, up to `maxOvertakes` other calls whose workers are free may overtake this call.
    */
-  readonly isHomeFull?: (() => boolean) | undefined;
-  readonly maxPassed?: number;
+  readonly isAffinityTargetFull?: (() => boolean) | undefined;
+  readonly maxOvertakes?: number;
   /**
    * `hasBusyWorker` tells whether the call has a worker to wait for. Only then does the call's
    * priority protect it from being shed in favor of a call of another service.
    */
   readonly wait?: { readonly hasBusyWorker: boolean };
   /** Returns the key of the queue for the call, which can change while it waits. */
-  pool(): QueueKey;
+  queueKey(): QueueKey;
   /** Starts an attempt if a worker can take the call now, and otherwise returns undefined. */
   begin(): T | undefined;
 }
@@ -45,7 +45,7 @@ export interface WaitLimit {
    * Called each time the timeout expires. If it returns more than 0, the call stays queued for that
    * many more milliseconds.
    */
-  readonly moreMs?: () => number;
+  readonly extensionMs?: () => number;
   readonly signal: AnySignal | undefined;
 }
 
@@ -60,30 +60,30 @@ export interface EntryHost {
  * A call in a queue, with its timer and the promise for its outcome. A large batch creates an entry
  * for each of its calls, so this class saves memory by using few closures and no async function.
  */
-export class QueueEntry<T = unknown> implements Waiting, Linked<QueueEntry> {
+export class QueueEntry<T = unknown> implements QueueItem, Linked<QueueEntry> {
   readonly call: WaitingCall<T>;
-  isBack: boolean;
+  isRequeued: boolean;
   /** The key of the queue that holds this entry. */
   key: QueueKey | undefined = undefined;
   /** How many calls have overtaken this one because the worker with its cache was full. */
-  passed = 0;
+  overtakenCount = 0;
   list: LinkedList<QueueEntry> | undefined = undefined;
   previous: QueueEntry | undefined = undefined;
   next: QueueEntry | undefined = undefined;
   readonly #outcome = new Deferred<unknown>();
   readonly #host: EntryHost;
-  readonly #moreMs: WaitLimit['moreMs'];
-  readonly #leaveSignal: (() => void) | undefined;
+  readonly #extensionMs: WaitLimit['extensionMs'];
+  readonly #removeAbortListener: (() => void) | undefined;
   #timer: ScheduledTask | undefined;
 
-  constructor(call: WaitingCall<T>, { ms, moreMs, signal }: WaitLimit, host: EntryHost) {
+  constructor(call: WaitingCall<T>, { ms, extensionMs, signal }: WaitLimit, host: EntryHost) {
     this.call = call;
-    this.isBack = call.isBack;
+    this.isRequeued = call.isRequeued;
     this.#host = host;
-    this.#moreMs = moreMs;
+    this.#extensionMs = extensionMs;
     this.#schedule(Math.max(ms, 0));
     if (signal?.aborted) this.end();
-    else this.#leaveSignal = signal && onAbort(signal, () => this.end());
+    else this.#removeAbortListener = signal && onAbort(signal, () => this.end());
   }
 
   get priority(): number {
@@ -139,7 +139,7 @@ export class QueueEntry<T = unknown> implements Waiting, Linked<QueueEntry> {
   #schedule(ms: number): void {
     this.#timer = this.#host.clock.schedule(ms, () => {
       try {
-        const nextMs = this.#moreMs?.() ?? 0;
+        const nextMs = this.#extensionMs?.() ?? 0;
         if (nextMs > 0) this.#schedule(nextMs);
         else this.end();
       } catch (error) {
@@ -150,6 +150,6 @@ export class QueueEntry<T = unknown> implements Waiting, Linked<QueueEntry> {
 
   #stop(): void {
     this.#timer?.cancel();
-    this.#leaveSignal?.();
+    this.#removeAbortListener?.();
   }
 }

@@ -12,9 +12,9 @@ import { openRequests } from '../../rpc/streams/request-source.ts';
  */
 export class ReplayableRequests {
   readonly #source: Iterable<unknown> | AsyncIterable<unknown>;
-  readonly #scope = new AsyncResource('RpcRequests');
+  readonly #asyncScope = new AsyncResource('RpcRequests');
   #iterator: Iterator<unknown> | AsyncIterator<unknown> | undefined;
-  #first: Promise<IteratorResult<unknown>> | undefined;
+  #firstItem: Promise<IteratorResult<unknown>> | undefined;
   #reader: Reader = { state: 'new' };
   #isCommitted = false;
 
@@ -56,7 +56,7 @@ export class ReplayableRequests {
     const iterator = this.#iterator;
     this.#iterator = undefined;
     this.#reader.state = 'done';
-    this.#scope.runInAsyncScope(settleQuietly, undefined, () => iterator?.return?.());
+    this.#asyncScope.runInAsyncScope(settleQuietly, undefined, () => iterator?.return?.());
   }
 
   #open(reader: Reader): AsyncIterator<unknown> {
@@ -84,11 +84,11 @@ export class ReplayableRequests {
     if (iterator === undefined || reader.state === 'done') return Promise.resolve(DONE);
     if (reader.state === 'open') {
       reader.state = 'reading';
-      this.#first ??= new Promise((resolve) => resolve(iterator.next()));
-      return this.#first;
+      this.#firstItem ??= new Promise((resolve) => resolve(iterator.next()));
+      return this.#firstItem;
     }
     this.#isCommitted = true;
-    this.#first = undefined;
+    this.#firstItem = undefined;
     return Promise.resolve(iterator.next());
   }
 }

@@ -8,8 +8,8 @@ import type { ClientContext, ClusterCall } from './client-context.ts';
 import type { CallTimes } from './routing/call-times.ts';
 import type { CandidatePool, WorkerGroup } from './routing/candidates.ts';
 import type { MethodStats } from './routing/method-stats.ts';
-import { announcedServices, LOCAL_ADVICE } from './routing/no-worker.ts';
-import { type Address, addressedWorkers, hasUnmarked, type Workers, workerAt } from './routing/pick.ts';
+import { announcedServices, INCLUDE_LOCAL_ADVICE } from './routing/no-worker.ts';
+import { type Address, addressedWorkers, hasWorkerOutside, type Workers, workerAt } from './routing/pick.ts';
 import type { LiveWorker, Worker } from './routing/worker.ts';
 import { listSets, type NodeIds } from './routing/worker-health.ts';
 import type { Budgets } from './service-budgets.ts';
@@ -20,7 +20,7 @@ import type { ServiceCapacity } from './service-capacity.ts';
  * statistics, capacities and retry budgets for them. Consecutive calls without an address share one
  * route, so a shared route holds no state of an individual call.
  */
-export class Route {
+export class MethodRoute {
   readonly context: ClientContext;
   readonly method: AnyMethod;
   /**
@@ -39,7 +39,7 @@ export class Route {
    * modified the object between calls.
    */
   readonly #tags: Tags | undefined;
-  #timed: { readonly group: WorkerGroup; readonly times: CallTimes } | undefined;
+  #cachedTimes: { readonly group: WorkerGroup; readonly times: CallTimes } | undefined;
   /**
    * The cached owner of the call's key, valid for the list in `#owners`. It is cached because
    * finding the owner takes one hash for each worker.
@@ -52,16 +52,19 @@ export class Route {
    * @throws RpcError `INVALID_ARGUMENT` for an internal method, an invalid filter, or an invalid
    * routing option.
    */
-  static of(context: ClientContext, call: ClusterCall): Route {
+  static of(context: ClientContext, call: ClusterCall): MethodRoute {
     const address =
       call.method.ownerOf === undefined
         ? addressOf(call.options)
         : keyedAddress(call.method, call.request, call.options);
-    if (address !== undefined) return new Route(context, call, address);
-    const last = context.routes.get(call.method.name);
-    const route = last instanceof Route && last.#fits(call) ? last : new Route(context, call, undefined);
-    if (route !== last) context.routes.set(call.method.name, route);
-    if (route.pool.leftOut) context.registry.warnOfOwnService(route.capacity.service);
+    if (address !== undefined) return new MethodRoute(context, call, address);
+    const previous = context.routes.get(call.method.name);
+    const route =
+      previous instanceof MethodRoute && previous.#isReusableFor(call)
+        ? previous
+        : new MethodRoute(context, call, undefined);
+    if (route !== previous) context.routes.set(call.method.name, route);
+    if (route.pool.excludedLocal) context.registry.warnOfOwnService(route.capacity.service);
     return route;
   }
 
@@ -84,7 +87,7 @@ export class Route {
     this.#pool = context.registry.poolOf(filter).withService(this.capacity.service);
   }
 
-  #fits({ method, filter, isBroadcast = false }: ClusterCall): boolean {
+  #isReusableFor({ method, filter, isBroadcast = false }: ClusterCall): boolean {
     if (method !== this.method || filter !== this.#filter || isBroadcast !== this.#isBroadcast) return false;
     return this.#tags === undefined || hasSameTags(this.#tags, filter as Tags);
   }
@@ -93,7 +96,7 @@ export class Route {
    * If a worker refused the call because it does not own the key, adopts the key hash that the
    * worker computed, so that the next attempt finds the right owner.
    */
-  followRefusal({ notTaken, metadata }: RpcError): void {
+  adoptKeyHash({ notTaken, metadata }: RpcError): void {
     const hash = Number(metadata[KEY_HASH_KEY]);
     if (notTaken && this.address?.kind === 'owner' && Number.isInteger(hash)) this.address = { ...this.address, hash };
     this.#owners = undefined;
@@ -125,7 +128,7 @@ export class Route {
    * The owner of the call's key, if that owner is suspect or unreachable. The call waits for such
    * an owner until it recovers or is declared failed.
    */
-  get silentOwner(): Worker | undefined {
+  get unresponsiveOwner(): Worker | undefined {
     const owner = this.address?.kind === 'owner' ? this.target : undefined;
     return owner && (owner.health === 'suspect' || this.context.connections.unreachable.has(owner.nodeId))
       ? owner
@@ -143,8 +146,8 @@ export class Route {
   /** The latencies of the method at these workers. */
   get times(): CallTimes {
     const { group } = this;
-    if (this.#timed?.group !== group) this.#timed = { group, times: this.stats.timesIn(group) };
-    return this.#timed.times;
+    if (this.#cachedTimes?.group !== group) this.#cachedTimes = { group, times: this.stats.timesIn(group) };
+    return this.#cachedTimes.times;
   }
 
   /** The workers with which outlier detection compares a worker that fails this method. */
@@ -154,20 +157,20 @@ export class Route {
 
   /** Whether the call may reach a worker that is not excluded. */
   hasWorker(exclude: readonly NodeIds[]): boolean {
-    return hasUnmarked(this.workers, exclude);
+    return hasWorkerOutside(this.workers, exclude);
   }
 
   /**
    * Returns the sets of workers that cannot take the call now: those that are unreachable, lack the
    * method, are not ready, or are incompatible with the request.
    */
-  unavailable(missing: NodeIds, unfit?: NodeIds): readonly NodeIds[] {
+  unavailable(missing: NodeIds, incompatible?: NodeIds): readonly NodeIds[] {
     const { connections } = this.context;
     // A broadcast call has no other worker to go to, and does not wait in the queue for a
     // reconnect. So it skips its worker only after a reconnect has failed too.
     const unreachable = this.#isBroadcast ? connections.stillUnreachable : connections.unreachable;
     const sets = listSets(unreachable, missing, this.pool.serviceWorkers.notServing);
-    return unfit === undefined ? sets : [...sets, unfit];
+    return incompatible === undefined ? sets : [...sets, incompatible];
   }
 
   /**
@@ -180,7 +183,7 @@ export class Route {
     // allowed.
     const missing = this.#isBroadcast ? NONE : this.stats.missing(now);
     if (missing.size === 0 || this.hasWorker([missing])) return missing;
-    return this.hasWorker([this.context.connections.unreachable]) && this.stats.tryAskingAgain(now) ? NONE : missing;
+    return this.hasWorker([this.context.connections.unreachable]) && this.stats.tryProbe(now) ? NONE : missing;
   }
 
   /**
@@ -188,12 +191,12 @@ export class Route {
    * declared failed but still have calls from this client, because their event loop may only be
    * blocked.
    */
-  hasBusyWorker(unfit: NodeIds | undefined): boolean {
+  hasBusyWorker(incompatible: NodeIds | undefined): boolean {
     const { registry } = this.context;
-    if (this.hasWorker(this.unavailable(this.stats.lacking, unfit))) return true;
+    if (this.hasWorker(this.unavailable(this.stats.lacking, incompatible))) return true;
     if (this.#isBroadcast) return false;
     const { address } = this;
-    const silent = registry.silentWorkers(this.#pool);
+    const silent = registry.failedWorkersWithCalls(this.#pool);
     if (address?.kind === 'node') return silent.some(({ nodeId }) => nodeId === address.nodeId);
     return silent.length > 0 && this.target === undefined;
   }
@@ -202,10 +205,10 @@ export class Route {
    * Whether any worker is left that might decode a request which the `incompatible` workers could
    * not. An unreachable worker counts only if it is known to have a newer definition.
    */
-  hasPossibleReader(unfit: NodeIds = NONE): boolean {
+  hasPossibleDecoder(incompatible: NodeIds = NONE): boolean {
     const { lacking, newerWorkers } = this.stats;
     const leftOut = new Set(this.context.connections.unreachableIds.filter((nodeId) => !newerWorkers.has(nodeId)));
-    return this.hasWorker([unfit, lacking, leftOut]);
+    return this.hasWorker([incompatible, lacking, leftOut]);
   }
 
   /**
@@ -214,7 +217,7 @@ export class Route {
    */
   missingMethodError(): RpcError | undefined {
     const { stats, method, context, pool, target } = this;
-    if (!stats.mayCome) return undefined;
+    if (!stats.mayBecomeAvailable) return undefined;
     if (target !== undefined) {
       if (!stats.lacking.has(target.nodeId)) return undefined;
       const subject = this.address?.kind === 'owner' ? `The owner of the key, ${target.label},` : 'it';
@@ -222,16 +225,20 @@ export class Route {
         notTaken: true,
       });
     }
-    if (this.address?.kind === 'node' || !hasUnmarked(pool.anyService, []) || hasUnmarked(pool, [stats.lacking]))
+    if (
+      this.address?.kind === 'node' ||
+      !hasWorkerOutside(pool.withoutService, []) ||
+      hasWorkerOutside(pool, [stats.lacking])
+    )
       return undefined;
-    if (pool.leftOut) {
-      const message = `No other worker has ${method.name}. ${LOCAL_ADVICE}`;
+    if (pool.excludedLocal) {
+      const message = `No other worker has ${method.name}. ${INCLUDE_LOCAL_ADVICE}`;
       return this.address
         ? undefined
-        : new RpcError(stats.wasTaken ? 'UNAVAILABLE' : 'UNIMPLEMENTED', message, { notTaken: true });
+        : new RpcError(stats.wasEverAccepted ? 'UNAVAILABLE' : 'UNIMPLEMENTED', message, { notTaken: true });
     }
     const elsewhere = context.registry.findElsewhere(pool);
-    if (stats.wasTaken) {
+    if (stats.wasEverAccepted) {
       const advice = elsewhere ? `. ${elsewhere}` : ': check that its workers are running';
       return new RpcError('UNAVAILABLE', `No worker has ${method.name} any more${advice}`, { notTaken: true });
     }

@@ -22,7 +22,7 @@ export class ServiceCapacity {
    * Set only while waiting calls are being dispatched to a worker that has just reserved a slot. It
    * contains all other workers, so that the call goes to the reserved slot.
    */
-  notOffering: NodeIds | undefined;
+  workersWithoutReservation: NodeIds | undefined;
   readonly service: string;
   readonly serviceHash: number;
   readonly #context: CapacityContext;
@@ -34,8 +34,8 @@ export class ServiceCapacity {
    * priority. The key `undefined` is for calls that can go to any worker.
    */
   readonly #waiting = new Map<string | undefined, Map<number, number>>();
-  #pools = new WeakMap<object, Map<string, QueueKey>>();
-  #poolCount = 0;
+  #queueKeys = new WeakMap<object, Map<string, QueueKey>>();
+  #queueKeyCount = 0;
 
   constructor(service: string, context: CapacityContext) {
     this.service = service;
@@ -94,7 +94,7 @@ export class ServiceCapacity {
    * of waiting calls are passed on to full workers, which give their next slot to the most urgent
    * caller. Returns a function to call once when the wait ends.
    */
-  noteWaiting(priority: number, nodeId?: string): () => void {
+  recordWaiting(priority: number, nodeId?: string): () => void {
     const counts = this.#waiting.get(nodeId) ?? new Map<number, number>();
     const count = counts.get(priority) ?? 0;
     this.#waiting.set(nodeId, counts.set(priority, count + 1));
@@ -104,7 +104,7 @@ export class ServiceCapacity {
       // If a reservation with a lower priority is pending, withdraw it. The worker then gets a
       // call, refuses it, and receives a new reservation request with the higher priority.
       if (window.request && window.request.priority < priority) window.request.withdrawal.abort();
-      else if (!window.isAsking && this.#needsAsking(window)) void this.#ask(window);
+      else if (!window.isReserving && this.#needsReservation(window)) void this.#reserveSlot(window);
     }
     return () => {
       const left = (counts.get(priority) ?? 1) - 1;
@@ -113,9 +113,9 @@ export class ServiceCapacity {
       if (counts.size === 0) this.#waiting.delete(nodeId);
       // Each combination of workers that calls avoid gets its own queue key. Drop the keys when no
       // call is waiting and there are many, so that they do not accumulate.
-      if (this.#waiting.size > 0 || this.#poolCount <= MAX_IDLE_POOLS) return;
-      this.#pools = new WeakMap();
-      this.#poolCount = 0;
+      if (this.#waiting.size > 0 || this.#queueKeyCount <= MAX_IDLE_QUEUE_KEYS) return;
+      this.#queueKeys = new WeakMap();
+      this.#queueKeyCount = 0;
     };
   }
 
@@ -162,12 +162,12 @@ export class ServiceCapacity {
    * queue that all methods share
    * @param nodeId the only worker of the calls, if they have an address
    */
-  poolIn(pool: object, method: string, nodeId?: string): QueueKey {
-    const byMethod = this.#pools.get(pool) ?? new Map<string, QueueKey>();
-    if (!byMethod.has(method)) this.#poolCount++;
-    const own = byMethod.get(method) ?? { service: this.service, nodeId };
-    this.#pools.set(pool, byMethod.set(method, own));
-    return own;
+  queueKeyFor(pool: object, method: string, nodeId?: string): QueueKey {
+    const byMethod = this.#queueKeys.get(pool) ?? new Map<string, QueueKey>();
+    if (!byMethod.has(method)) this.#queueKeyCount++;
+    const key = byMethod.get(method) ?? { service: this.service, nodeId };
+    this.#queueKeys.set(pool, byMethod.set(method, key));
+    return key;
   }
 
   #windowOf(worker: Worker): WorkerWindow {
@@ -180,7 +180,7 @@ export class ServiceCapacity {
         max: capacity,
         capacity,
         retryAfterMs: 0,
-        isAsking: false,
+        isReserving: false,
         request: undefined,
         refusedPriority: undefined,
         lowestPriority: 0,
@@ -206,7 +206,7 @@ export class ServiceCapacity {
     } else {
       this.#full.add(nodeId);
     }
-    if (!window.isAsking && this.#needsAsking(window)) void this.#ask(window);
+    if (!window.isReserving && this.#needsReservation(window)) void this.#reserveSlot(window);
   }
 
   /**
@@ -215,7 +215,7 @@ export class ServiceCapacity {
    * But the worker would give that slot to another client, unless it knows that a more urgent call
    * is waiting here.
    */
-  #needsAsking({ inUse, max, capacity, worker, lowestPriority }: WorkerWindow): boolean {
+  #needsReservation({ inUse, max, capacity, worker, lowestPriority }: WorkerWindow): boolean {
     if (inUse < Math.min(max, worker.capacity)) return false;
     return (
       (inUse >= max && max < capacity) || this.#prioritiesFor(worker).some((priority) => priority > lowestPriority)
@@ -227,13 +227,13 @@ export class ServiceCapacity {
     return [...(this.#waiting.get(undefined)?.keys() ?? []), ...(this.#waiting.get(nodeId)?.keys() ?? [])];
   }
 
-  async #ask(window: WorkerWindow): Promise<void> {
+  async #reserveSlot(window: WorkerWindow): Promise<void> {
     const { clock, connections } = this.#context;
-    window.isAsking = true;
+    window.isReserving = true;
     // Pause before asking. When one of this client's calls ends, the next call takes its slot
     // immediately, and a reservation at the same moment would cause many refusals.
     if (window.inUse > 0 || window.hasJustGrown || window.isConnectionFull)
-      await waitFor(undefined, { clock, ms: PAUSE_MS });
+      await waitFor(undefined, { clock, ms: RESERVATION_DELAY_MS });
     if (this.#windows.get(window.worker.nodeId) !== window) return;
     // If the connection is at `maxCalls`, a reservation request would itself occupy the slot that
     // it asks for. So skip the request, and simply allow one more call.
@@ -247,9 +247,9 @@ export class ServiceCapacity {
     window.refusedPriority = undefined;
     const onCapacity = (): void => {
       window.request = undefined;
-      this.notOffering = { size: this.#windows.size, has: (nodeId) => nodeId !== window.worker.nodeId };
-      this.#grow(window, Math.ceil(GROWTH * window.inUse) + 1);
-      this.notOffering = undefined;
+      this.workersWithoutReservation = { size: this.#windows.size, has: (nodeId) => nodeId !== window.worker.nodeId };
+      this.#grow(window, Math.ceil(WINDOW_GROWTH * window.inUse) + 1);
+      this.workersWithoutReservation = undefined;
     };
     const isUsed = (): boolean => window.isNewSlotUsed && window.inUse > 0;
     await connections.awaitCapacity(window.worker, {
@@ -263,7 +263,7 @@ export class ServiceCapacity {
 
   #grow(window: WorkerWindow, max: number): void {
     window.max = Math.min(max, window.capacity);
-    window.isAsking = false;
+    window.isReserving = false;
     window.hasJustGrown = true;
     window.isNewSlotUsed = false;
     window.isConnectionFull = false;
@@ -339,7 +339,7 @@ export interface WorkerWindow {
   /** The worker's capacity tag or `maxCalls`, whichever is less. */
   capacity: number;
   retryAfterMs: number;
-  isAsking: boolean;
+  isReserving: boolean;
   /** The reservation request that is pending at the worker, if any. */
   request: { readonly priority: number; readonly withdrawal: AbortController } | undefined;
   /** The priority of the last call that the worker refused since the last reservation request. */
@@ -357,10 +357,10 @@ export interface WorkerWindow {
   isConnectionFull: boolean;
 }
 
-const MAX_IDLE_POOLS = 256;
-const PAUSE_MS = 25;
+const MAX_IDLE_QUEUE_KEYS = 256;
+const RESERVATION_DELAY_MS = 25;
 /**
  * Each time a worker reports a free slot, its window grows to this multiple of its calls in flight,
  * plus one.
  */
-const GROWTH = 1.25;
+const WINDOW_GROWTH = 1.25;

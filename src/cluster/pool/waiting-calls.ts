@@ -3,7 +3,7 @@ import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts'
 import type { AnySignal } from '../../base/util/abort.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 import { type EntryHost, QueueEntry, type QueueKey, type WaitingCall, type WaitLimit } from './queue-entry.ts';
-import { FairQueue, type Waiting } from './routing/fair-queue.ts';
+import { FairQueue, type QueueItem } from './routing/fair-queue.ts';
 import type { Wait } from './routing/learned-limit.ts';
 
 /**
@@ -28,18 +28,18 @@ export class WaitingCalls implements EntryHost {
    * All queues, including empty ones, which are kept because they remember the wait limit that they
    * learned during an overload.
    */
-  readonly #known = new WeakMap<QueueKey, FairQueue<QueueEntry>>();
+  readonly #allQueues = new WeakMap<QueueKey, FairQueue<QueueEntry>>();
   /** One function for each call that is pausing between two attempts. Calling it ends the pause. */
-  readonly #pauses = new Set<() => void>();
+  readonly #pauseResolvers = new Set<() => void>();
   #size = 0;
-  #turns = 0;
+  #serveCounter = 0;
   #isClosed = false;
   #recheck: ScheduledTask | undefined;
   /**
    * Whether the workers have changed since the last periodic check, so that some waiting calls may
    * now belong in a different queue.
    */
-  #hasNewPools = false;
+  #haveWorkersChanged = false;
   /**
    * The moving average of the time between two dequeued calls, used to compute `retryAfterMs` for
    * calls that are shed.
@@ -60,27 +60,27 @@ export class WaitingCalls implements EntryHost {
    * Whether a new call must go through {@link wait} instead of taking a free worker directly. That
    * is the case if other calls are waiting for the same workers, or if the client is closed.
    */
-  isAheadOf(call: Pick<WaitingCall<unknown>, 'pool'>): boolean {
-    return this.#isClosed || (this.#size > 0 && this.#queues.has(call.pool()));
+  mustQueue(call: Pick<WaitingCall<unknown>, 'queueKey'>): boolean {
+    return this.#isClosed || (this.#size > 0 && this.#queues.has(call.queueKey()));
   }
 
   /**
    * Queues a call until it can start, and resolves with the result of its `begin`. Resolves with
    * undefined if the time runs out or the signal aborts.
    * @throws RpcError `RESOURCE_EXHAUSTED` if the call is shed, `CANCELLED` if the client is closed,
-   * or any error that `begin` or `moreMs` throws.
+   * or any error that `begin` or `extensionMs` throws.
    */
   wait<T>(call: WaitingCall<T>, limit: WaitLimit): Promise<T | undefined> {
     if (this.#isClosed) return Promise.reject(closedError());
-    const key = call.pool();
+    const key = call.queueKey();
     const entry = new QueueEntry(call, limit, this);
     if (call.isFollowUp && this.#size < this.#limit)
-      entry.isBack ||= this.#queues.get(key)?.calls.isOverloadedFor(call) === true;
+      entry.isRequeued ||= this.#queues.get(key)?.calls.isOverloadedFor(call) === true;
     const queue = this.#add(entry, key);
     // Shed a call if too many are waiting. A requeued call was admitted before, so it causes no
     // shedding. If the new call is already aborted or out of time, shed that call rather than
     // displace another.
-    if (this.#size > this.#limit && !call.isBack)
+    if (this.#size > this.#limit && !call.isRequeued)
       this.#shed(limit.signal?.aborted || limit.ms <= 0 ? entry : this.#leastImportant(queue, call));
     this.#scheduleRecheck();
     return entry.outcome;
@@ -90,8 +90,8 @@ export class WaitingCalls implements EntryHost {
    * Records that a call timed out or was cancelled after it had spent much of its time in the queue
    * with this key.
    */
-  recordLoss(key: QueueKey, call: Waiting & Wait): void {
-    this.#known.get(key)?.recordLoss(call, this.clock.now());
+  recordLoss(key: QueueKey, call: QueueItem & Wait): void {
+    this.#allQueues.get(key)?.recordLoss(call, this.clock.now());
   }
 
   /**
@@ -101,15 +101,15 @@ export class WaitingCalls implements EntryHost {
   async pause(ms: number, signal: AnySignal | undefined): Promise<void> {
     if (this.#isClosed) throw closedError();
     const closed = new Deferred<void>();
-    this.#pauses.add(closed.resolve);
+    this.#pauseResolvers.add(closed.resolve);
     await waitFor(closed.promise, { clock: this.clock, ms, signal });
-    this.#pauses.delete(closed.resolve);
+    this.#pauseResolvers.delete(closed.resolve);
     if (this.#isClosed) throw closedError();
   }
 
   /** Tries the waiting calls again after workers have joined, left or changed their tags. */
   workersChanged(): void {
-    this.#hasNewPools = this.#size > 0;
+    this.#haveWorkersChanged = this.#size > 0;
     this.dispatch();
   }
 
@@ -123,46 +123,47 @@ export class WaitingCalls implements EntryHost {
       nodeId === undefined
         ? [...this.#queues.values()]
         : [...(this.#byWorker.get(undefined) ?? []), ...(this.#byWorker.get(nodeId) ?? [])];
-    const due = new Set(queues.sort((one, other) => one.lastTurn - other.lastTurn));
+    const queuesToServe = new Set(queues.sort((one, other) => one.lastServed - other.lastServed));
     for (let priority: number | undefined = Number.POSITIVE_INFINITY; priority !== undefined; )
-      priority = this.#dispatchAt(priority, due);
+      priority = this.#dispatchAt(priority, queuesToServe);
   }
 
   /**
    * Serves the queues whose first call has at least this priority, round-robin. Returns the highest
    * priority below it that is waiting, if any.
    */
-  #dispatchAt(priority: number, due: Set<CallQueue>): number | undefined {
+  #dispatchAt(priority: number, queuesToServe: Set<CallQueue>): number | undefined {
     let lower: number | undefined;
-    for (const queue of due) {
+    for (const queue of queuesToServe) {
       const own = queue.calls.priority;
       if (own === undefined) continue;
       if (own < priority) lower = Math.max(lower ?? own, own);
-      else this.#dispatchFrom(queue, due);
+      else this.#dispatchFrom(queue, queuesToServe);
     }
     return lower;
   }
 
-  #dispatchFrom(queue: CallQueue, due: Set<CallQueue>): void {
+  #dispatchFrom(queue: CallQueue, queuesToServe: Set<CallQueue>): void {
     const now = this.clock.now();
     const first = queue.calls.peek(now) as QueueEntry;
-    const mayWait = first.passed < (first.call.maxPassed ?? 0) && first.call.isHomeFull?.() === true;
-    const other = mayWait ? queue.calls.findNext(({ call }) => !call.isHomeFull?.(), LOOK_AHEAD) : undefined;
+    const mayWait =
+      first.overtakenCount < (first.call.maxOvertakes ?? 0) && first.call.isAffinityTargetFull?.() === true;
+    const other = mayWait ? queue.calls.findNext(({ call }) => !call.isAffinityTargetFull?.(), LOOK_AHEAD) : undefined;
     const entry = other?.tryBegin() ? other : first;
-    due.delete(queue);
-    if (entry !== first) first.passed++;
+    queuesToServe.delete(queue);
+    if (entry !== first) first.overtakenCount++;
     if (entry !== first || first.tryBegin()) {
       this.#leave(entry, 'take');
-      this.#noteServed(now);
+      this.#recordServed(now);
     } else {
       const moved = this.#move(first);
       if (moved === undefined) return;
-      due.add(moved);
+      queuesToServe.add(moved);
     }
     // Move this queue to the end of the round-robin, so that the other queues are served before it
     // is served again.
-    queue.lastTurn = ++this.#turns;
-    due.add(queue);
+    queue.lastServed = ++this.#serveCounter;
+    queuesToServe.add(queue);
   }
 
   /**
@@ -170,7 +171,7 @@ export class WaitingCalls implements EntryHost {
    * new queue, or undefined if the call stays.
    */
   #move(entry: QueueEntry): CallQueue | undefined {
-    const key = entry.call.pool();
+    const key = entry.call.queueKey();
     if (key === entry.key || entry.key === undefined) return undefined;
     this.remove(entry);
     return this.#add(entry, key);
@@ -179,8 +180,8 @@ export class WaitingCalls implements EntryHost {
   #add(entry: QueueEntry, key: QueueKey): CallQueue {
     let queue = this.#queues.get(key);
     if (queue === undefined) {
-      queue = { key, calls: this.#known.get(key) ?? new FairQueue(), lastTurn: ++this.#turns };
-      this.#known.set(key, queue.calls);
+      queue = { key, calls: this.#allQueues.get(key) ?? new FairQueue(), lastServed: ++this.#serveCounter };
+      this.#allQueues.set(key, queue.calls);
       this.#queues.set(key, queue);
       this.#byWorker.set(key.nodeId, (this.#byWorker.get(key.nodeId) ?? new Set<CallQueue>()).add(queue));
     }
@@ -216,8 +217,8 @@ export class WaitingCalls implements EntryHost {
     const recheck = (): void => {
       this.#recheck = undefined;
       this.#scheduleRecheck();
-      if (this.#hasNewPools) for (const entry of this.#entries) this.#move(entry);
-      this.#hasNewPools = false;
+      if (this.#haveWorkersChanged) for (const entry of this.#entries) this.#move(entry);
+      this.#haveWorkersChanged = false;
       this.dispatch();
     };
     this.#recheck = this.clock.schedule(RECHECK_MS, recheck, { unref: true });
@@ -227,14 +228,14 @@ export class WaitingCalls implements EntryHost {
   close(): void {
     this.#isClosed = true;
     this.#recheck?.cancel();
-    for (const end of this.#pauses) end();
+    for (const end of this.#pauseResolvers) end();
     for (const entry of this.#entries) {
       this.remove(entry);
       entry.end({ error: closedError() });
     }
   }
 
-  #noteServed(now: number): void {
+  #recordServed(now: number): void {
     this.#intervalMs += 0.1 * (Math.min(now - this.#lastServedAt, MAX_RETRY_AFTER_MS) - this.#intervalMs);
     this.#lastServedAt = now;
   }
@@ -245,7 +246,7 @@ export class WaitingCalls implements EntryHost {
    * queue, the largest tenant, and that tenant's newest call. Ties go against the added call. A
    * call with a higher priority than the added one is shed only if it has no worker to wait for.
    */
-  #leastImportant(own: CallQueue, added: Waiting): QueueEntry {
+  #leastImportant(own: CallQueue, added: QueueItem): QueueEntry {
     const sizes = new Map<string, number>();
     for (const { key, calls } of this.#queues.values())
       sizes.set(key.service, (sizes.get(key.service) ?? 0) + calls.size);
@@ -282,7 +283,7 @@ interface CallQueue {
    * A sequence number that records when the queue was last served. The queue with the lowest number
    * is next in the round-robin.
    */
-  lastTurn: number;
+  lastServed: number;
 }
 
 function closedError(): RpcError {

@@ -5,7 +5,7 @@ import { CallObservation } from '../../rpc/observed-calls.ts';
 import { holdRequests } from '../../rpc/streams/held-requests.ts';
 import { type StreamSource, toRequests } from '../../rpc/streams/request-source.ts';
 import { NO_METADATA, traceIdOf } from '../../rpc/wire/metadata.ts';
-import { CallAttempts, type Ending, type Sender } from './call-attempts.ts';
+import { CallAttempts, type OutcomeHandler, type Sender } from './call-attempts.ts';
 import { expectPublic } from './call-options.ts';
 import type { ClientContext, ClusterCall } from './client-context.ts';
 import type { Success } from './hedge-race.ts';
@@ -14,20 +14,22 @@ import type { Success } from './hedge-race.ts';
  * Makes a call that has a single response to a pool. Calls with a stream of responses use
  * `WorkerStream` instead. Errors always reject the promise, and are never thrown synchronously.
  */
-export function callForResponse(context: ClientContext, given: ClusterCall): Promise<unknown> {
+export function callForResponse(context: ClientContext, originalCall: ClusterCall): Promise<unknown> {
   const call =
-    given.method.kind === 'unary' ? given : { ...given, request: toRequests(given.request as StreamSource<unknown>) };
-  const releaseRequests = call === given ? undefined : holdRequests(call.request);
+    originalCall.method.kind === 'unary'
+      ? originalCall
+      : { ...originalCall, request: toRequests(originalCall.request as StreamSource<unknown>) };
+  const releaseRequests = call === originalCall ? undefined : holdRequests(call.request);
   if (!context.ownCalls.beginUnary()) {
     releaseRequests?.();
     return context.ownCalls.refuse(call.method.name, call.options);
   }
-  const ending = new ResponseEnding(context, call.method.name, releaseRequests);
+  const outcomeHandler = new ResponseOutcomeHandler(context, call.method.name, releaseRequests);
   try {
-    ending.observation = observe(context, call);
-    return new CallAttempts(context, call, UNARY).run(ending);
+    outcomeHandler.observation = observe(context, call);
+    return new CallAttempts(context, call, UNARY_SENDER).run(outcomeHandler);
   } catch (thrown) {
-    return new Promise(() => ending.failed(thrown));
+    return new Promise(() => outcomeHandler.failed(thrown));
   }
 }
 
@@ -60,7 +62,7 @@ export function attemptFields({ attempts }: RpcError): LogFields {
   return { worker: attempts.at(-1)?.worker, attempts: attempts.length };
 }
 
-class ResponseEnding implements Ending<unknown, unknown> {
+class ResponseOutcomeHandler implements OutcomeHandler<unknown, unknown> {
   observation: CallObservation | undefined = undefined;
   readonly #context: ClientContext;
   readonly #method: string;
@@ -74,7 +76,7 @@ class ResponseEnding implements Ending<unknown, unknown> {
 
   succeeded({ attempt, response, at }: Success<unknown>): unknown {
     attempt.succeed(at);
-    this.observation?.end(undefined, { worker: attempt.worker.label, attempts: attempt.owner.made });
+    this.observation?.end(undefined, { worker: attempt.worker.label, attempts: attempt.owner.attemptCount });
     this.#end();
     return response;
   }
@@ -92,7 +94,7 @@ class ResponseEnding implements Ending<unknown, unknown> {
   }
 }
 
-const UNARY: Sender<unknown> = {
+const UNARY_SENDER: Sender<unknown> = {
   send({ owner: { route }, worker, startedAt, callOptions }, request) {
     return route.context.connections.client(worker, startedAt).unary(route.method, request, callOptions);
   },

@@ -63,15 +63,15 @@ export class WorkerConnections {
    * For each worker, by node id, a controller that aborts its pending reservation requests. Those
    * requests would otherwise keep the connection to an unresponsive worker open.
    */
-  readonly #asking = new Map<string, AbortController>();
-  readonly #refusals: LogThrottle;
-  readonly #refreshes: LogThrottle;
+  readonly #reservationAborts = new Map<string, AbortController>();
+  readonly #refusalLogThrottle: LogThrottle;
+  readonly #refreshThrottle: LogThrottle;
   #isClosed = false;
 
   constructor(host: PoolHost, { idleMs, connection, onReachable, onConnected }: WorkerConnectionsOptions) {
     this.#host = host;
-    this.#refusals = new LogThrottle(host.runtime.clock);
-    this.#refreshes = new LogThrottle(host.runtime.clock, 1_000);
+    this.#refusalLogThrottle = new LogThrottle(host.runtime.clock);
+    this.#refreshThrottle = new LogThrottle(host.runtime.clock, 1_000);
     this.#onReachable = onReachable;
     this.#pool = new ConnectionPool({
       ...host.dialOptions(connection),
@@ -131,7 +131,7 @@ export class WorkerConnections {
    * caller's list, it owns. Does so at most once a second.
    */
   refreshView(worker: Worker): void {
-    if (this.#refreshes.allows('')) this.#host.refreshView?.(worker);
+    if (this.#refreshThrottle.allows('')) this.#host.refreshView?.(worker);
   }
 
   /** Workers that cannot be reached, by node id. */
@@ -156,7 +156,7 @@ export class WorkerConnections {
    * Marks a worker as unreachable because its connection broke or could not be opened, and starts
    * reconnecting. Returns false if the worker was already marked, or if the client is closed.
    */
-  lost(worker: Worker, error: RpcError): boolean {
+  markUnreachable(worker: Worker, error: RpcError): boolean {
     const { nodeId, label, address } = worker;
     if (this.#unreachable.has(nodeId) || this.#isClosed) return false;
     this.#unreachable.set(nodeId, worker);
@@ -177,18 +177,18 @@ export class WorkerConnections {
   async awaitCapacity(worker: Worker, request: CapacityRequest): Promise<void> {
     const { service, priority, withdrawal, retryAfterMs, onCapacity, isUsed } = request;
     const { clock } = this.#host.runtime;
-    const kept = new Deferred<void>();
-    const asking = this.#asking.get(worker.nodeId) ?? new AbortController();
-    this.#asking.set(worker.nodeId, asking);
-    const leaveSignal = onAbort(asking.signal, () => withdrawal.abort());
+    const reserved = new Deferred<void>();
+    const reservationAbort = this.#reservationAborts.get(worker.nodeId) ?? new AbortController();
+    this.#reservationAborts.set(worker.nodeId, reservationAbort);
+    const removeAbortListener = onAbort(reservationAbort.signal, () => withdrawal.abort());
     const { signal } = withdrawal;
     const client = this.#pool.client(worker);
     const metadata = this.#host.credentials?.(this.#pool.peer(worker));
-    const options = { signal, priority, onResponseMetadata: () => kept.resolve() };
+    const options = { signal, priority, onResponseMetadata: () => reserved.resolve() };
     const offer = metadata
       ? client.streamUnintercepted(roomMethod, service, { ...options, metadata })
       : client.stream(outsideRoomMethod, service, options);
-    await Promise.race([kept.promise, offer.next()]).catch((thrown: unknown) => {
+    await Promise.race([reserved.promise, offer.next()]).catch((thrown: unknown) => {
       if (metadata === undefined) this.#warnOfRefusal(worker, RpcError.from(thrown));
       return waitFor(undefined, { clock, ms: retryAfterMs, signal });
     });
@@ -202,11 +202,11 @@ export class WorkerConnections {
         { clock, ms: KEPT_MS },
       );
     await offer.return?.().catch(() => undefined);
-    leaveSignal();
+    removeAbortListener();
   }
 
   #warnOfRefusal({ nodeId, label }: Worker, { code, message }: RpcError): void {
-    if (code === 'CANCELLED' || code === 'UNAVAILABLE' || !this.#refusals.allows(nodeId)) return;
+    if (code === 'CANCELLED' || code === 'UNAVAILABLE' || !this.#refusalLogThrottle.allows(nodeId)) return;
     const advice =
       code === 'UNIMPLEMENTED'
         ? 'upgrade it'
@@ -227,8 +227,8 @@ export class WorkerConnections {
   retire(worker: Worker): void {
     this.#unreachable.delete(worker.nodeId);
     this.#stillUnreachable.delete(worker.nodeId);
-    this.#asking.get(worker.nodeId)?.abort();
-    this.#asking.delete(worker.nodeId);
+    this.#reservationAborts.get(worker.nodeId)?.abort();
+    this.#reservationAborts.delete(worker.nodeId);
     this.#pool.retire(worker);
   }
 
@@ -236,7 +236,7 @@ export class WorkerConnections {
    * Records that the worker has just responded. The host ignores this if the worker has restarted
    * since it was chosen.
    */
-  noteContact({ nodeId, epoch }: Worker, now?: number): void {
+  recordContact({ nodeId, epoch }: Worker, now?: number): void {
     this.#host.noteContact?.(nodeId, epoch, now);
   }
 
@@ -247,7 +247,7 @@ export class WorkerConnections {
   /** Closes every connection. Idempotent. */
   close(): void {
     this.#isClosed = true;
-    for (const asking of this.#asking.values()) asking.abort();
+    for (const reservationAbort of this.#reservationAborts.values()) reservationAbort.abort();
     this.#unsubscribe();
     this.#unreachable.clear();
     this.#pool.close();
@@ -256,21 +256,21 @@ export class WorkerConnections {
   async #reconnect(worker: Worker): Promise<void> {
     const { nodeId, label, address } = worker;
     const { clock, random, logger } = this.#host.runtime;
-    const isDue = (): boolean => this.#unreachable.get(nodeId) === worker;
-    for (let attempt = 1; isDue(); attempt++) {
+    const needsReconnect = (): boolean => this.#unreachable.get(nodeId) === worker;
+    for (let attempt = 1; needsReconnect(); attempt++) {
       if (this.#host.quiet !== undefined) await this.#host.quiet;
-      if (!isDue()) return;
+      if (!needsReconnect()) return;
       try {
         // Use a longer timeout than calls do. A handshake takes several iterations of the worker's
         // event loop, and each iteration is long when the worker is busy.
         await this.#pool.client(worker).connectPatiently(TIMEOUT_FACTOR);
-        if (!isDue()) return;
+        if (!needsReconnect()) return;
         this.#unreachable.delete(nodeId);
         this.#stillUnreachable.delete(nodeId);
         logger.info('a worker can be reached again', { worker: label, address });
         return this.#onReachable();
       } catch (error) {
-        if (isDue()) this.#stillUnreachable.add(nodeId);
+        if (needsReconnect()) this.#stillUnreachable.add(nodeId);
         logger.debug('a worker still cannot be reached', {
           worker: label,
           address,

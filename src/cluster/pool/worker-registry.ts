@@ -105,7 +105,7 @@ export class WorkerRegistry {
    * Whether workers with high error rates are throttled (see {@link ErrorRates}). This applies only
    * to built-in strategies that use load, because a worker that fails quickly looks idle to them.
    */
-  readonly #heedsErrors: boolean;
+  readonly #usesErrorRates: boolean;
   readonly #workerFilter: TagFilter;
   readonly #includeLocal: boolean | undefined;
   readonly #zone: string | undefined;
@@ -121,7 +121,7 @@ export class WorkerRegistry {
   #acquiringService: number | undefined;
   readonly #loads = new WorkerLoads();
   readonly #listeners = new Set<(event: WorkerEvent) => void>();
-  readonly #stops: readonly ((() => void) | undefined)[];
+  readonly #unsubscribers: readonly ((() => void) | undefined)[];
   /**
    * The processes that are no longer workers but are still finishing their calls, because they have
    * left gracefully or changed their tags. The key is the node id.
@@ -131,7 +131,7 @@ export class WorkerRegistry {
    * The workers that were declared failed while they had calls from this process, by node id. Such
    * a worker may be alive, with its event loop blocked by a long computation.
    */
-  readonly #silent = new Map<string, Worker>();
+  readonly #failedWithCalls = new Map<string, Worker>();
   /** The ids of the workers from {@link putDirect}. */
   readonly #direct = new Set<string>();
   /** When each warning was last logged. */
@@ -156,15 +156,15 @@ export class WorkerRegistry {
       typeof strategy === 'string'
         ? createStrategy(strategy, source.runtime?.random ?? systemRandom)
         : adapt('strategy', strategy);
-    this.#heedsErrors = typeof strategy === 'string' && this.#strategy.usesLoad === true;
+    this.#usesErrorRates = typeof strategy === 'string' && this.#strategy.usesLoad === true;
     this.#workerFilter = parseTagFilter(options.workerFilter ?? 'role=worker');
     this.#includeLocal = options.includeLocal;
     this.#preferred =
       options.prefer === undefined ? undefined : this.#pools.create(parseTagFilter(options.prefer, 'prefer'));
     this.#zone = options.zone;
     const wantedLoads = (now: number): readonly string[] =>
-      this.#loads.refresh(now).filter((nodeId) => nodeId !== this.#workers.leftOutId);
-    this.#stops = [
+      this.#loads.refresh(now).filter((nodeId) => nodeId !== this.#workers.excludedLocalId);
+    this.#unsubscribers = [
       source.subscribe((event) => this.#onEvent(event), { coalesceMs: 0 }),
       source.onLocalChange?.((node) => this.#onLocalChange(node)),
       source.onLoad?.((report) => this.#loads.report(report)),
@@ -239,21 +239,21 @@ export class WorkerRegistry {
         'a string or { prefixOf: string }: an owner depends on the service, so ask workers.ownerOf() for it',
       );
     const now = this.#clock.now();
-    const inTrouble = this.health.avoided(now);
+    const ejected = this.health.ejected(now);
     const pool = this.poolOf(filter);
-    const barred = listSets(pool.serviceWorkers.notServing, exclude.length === 0 ? undefined : new Set(exclude));
-    const avoided = listSets(inTrouble, avoid);
+    const excluded = listSets(pool.serviceWorkers.notServing, exclude.length === 0 ? undefined : new Set(exclude));
+    const ejectedOrAvoided = listSets(ejected, avoid);
     const { preferred } = this;
     const failing = preferred.length === 0 ? NO_SETS : [this.health.failing(now)];
     // Unlike a `ClusterClient`, this method cannot queue a call. So full workers are not excluded,
     // but only chosen last.
     const free = freeWorkers(pool, {
-      barred,
-      avoided,
+      excluded,
+      ejected: ejectedOrAvoided,
       failed: NO_SETS,
       full: NO_SETS,
-      spare: NO_SETS,
-      last: listSets(this.full),
+      fallback: NO_SETS,
+      deprioritized: listSets(this.full),
       preferred,
       failing,
     });
@@ -278,10 +278,10 @@ export class WorkerRegistry {
       affinity !== undefined && this.#strategy.affinities !== undefined,
     );
     const { nodeId } =
-      errorRates?.hasFailing && this.#heedsErrors && affinity === undefined
-        ? errorRates.choose(candidates, (due) => this.#pick(due, pool))
+      errorRates?.hasFailing && this.#usesErrorRates && affinity === undefined
+        ? errorRates.choose(candidates, (eligible) => this.#pick(eligible, pool))
         : this.#pick(candidates, pool, affinity);
-    if (this.#strategy.usesLoad !== false) this.#loads.noteChoice(nodeId);
+    if (this.#strategy.usesLoad !== false) this.#loads.recordChoice(nodeId);
     return this.#workers.get(nodeId);
   }
 
@@ -302,23 +302,23 @@ export class WorkerRegistry {
     const zone = this.#zone;
     const context = affinity === undefined ? pool.context : { ...pool.context, affinity, poolSize: sizeOf(pool) };
     if (zone === undefined) return this.#strategy.pick(candidates, context);
-    const home = affinity === undefined ? undefined : this.homeOf(pool, affinity);
+    const affinityTarget = affinity === undefined ? undefined : this.affinityTargetOf(pool, affinity);
     // A key whose cache is in another zone gets a different threshold for returning. Otherwise the
     // key would change zones whenever the load is near the threshold, and lose its cache each time.
-    const isAway = home !== undefined && home.tags.zone !== zone;
-    return this.#strategy.pick(chooseZone(candidates, zone, isAway), context);
+    const isCachedElsewhere = affinityTarget !== undefined && affinityTarget.tags.zone !== zone;
+    return this.#strategy.pick(chooseZone(candidates, zone, isCachedElsewhere), context);
   }
 
   /**
    * Returns the worker that most likely has the cache for a call with this affinity. Returns
    * undefined if the application has its own strategy. @internal
    */
-  homeOf(pool: CandidatePool, affinity: Affinity): LiveWorker | undefined {
+  affinityTargetOf(pool: CandidatePool, affinity: Affinity): LiveWorker | undefined {
     const [preferredIds] = this.preferred;
     const preferred = preferredIds === undefined ? [] : pool.healthy.filter(({ nodeId }) => preferredIds.has(nodeId));
     const first = preferred.length > 0 ? preferred : pool.healthy;
-    const near = this.#zone === undefined ? [] : first.filter(({ tags }) => tags.zone === this.#zone);
-    const nodeId = this.#strategy.affinities?.homeOf(pool.healthy, affinity, near.length > 0 ? near : first);
+    const inZone = this.#zone === undefined ? [] : first.filter(({ tags }) => tags.zone === this.#zone);
+    const nodeId = this.#strategy.affinities?.targetOf(pool.healthy, affinity, inZone.length > 0 ? inZone : first);
     return nodeId === undefined ? undefined : this.#workers.get(nodeId);
   }
 
@@ -326,7 +326,7 @@ export class WorkerRegistry {
    * Records that the worker refused a call with this affinity, and so has not cached its prompt.
    * @internal
    */
-  noteRefusal(nodeId: string, affinity: Affinity): void {
+  recordRefusal(nodeId: string, affinity: Affinity): void {
     this.#strategy.affinities?.noteRefusal(nodeId, affinity);
   }
 
@@ -347,15 +347,15 @@ export class WorkerRegistry {
    * Calls `listener` whenever a worker that was full has a free slot. Returns a function that
    * unsubscribes it. @internal
    */
-  onRoom(listener: (nodeId: string) => void): () => void {
-    this.#loads.roomListeners.add(listener);
-    return () => void this.#loads.roomListeners.delete(listener);
+  onFreeSlot(listener: (nodeId: string) => void): () => void {
+    this.#loads.freeSlotListeners.add(listener);
+    return () => void this.#loads.freeSlotListeners.delete(listener);
   }
 
   /** Whether the worker is still in the registry, with the same epoch and address. @internal */
   isCurrent({ nodeId, epoch, address }: Worker): boolean {
-    const present = this.#workers.get(nodeId);
-    return present?.epoch === epoch && present.address === address;
+    const current = this.#workers.get(nodeId);
+    return current?.epoch === epoch && current.address === address;
   }
 
   /**
@@ -378,9 +378,10 @@ export class WorkerRegistry {
    * Returns the workers that would belong to the pool but were declared failed, and that still have
    * calls in flight from this process. @internal
    */
-  silentWorkers({ filter, service = '' }: CandidatePool): readonly Worker[] {
-    for (const nodeId of this.#silent.keys()) if (!this.#loads.hasOwnCalls(nodeId)) this.#silent.delete(nodeId);
-    return [...this.#silent.values()].filter(
+  failedWorkersWithCalls({ filter, service = '' }: CandidatePool): readonly Worker[] {
+    for (const nodeId of this.#failedWithCalls.keys())
+      if (!this.#loads.hasOwnCalls(nodeId)) this.#failedWithCalls.delete(nodeId);
+    return [...this.#failedWithCalls.values()].filter(
       (worker) => mayHaveService(worker, service) && isMatch(filter, worker, this.#onFilterFailure),
     );
   }
@@ -391,8 +392,8 @@ export class WorkerRegistry {
    * @internal
    */
   noWorkerError(pool: CandidatePool = this.poolOf(), nodeId?: string): RpcError {
-    const obstacle = this.source.listing?.obstacle();
-    if (obstacle) return new RpcError(obstacle.code, obstacle.message, { notTaken: true });
+    const listingError = this.source.listing?.obstacle();
+    if (listingError) return new RpcError(listingError.code, listingError.message, { notTaken: true });
     const workerFilter = this.#workerFilter;
     if (nodeId === undefined)
       return noWorkerError(pool, { workers: this.#workers.listed, workerFilter, elsewhere: this.findElsewhere(pool) });
@@ -430,7 +431,7 @@ export class WorkerRegistry {
    */
   warnOfOwnService(service: string): void {
     if (this.#includeLocal !== undefined || this.#warnedServices.has(service)) return;
-    if (!this.#workers.get(this.#workers.leftOutId ?? '')?.services?.includes(service)) return;
+    if (!this.#workers.get(this.#workers.excludedLocalId ?? '')?.services?.includes(service)) return;
     this.#warnedServices.add(service);
     this.source.runtime?.logger?.warn(
       'this node calls a service that it has too, and these calls fail when no other worker is left: set workers.includeLocal to true, or to false to keep calling only others',
@@ -478,7 +479,7 @@ export class WorkerRegistry {
    */
   subscribe(listener: (event: WorkerEvent) => void): () => void {
     return this.subscribeWithLocal((event) => {
-      if (event.worker.nodeId !== this.#workers.leftOutId) listener(event);
+      if (event.worker.nodeId !== this.#workers.excludedLocalId) listener(event);
     });
   }
 
@@ -497,7 +498,7 @@ export class WorkerRegistry {
 
   /** Stops following the cluster. Idempotent. */
   close(): void {
-    for (const stop of this.#stops) stop?.();
+    for (const stop of this.#unsubscribers) stop?.();
     this.#listeners.clear();
   }
 
@@ -513,13 +514,13 @@ export class WorkerRegistry {
    */
   #onLocalChange(node: NodeInfo): void {
     if (isActive(node.state)) return this.#emit([this.#update(node)]);
-    this.#workers.leavingId = node.nodeId;
+    this.#workers.departedLocalId = node.nodeId;
     this.matchAgain(node.nodeId);
   }
 
   #reset(nodes: readonly NodeInfo[]): void {
-    const present = new Set([...nodes.map((node) => node.nodeId), ...this.#direct]);
-    const forgotten = this.#workers.ordered.filter((worker) => !present.has(worker.nodeId));
+    const current = new Set([...nodes.map((node) => node.nodeId), ...this.#direct]);
+    const forgotten = this.#workers.ordered.filter((worker) => !current.has(worker.nodeId));
     this.#emit([
       ...forgotten.map((worker) => this.#remove(worker, 'forgotten')),
       ...nodes.map((node) => this.#update(node)),
@@ -532,12 +533,12 @@ export class WorkerRegistry {
    */
   #update(node: NodeInfo): WorkerEvent | undefined {
     const previous = this.#workers.get(node.nodeId);
-    if (node.isLocal && !this.#includeLocal) this.#workers.leftOutId = node.nodeId;
+    if (node.isLocal && !this.#includeLocal) this.#workers.excludedLocalId = node.nodeId;
     const departed = this.#departed.get(node.nodeId);
     if (node.state === 'failed') this.#departed.delete(node.nodeId);
     if (node.state === 'left' && departed?.epoch === node.epoch) departed.hasLeft = true;
     if (!this.#isWorker(node)) return previous && this.#remove(previous, node.state, node.epoch);
-    this.#silent.delete(node.nodeId);
+    this.#failedWithCalls.delete(node.nodeId);
     if (departed?.epoch === node.epoch) this.#departed.delete(node.nodeId);
     const isChanged = !previous || !isSameWorker(previous, node);
     const worker = isChanged
@@ -547,7 +548,7 @@ export class WorkerRegistry {
         )
       : previous;
     if (isChanged) this.#workers.put(worker);
-    this.#loads.attach(worker, { isNewLife: previous?.epoch !== node.epoch });
+    this.#loads.attach(worker, { isNewInstance: previous?.epoch !== node.epoch });
     this.#loads.report({ nodeId: node.nodeId, load: node.load, atMs: node.loadAtMs, serviceLoads: node.serviceLoads });
     if (!isChanged) return undefined;
     if (previous?.epoch !== node.epoch || previous.health !== worker.health) this.health.forget(node.nodeId);
@@ -557,7 +558,7 @@ export class WorkerRegistry {
   #remove(worker: Worker, state: NodeInfo['state'] | 'forgotten', epoch?: number): WorkerEvent {
     const { nodeId } = worker;
     if (state === 'failed' && this.#loads.hasOwnCalls(nodeId))
-      keepRecent(this.#silent, { key: nodeId, value: worker, limit: MAX_REMEMBERED });
+      keepRecent(this.#failedWithCalls, { key: nodeId, value: worker, limit: MAX_REMEMBERED });
     if (state !== 'failed' && epoch === worker.epoch)
       keepRecent(this.#departed, { key: nodeId, value: { epoch, hasLeft: state === 'left' }, limit: MAX_REMEMBERED });
     this.#workers.delete(worker.nodeId);
@@ -571,7 +572,7 @@ export class WorkerRegistry {
     const now = this.#clock.now();
     // Ignore reports while the worker is ejected. They come from calls that began before the
     // ejection, and say nothing new.
-    if (this.health.avoided(now).has(nodeId)) return;
+    if (this.health.ejected(now).has(nodeId)) return;
     if (error !== undefined && isWorkerFault(RpcError.from(error))) this.health.failed(nodeId, { startedAt: now }, now);
     else this.health.succeeded(nodeId, now, now);
   }
@@ -612,13 +613,17 @@ function sizeOf({ healthy, suspect }: CandidatePool): number {
  * (`isCachedElsewhere`), the call stays outside the preferred zone until the workers there have
  * twice the load of those inside.
  */
-function chooseZone(candidates: readonly LiveWorker[], zone: string, isAway: boolean): readonly LiveWorker[] {
-  const near = candidates.filter(({ tags }) => tags.zone === zone);
-  if (near.length === 0 || near.length === candidates.length) return candidates;
-  const far = candidates.filter(({ tags }) => tags.zone !== zone);
+function chooseZone(
+  candidates: readonly LiveWorker[],
+  zone: string,
+  isCachedElsewhere: boolean,
+): readonly LiveWorker[] {
+  const inZone = candidates.filter(({ tags }) => tags.zone === zone);
+  if (inZone.length === 0 || inZone.length === candidates.length) return candidates;
+  const outsideZone = candidates.filter(({ tags }) => tags.zone !== zone);
   const cheapest = (workers: readonly LiveWorker[]): number => Math.min(...workers.map(({ cost }) => cost));
-  if (isAway) return 2 * cheapest(near) <= cheapest(far) ? near : far;
-  return 2 * cheapest(far) + 1 <= cheapest(near) ? candidates : near;
+  if (isCachedElsewhere) return 2 * cheapest(inZone) <= cheapest(outsideZone) ? inZone : outsideZone;
+  return 2 * cheapest(outsideZone) + 1 <= cheapest(inZone) ? candidates : inZone;
 }
 
 const MAX_REMEMBERED = 1_000;

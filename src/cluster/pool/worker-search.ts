@@ -5,19 +5,19 @@ import type { RetryFacts, RetryPolicy } from '../../rpc/retry/retry-policy.ts';
 import { preferenceOf } from './call-options.ts';
 import type { ClusterCall } from './client-context.ts';
 import type { QueueKey } from './queue-entry.ts';
-import type { Route } from './route.ts';
-import { bestWorkers, freeWorkers, type Marks } from './routing/pick.ts';
+import type { MethodRoute } from './route.ts';
+import { bestWorkers, freeWorkers, type PickFilters } from './routing/pick.ts';
 import type { Worker } from './routing/worker.ts';
 import { listSets, NO_SETS, type NodeIds } from './routing/worker-health.ts';
 
 /** The properties of a call that are needed to find a worker for it. */
 export interface SearchingCall {
-  readonly route: Route;
+  readonly route: MethodRoute;
   readonly options: CallOptions;
   readonly signal: AnySignal | undefined;
   readonly policy: RetryPolicy;
   readonly prefer?: ClusterCall['prefer'];
-  readonly patience?: ClusterCall['patience'];
+  readonly waitPolicy?: ClusterCall['patience'];
   readonly startedAt: number;
   readonly deadlineAt: number;
   readonly maxAttempts: number;
@@ -34,14 +34,14 @@ export interface SearchingCall {
  * | was full | once the call has waited in the queue, or has run at another worker |
  * | lost its connection during the call | if no other worker of its rank is free |
  * | refused the call for another reason, or shut down | after {@link REFUSAL_PAUSE_MS} |
- * | failed the call | if no other worker of its rank is left, or those stay full or paused too long |
+ * | failed the call | if no other worker of its rank is left, or after a long wait for those |
  */
 export class WorkerSearch {
   readonly #call: SearchingCall;
-  readonly #route: Route;
-  #wereFull = NO_WORKERS;
-  #lost = NO_WORKERS;
-  #refusers = NO_WORKERS;
+  readonly #route: MethodRoute;
+  #fullWorkers = NO_WORKERS;
+  #disconnectedWorkers = NO_WORKERS;
+  #refusingWorkers = NO_WORKERS;
   #refusedUntil = 0;
   /** When a worker last failed the call, or when this call of a resumed stream began. */
   #failedAt: number;
@@ -64,20 +64,23 @@ export class WorkerSearch {
   findNow(now: number, running?: Worker): Worker | undefined {
     // Workers that were full are normally tried again after a wait in the queue, but a hedge never
     // queues. Trying them again right away is safe, because a timer paces the hedges.
-    if (running) this.#wereFull = NO_WORKERS;
-    return this.#route.context.waiting.isAheadOf(this) ? undefined : this.#choose(now, running);
+    if (running) this.#fullWorkers = NO_WORKERS;
+    return this.#route.context.waiting.mustQueue(this) ? undefined : this.#choose(now, running);
   }
 
   /** Returns a free worker for a call that is first in its queue. */
   findAfterWait(now: number): Worker | undefined {
-    this.#wereFull = NO_WORKERS;
+    this.#fullWorkers = NO_WORKERS;
     return this.#choose(now);
   }
 
   #choose(now: number, running?: Worker): Worker | undefined {
     const { context, pool, workers, address, stats } = this.#route;
-    const barred = this.#unavailable(now, this.#route.missingForAttempt(now));
-    const free = freeWorkers(workers, this.#marks(running ? [...barred, new Set([running.nodeId])] : barred, now));
+    const excluded = this.#unavailable(now, this.#route.missingForAttempt(now));
+    const free = freeWorkers(
+      workers,
+      this.#buildFilters(running ? [...excluded, new Set([running.nodeId])] : excluded, now),
+    );
     if (address !== undefined) return free[0];
     return context.registry.choose(pool, free, {
       affinity: preferenceOf(this.#call.options),
@@ -93,43 +96,46 @@ export class WorkerSearch {
    * Builds the filters that rank the workers for this call. The workers that have just refused the
    * call are added to `excluded`.
    */
-  #marks(barred: readonly NodeIds[], now: number): Marks {
+  #buildFilters(excluded: readonly NodeIds[], now: number): PickFilters {
     const route = this.#route;
     const { context, capacity, stats } = route;
     const { policy, startedAt, prefer } = this.#call;
-    if (now >= this.#refusedUntil) this.#refusers = NO_WORKERS;
-    const failed = this.#failed(now);
+    if (now >= this.#refusedUntil) this.#refusingWorkers = NO_WORKERS;
+    const failed = this.#failedWorkers(now);
     const preferred = prefer ? [...prefer(), ...context.registry.preferred] : context.registry.preferred;
-    const marks: Marks = {
-      barred: this.#refusers.size > 0 ? [...barred, this.#refusers] : barred,
+    const filters: PickFilters = {
+      excluded: this.#refusingWorkers.size > 0 ? [...excluded, this.#refusingWorkers] : excluded,
       // A request of the model gateway may be what makes the servers fail, so even an ejected
       // server ranks above one that has already failed this request.
-      avoided: policy.rules.isRelayed ? [...stats.avoided(now), failed] : stats.avoided(now),
+      ejected: policy.rules.isRelayed ? [...stats.ejected(now), failed] : stats.ejected(now),
       failed: listSets(failed),
-      full: listSets(context.registry.full, capacity.full, this.#wereFull),
-      spare: stats.slow.size > 0 && now - startedAt > SPARE_AFTER * route.times.usualMs ? [stats.slow] : NO_SETS,
+      full: listSets(context.registry.full, capacity.full, this.#fullWorkers),
+      fallback:
+        stats.slow.size > 0 && now - startedAt > FALLBACK_AFTER_FACTOR * route.times.usualMs ? [stats.slow] : NO_SETS,
       // A worker that has just offered a slot has reserved it for this client, so all other workers
       // are chosen last.
-      last: capacity.notOffering ? [capacity.notOffering] : listSets(this.#lost, policy.avoided),
+      deprioritized: capacity.workersWithoutReservation
+        ? [capacity.workersWithoutReservation]
+        : listSets(this.#disconnectedWorkers, policy.avoided),
       preferred,
       failing: preferred.length === 0 ? NO_SETS : stats.failing(now, policy.rules.isRelayed),
     };
-    if (failed.size === 0 || policy.rules.isRelayed) return marks;
+    if (failed.size === 0 || policy.rules.isRelayed) return filters;
     // For a retry, treat a worker that has asked for a short pause as full. The call then waits for
     // that worker instead of spending its attempts on a worker that has already failed it.
-    const paused = new Set(stats.paused(now, this.#awaitsPausesUntil(now)).filter((nodeId) => !failed.has(nodeId)));
+    const paused = new Set(stats.paused(now, this.#pauseWaitDeadline(now)).filter((nodeId) => !failed.has(nodeId)));
     return {
-      ...marks,
-      barred: [...barred, except(this.#refusers, paused)],
-      avoided: marks.avoided.map((nodeIds) => except(nodeIds, paused)),
-      full: [...marks.full, paused],
+      ...filters,
+      excluded: [...excluded, except(this.#refusingWorkers, paused)],
+      ejected: filters.ejected.map((nodeIds) => except(nodeIds, paused)),
+      full: [...filters.full, paused],
     };
   }
 
-  #awaitsPausesUntil(now: number): number {
+  #pauseWaitDeadline(now: number): number {
     const { policy, maxAttempts, deadlineAt } = this.#call;
     this.#retriedAt ??= now;
-    const ms = policy.hasSpareAttempt(maxAttempts, now) ? ONE_PAUSE_MS : PAUSED_WAIT_MS;
+    const ms = policy.hasSpareAttempt(maxAttempts, now) ? SHORT_PAUSED_WAIT_MS : PAUSED_WAIT_MS;
     return this.#retriedAt + Math.min(ms, (deadlineAt - this.#retriedAt) / 2);
   }
 
@@ -137,18 +143,18 @@ export class WorkerSearch {
    * Records that an attempt has failed or was refused, so that the next search can avoid its
    * worker.
    */
-  noteFailure({ kind, error, nodeId }: Failure, now: number): void {
+  recordFailure({ kind, error, nodeId }: Failure, now: number): void {
     if (!error.notTaken) {
       this.#failedAt = now;
-      this.#wereFull = NO_WORKERS;
+      this.#fullWorkers = NO_WORKERS;
     }
     const affinity = preferenceOf(this.#call.options);
-    if (kind === 'unfit' && affinity !== undefined) this.#route.context.registry.noteRefusal(nodeId, affinity);
-    if (kind === 'refused') this.#route.followRefusal(error);
-    if (kind === 'lost') this.#lost = new Set(this.#lost).add(nodeId);
-    if (kind === 'full') this.#wereFull = new Set(this.#wereFull).add(nodeId);
+    if (kind === 'incompatible' && affinity !== undefined) this.#route.context.registry.recordRefusal(nodeId, affinity);
+    if (kind === 'refused') this.#route.adoptKeyHash(error);
+    if (kind === 'lost') this.#disconnectedWorkers = new Set(this.#disconnectedWorkers).add(nodeId);
+    if (kind === 'full') this.#fullWorkers = new Set(this.#fullWorkers).add(nodeId);
     else if (error.notTaken || kind === 'shutdown') {
-      this.#refusers = new Set(this.#refusers).add(nodeId);
+      this.#refusingWorkers = new Set(this.#refusingWorkers).add(nodeId);
       this.#refusedUntil = now + REFUSAL_PAUSE_MS;
     }
   }
@@ -157,48 +163,53 @@ export class WorkerSearch {
    * Returns whether the call has other workers to try after this failure, only the same workers, or
    * none.
    */
-  outlook({ kind, error }: Failure, now: number): RetryFacts['outlook'] {
+  alternatives({ kind, error }: Failure, now: number): RetryFacts['alternatives'] {
     const route = this.#route;
-    const { unfit, isTooNew } = this.#call.policy;
-    if (isTooNew && (kind === 'missing' || kind === 'unfit' || kind === 'unreachable'))
-      return route.hasPossibleReader(unfit) ? 'otherWorker' : 'noWorker';
-    if (kind === 'full' || (kind === 'missing' && route.stats.mayCome)) return 'otherWorker';
-    if (kind === 'unfit' && this.#call.patience?.() === 'worker') return 'otherWorker';
-    if (kind === 'missing' || kind === 'unfit')
+    const { unfit: incompatible, isTooNew } = this.#call.policy;
+    if (isTooNew && (kind === 'missing' || kind === 'incompatible' || kind === 'unreachable'))
+      return route.hasPossibleDecoder(incompatible) ? 'otherWorker' : 'noWorker';
+    if (kind === 'full' || (kind === 'missing' && route.stats.mayBecomeAvailable)) return 'otherWorker';
+    if (kind === 'incompatible' && this.#call.waitPolicy?.() === 'worker') return 'otherWorker';
+    if (kind === 'missing' || kind === 'incompatible')
       return route.hasWorker(this.#unavailable(now)) ? 'otherWorker' : 'noWorker';
-    return this.#hasBestWorker(error.notTaken ? NO_WORKERS : this.#failed(now), now) ? 'otherWorker' : 'sameWorkers';
+    return this.#hasBestWorker(error.notTaken ? NO_WORKERS : this.#failedWorkers(now), now)
+      ? 'otherWorker'
+      : 'sameWorkers';
   }
 
   /** Whether the best-ranked workers include one that is not in `leftOut`. */
   #hasBestWorker(leftOut: NodeIds, now: number): boolean {
-    const marks = this.#marks(this.#unavailable(now), now);
-    return bestWorkers(this.#route.workers, marks).some(({ nodeId }) => !leftOut.has(nodeId));
+    const filters = this.#buildFilters(this.#unavailable(now), now);
+    return bestWorkers(this.#route.workers, filters).some(({ nodeId }) => !leftOut.has(nodeId));
   }
 
   /**
    * Returns the key of the queue in which the call should wait. Calls share a queue only if the
    * same workers can take them, so that the first call cannot block others (head-of-line blocking).
    */
-  pool(): QueueKey {
+  queueKey(): QueueKey {
     const { capacity, address, context } = this.#route;
-    const first = this.firstPool();
-    const { avoided, unfit } = this.#call.policy;
-    if (address !== undefined || (avoided === undefined && unfit === undefined)) return first;
+    const first = this.baseQueueKey();
+    const { avoided: everFailed, unfit: incompatible } = this.#call.policy;
+    if (address !== undefined || (everFailed === undefined && incompatible === undefined)) return first;
     const now = context.runtime.clock.now();
-    const failed = this.#failed(now);
-    const leftOut = [...(failed.size > 0 && this.#hasBestWorker(failed, now) ? failed.keys() : []), ...(unfit ?? [])];
-    return leftOut.length > 0 ? capacity.poolIn(first, JSON.stringify(leftOut.sort())) : first;
+    const failed = this.#failedWorkers(now);
+    const leftOut = [
+      ...(failed.size > 0 && this.#hasBestWorker(failed, now) ? failed.keys() : []),
+      ...(incompatible ?? []),
+    ];
+    return leftOut.length > 0 ? capacity.queueKeyFor(first, JSON.stringify(leftOut.sort())) : first;
   }
 
   /** Returns the key of the queue in which the call would wait if no worker had failed it. */
-  firstPool(): QueueKey {
-    const { stats, capacity, group, method, address, context, target, silentOwner } = this.#route;
-    const usual = capacity.poolIn(group, stats.hasOwnTrouble(context.runtime.clock.now()) ? method.name : '');
+  baseQueueKey(): QueueKey {
+    const { stats, capacity, group, method, address, context, target, unresponsiveOwner } = this.#route;
+    const usual = capacity.queueKeyFor(group, stats.hasExcludedWorkers(context.runtime.clock.now()) ? method.name : '');
     // A suspect worker gets calls that name its node id, but not calls for its keys, so these two
     // kinds of calls need separate queues then.
     return address === undefined
       ? usual
-      : capacity.poolIn(usual, `${silentOwner ? 'keys of' : 'to'} ${target?.nodeId ?? ''}`, target?.nodeId);
+      : capacity.queueKeyFor(usual, `${unresponsiveOwner ? 'keys of' : 'to'} ${target?.nodeId ?? ''}`, target?.nodeId);
   }
 
   /**
@@ -207,13 +218,13 @@ export class WorkerSearch {
    * waits for `waitForWorkerMs`, or for half of its remaining time if that is less. Before its last
    * attempt, a call waits for nine tenths of its remaining time.
    */
-  #failed(now: number): ReadonlySet<string> | ReadonlyMap<string, true> {
+  #failedWorkers(now: number): ReadonlySet<string> | ReadonlyMap<string, true> {
     const { policy, deadlineAt, maxAttempts } = this.#call;
     if (policy.avoided === undefined || policy.rules.isRelayed) return policy.avoided ?? NO_WORKERS;
-    const patienceMs = policy.hasSpareAttempt(maxAttempts, now)
+    const maxWaitMs = policy.hasSpareAttempt(maxAttempts, now)
       ? Math.min(this.#route.context.waitForWorkerMs, deadlineAt - now)
       : Math.min(LAST_ATTEMPT_WAIT_MS, 9 * (deadlineAt - now));
-    return now - this.#failedAt < patienceMs ? policy.avoided : NO_WORKERS;
+    return now - this.#failedAt < maxWaitMs ? policy.avoided : NO_WORKERS;
   }
 }
 
@@ -234,7 +245,7 @@ export const REFUSAL_PAUSE_MS = 50;
 /**
  * A call that has waited this many times as long as a usual call takes also accepts a slow worker.
  */
-const SPARE_AFTER = 2;
+const FALLBACK_AFTER_FACTOR = 2;
 /**
  * The total time for which the retries of a call wait for paused workers, if the next attempt is
  * the call's last.
@@ -244,7 +255,7 @@ const PAUSED_WAIT_MS = 5_000;
  * The total time for which the retries of a call wait for paused workers, if the call could be
  * retried once more. By default, a read-only server asks for a pause of up to 1.5 s.
  */
-const ONE_PAUSE_MS = 1_600;
+const SHORT_PAUSED_WAIT_MS = 1_600;
 /**
  * The longest time for which a call that has one attempt left avoids the workers that have failed
  * it.

@@ -33,11 +33,11 @@ export class WorkerStream<T> extends PullIterator<T> {
    * The async context in which the stream was created. The call runs in this context, even if the
    * first read comes from a different one.
    */
-  readonly #scope = new AsyncResource('RpcStream');
+  readonly #asyncScope = new AsyncResource('RpcStream');
   /** Aborts with the caller's signal, and when the caller leaves the stream. */
-  readonly #abandon: LazySignal;
+  readonly #abandonSignal: LazySignal;
   readonly #watcher: CallWatcher;
-  readonly #leaveSignal: (() => void) | undefined;
+  readonly #removeAbortListener: (() => void) | undefined;
   readonly #releaseRequests: (() => void) | undefined;
   #observation: CallObservation | undefined;
   /** Resolves when the first read has finished, whether it succeeded or failed. */
@@ -61,24 +61,24 @@ export class WorkerStream<T> extends PullIterator<T> {
    * `#isOver`, because with concurrent reads, one read can see the end before another sees the
    * error.
    */
-  #callerKnows = false;
+  #hasCallerSeenEnd = false;
 
   constructor(context: ClientContext, call: ClusterCall, watcher: CallWatcher) {
     super();
     const signal = signalOf(call.options);
     this.#context = context;
     this.#watcher = watcher;
-    this.#abandon = new LazySignal(signal);
+    this.#abandonSignal = new LazySignal(signal);
     const request = streamsRequests(call.method) ? toRequests(call.request as StreamSource<unknown>) : call.request;
     if (streamsRequests(call.method)) this.#releaseRequests = holdRequests(request);
     // Copy the options, because the call starts only at the first read, and the caller may modify
     // the object for another call before then.
-    const isFixed = call.options === NO_OPTIONS && request === call.request;
-    this.#call = isFixed
+    const needsNoCopy = call.options === NO_OPTIONS && request === call.request;
+    this.#call = needsNoCopy
       ? call
-      : Object.assign({}, call, { request, options: withSignal(call.options, this.#abandon) });
+      : Object.assign({}, call, { request, options: withSignal(call.options, this.#abandonSignal) });
     if (signal?.aborted) this.#onAbandoned();
-    else this.#leaveSignal = signal && onAbort(this.#abandon, () => this.#onAbandoned());
+    else this.#removeAbortListener = signal && onAbort(this.#abandonSignal, () => this.#onAbandoned());
   }
 
   pull(): Pulled<T> {
@@ -105,7 +105,7 @@ export class WorkerStream<T> extends PullIterator<T> {
   }
 
   #reportIfCallEnded({ attempt }: WinningStream<T>): void {
-    const isEnded = this.#hasCallEnded && (this.#abandon.aborted || attempt.call?.isEnded === true);
+    const isEnded = this.#hasCallEnded && (this.#abandonSignal.aborted || attempt.call?.isEnded === true);
     // Report nothing once this stream is over. If its reader has already received a failure, a
     // resumed stream may be running its next call with the same watcher.
     if (isEnded && this.#pendingReads === 0 && !this.#isOver) this.#watcher.onCallEnded();
@@ -113,7 +113,7 @@ export class WorkerStream<T> extends PullIterator<T> {
 
   async return(): Promise<IteratorResult<T>> {
     const wasOver = this.#isOver;
-    this.#callerKnows = true;
+    this.#hasCallerSeenEnd = true;
     this.#end();
     this.#abort();
     await this.#opened;
@@ -129,11 +129,11 @@ export class WorkerStream<T> extends PullIterator<T> {
     });
     this.#watcher.onCallBegun();
     try {
-      const attempts = this.#scope.runInAsyncScope(this.#prepare, this);
-      const { attempt, response } = await this.#scope.runInAsyncScope(
-        attempts.run<Success<Begun<T>>>,
+      const attempts = this.#asyncScope.runInAsyncScope(this.#prepare, this);
+      const { attempt, response } = await this.#asyncScope.runInAsyncScope(
+        attempts.run<Success<OpenedStream<T>>>,
         attempts,
-        AS_IT_IS,
+        PASS_THROUGH,
       );
       this.#source = new WinningStream(attempts, attempt, response.items);
       this.#releaseWhenOver(this.#source);
@@ -148,10 +148,10 @@ export class WorkerStream<T> extends PullIterator<T> {
     }
   }
 
-  #prepare(): CallAttempts<Begun<T>> {
+  #prepare(): CallAttempts<OpenedStream<T>> {
     try {
       this.#observation = observe(this.#context, this.#call);
-      return new CallAttempts(this.#context, this.#call, new StreamSender(this.#abandon, this.#call.open));
+      return new CallAttempts(this.#context, this.#call, new StreamSender(this.#abandonSignal, this.#call.open));
     } catch (thrown) {
       // Give the error for an invalid option a new stack trace, because the ten frames of the
       // original do not reach back to the application's code.
@@ -175,9 +175,9 @@ export class WorkerStream<T> extends PullIterator<T> {
   };
 
   readonly #onFailure = (thrown: unknown): IteratorResult<T> => {
-    if (this.#callerKnows) return DONE;
+    if (this.#hasCallerSeenEnd) return DONE;
     const { attempts, attempt, fields } = this.#source as WinningStream<T>;
-    const error = attempts.brokeOff(attempt, RpcError.from(thrown));
+    const error = attempts.recordStreamFailure(attempt, RpcError.from(thrown));
     this.#observeEnd(error, fields);
     return this.#fail(error);
   };
@@ -198,16 +198,16 @@ export class WorkerStream<T> extends PullIterator<T> {
    * error.
    */
   #fail(error: RpcError): IteratorResult<T> {
-    if (this.#callerKnows) return DONE;
-    this.#callerKnows = true;
+    if (this.#hasCallerSeenEnd) return DONE;
+    this.#hasCallerSeenEnd = true;
     this.#end();
     this.#abort();
     throw passedOn(error, this.#call.method.name);
   }
 
   #abort(): void {
-    const wasAborted = this.#abandon.aborted;
-    this.#abandon.abort();
+    const wasAborted = this.#abandonSignal.aborted;
+    this.#abandonSignal.abort();
     if (!wasAborted) this.#onAbandoned();
   }
 
@@ -218,7 +218,7 @@ export class WorkerStream<T> extends PullIterator<T> {
 
   #end(): void {
     this.#isOver = true;
-    this.#leaveSignal?.();
+    this.#removeAbortListener?.();
     this.#releaseRequests?.();
   }
 
@@ -229,7 +229,7 @@ export class WorkerStream<T> extends PullIterator<T> {
    */
   #releaseWhenOver(source: WinningStream<T>): void {
     const { attempt } = source;
-    const signal = this.#abandon;
+    const signal = this.#abandonSignal;
     const endSoon = (error: RpcError | undefined): void => {
       // Let a waiting reader run first. If the worker was lost, that reader records the failure
       // before the slot is given to the next call.
@@ -237,7 +237,7 @@ export class WorkerStream<T> extends PullIterator<T> {
         // Do nothing if an interceptor has repeated the call in the meantime.
         if (!signal.aborted && !attempt.call?.isEnded) return;
         this.#onAborted = undefined;
-        this.#leaveSignal?.();
+        this.#removeAbortListener?.();
         this.#releaseRequests?.();
         // A cancellation by the caller is not counted as an error of the worker.
         attempt.release(error?.code === 'CANCELLED' ? undefined : error);
@@ -249,7 +249,7 @@ export class WorkerStream<T> extends PullIterator<T> {
     // Handle an abort here as well, because the items may come from an interceptor, in which case
     // there is no running call that the signal would end.
     this.#onAborted = () => {
-      if (!attempt.call?.isEnded || attempt.call.inbound?.error) source.attempts.noteEarlyEnd();
+      if (!attempt.call?.isEnded || attempt.call.inbound?.error) source.attempts.recordEarlyEnd();
       endSoon(abortError(this.#call.method.name, signal));
     };
     attempt.onEnded = endSoon;
@@ -258,7 +258,7 @@ export class WorkerStream<T> extends PullIterator<T> {
   }
 }
 
-const AS_IT_IS = {
+const PASS_THROUGH = {
   succeeded: <S>(success: S): S => success,
   failed(error: RpcError): never {
     throw error;
@@ -269,7 +269,7 @@ const AS_IT_IS = {
 // `ItemResult`). As object literals, they would keep each finished stream in memory until a full
 // garbage collection.
 
-class StreamSender<T> implements Sender<Begun<T>> {
+class StreamSender<T> implements Sender<OpenedStream<T>> {
   readonly signal: LazySignal;
   readonly #open: ClusterCall['open'];
 
@@ -278,7 +278,7 @@ class StreamSender<T> implements Sender<Begun<T>> {
     this.#open = open;
   }
 
-  async send(attempt: Attempt, request: unknown): Promise<Begun<T>> {
+  async send(attempt: Attempt, request: unknown): Promise<OpenedStream<T>> {
     const { worker, owner } = attempt;
     const { method, context } = owner.route;
     // Before the model gateway repeats a request, check that the worker is alive. Workers often die
@@ -288,16 +288,16 @@ class StreamSender<T> implements Sender<Begun<T>> {
     const stream: WorkerTarget['stream'] = (sent, value) =>
       context.connections.client(worker, attempt.startedAt).stream(sent, value as never, attempt.callOptions);
     const items = (this.#open ? this.#open({ worker, stream }) : stream(method, request)) as AsyncIterableIterator<T>;
-    return new Begun(items, await items.next());
+    return new OpenedStream(items, await items.next());
   }
 
-  discard({ items }: Begun<T>): void {
+  discard({ items }: OpenedStream<T>): void {
     settleQuietly(() => items.return?.());
   }
 }
 
 /** A stream at one worker whose first result has arrived. */
-class Begun<T> {
+class OpenedStream<T> {
   readonly items: AsyncIterableIterator<T>;
   #first: IteratorResult<T>;
 
@@ -319,11 +319,11 @@ class Begun<T> {
 
 /** The attempt that delivered the first result, and from which all further items are read. */
 class WinningStream<T> {
-  readonly attempts: CallAttempts<Begun<T>>;
+  readonly attempts: CallAttempts<OpenedStream<T>>;
   readonly attempt: Attempt;
   readonly items: AsyncIterableIterator<T>;
 
-  constructor(attempts: CallAttempts<Begun<T>>, attempt: Attempt, items: AsyncIterableIterator<T>) {
+  constructor(attempts: CallAttempts<OpenedStream<T>>, attempt: Attempt, items: AsyncIterableIterator<T>) {
     this.attempts = attempts;
     this.attempt = attempt;
     this.items = items;
@@ -331,6 +331,6 @@ class WinningStream<T> {
 
   /** The log fields for the call: its worker and its number of attempts. */
   get fields(): LogFields {
-    return { worker: this.attempt.worker.label, attempts: this.attempts.made };
+    return { worker: this.attempt.worker.label, attempts: this.attempts.attemptCount };
   }
 }

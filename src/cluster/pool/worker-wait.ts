@@ -4,11 +4,11 @@ import { waitFor } from '../../base/util/wait.ts';
 import { abortError } from '../../rpc/client/outgoing-call.ts';
 import type { Failure } from '../../rpc/retry/failure.ts';
 import { preferenceOf } from './call-options.ts';
-import { claimTurn, noteTurn } from './follow-ups.ts';
+import { claimFollowUp, recordDequeue } from './follow-ups.ts';
 import { PastWait } from './past-wait.ts';
-import type { Route } from './route.ts';
+import type { MethodRoute } from './route.ts';
 import type { Wait } from './routing/learned-limit.ts';
-import { LOCAL_ADVICE } from './routing/no-worker.ts';
+import { INCLUDE_LOCAL_ADVICE } from './routing/no-worker.ts';
 import type { Worker } from './routing/worker.ts';
 import { REFUSAL_PAUSE_MS, type SearchingCall, type WorkerSearch } from './worker-search.ts';
 
@@ -19,7 +19,7 @@ import { REFUSAL_PAUSE_MS, type SearchingCall, type WorkerSearch } from './worke
  */
 export class WorkerWait {
   readonly #call: SearchingCall;
-  readonly #route: Route;
+  readonly #route: MethodRoute;
   readonly #search: WorkerSearch;
   /**
    * The time since which no worker has been ready for the call. `waitForWorkerMs` is measured from
@@ -31,7 +31,7 @@ export class WorkerWait {
    * If this is a follow-up call, the wait of the same handler's first call. If this call's caller
    * gives up, the queue learns that this earlier wait was too long.
    */
-  #first: Wait | undefined;
+  #firstWait: Wait | undefined;
   /** The call's last wait in a queue. */
   #pastWait: PastWait | undefined;
 
@@ -45,12 +45,12 @@ export class WorkerWait {
    * Records the failure of an attempt. If the following wait finds no worker, the call usually
    * fails with this error.
    */
-  noteFailure(failure: Failure): void {
+  recordFailure(failure: Failure): void {
     this.#lastFailure = failure;
     if (!failure.error.notTaken || failure.kind === 'full') this.#stuckSince = undefined;
     const { connections, runtime } = this.#route.context;
     const owner = this.#refusingOwner;
-    if (owner && this.#stuckSince !== undefined && runtime.clock.now() - this.#stuckSince >= GOSSIP_MS)
+    if (owner && this.#stuckSince !== undefined && runtime.clock.now() - this.#stuckSince >= GOSSIP_DELAY_MS)
       connections.refreshView(owner);
   }
 
@@ -69,29 +69,29 @@ export class WorkerWait {
    * attempt there with `beginAt`. `wasAccepted` says whether a handler may have received the call.
    * @throws RpcError if no worker became available in time.
    */
-  forWorker<T>(beginAt: BeginAt<T>, wasTaken: boolean): Promise<T> {
+  forWorker<T>(beginAt: BeginAt<T>, wasAccepted: boolean): Promise<T> {
     const { registry, runtime } = this.#route.context;
     const { clock } = runtime;
     const pending = registry.source.listing?.pending;
-    if (pending === undefined || registry.workerCount() > 0) return this.#queue(beginAt, wasTaken);
+    if (pending === undefined || registry.workerCount() > 0) return this.#queue(beginAt, wasAccepted);
     // The pool is still fetching its first list of workers. Wait outside the queue, so that the
     // queue's limits cannot fail the call before the workers are known.
     this.#stuckSince ??= clock.now();
     return waitFor(pending, { clock, signal: this.#call.signal, ms: this.#call.deadlineAt - clock.now() }).then(
       (outcome) => {
-        if (outcome !== 'done') throw this.#gaveUp();
-        return this.#beginOrQueue(beginAt, wasTaken);
+        if (outcome !== 'done') throw this.#abortOrTimeoutError();
+        return this.#beginOrQueue(beginAt, wasAccepted);
       },
     );
   }
 
-  #beginOrQueue<T>(beginAt: BeginAt<T>, wasTaken: boolean): T | Promise<T> {
+  #beginOrQueue<T>(beginAt: BeginAt<T>, wasAccepted: boolean): T | Promise<T> {
     const now = this.#route.context.runtime.clock.now();
     const worker = this.#search.findNow(now);
-    return worker ? beginAt(worker, now) : this.#queue(beginAt, wasTaken);
+    return worker ? beginAt(worker, now) : this.#queue(beginAt, wasAccepted);
   }
 
-  #queue<T>(beginAt: BeginAt<T>, wasTaken: boolean): Promise<T> {
+  #queue<T>(beginAt: BeginAt<T>, wasAccepted: boolean): Promise<T> {
     const { context, method } = this.#route;
     const { clock } = context.runtime;
     const { options, signal, policy, startedAt, deadlineAt } = this.#call;
@@ -102,32 +102,32 @@ export class WorkerWait {
     // queue.
     const isNew =
       this.#lastFailure === undefined ||
-      (policy.rules.isRelayed && this.#lastFailure.kind === 'unfit' && !this.#pastWait);
-    const isBack = !isNew || policy.wasServed || policy.wasTaken;
-    if (isNew) this.#first ??= claimTurn(this.#call);
-    const isFollowUp = this.#first !== undefined;
+      (policy.rules.isRelayed && this.#lastFailure.kind === 'incompatible' && !this.#pastWait);
+    const isRequeued = !isNew || policy.wasServed || policy.wasAccepted;
+    if (isNew) this.#firstWait ??= claimFollowUp(this.#call);
+    const isFollowUp = this.#firstWait !== undefined;
     // A waiting call is started by whichever call frees a slot. Capture this call's async context,
     // so that strategies do not run in the context of that other call.
     const scope = new AsyncResource('RpcAttempts');
     const begin = (): T | undefined => scope.runInAsyncScope(this.#beginAfterWait<T>, this, beginAt);
-    const maxPassed = PASSED_PER_WORKER * this.#route.pool.healthy.length;
+    const maxOvertakes = OVERTAKES_PER_WORKER * this.#route.pool.healthy.length;
     const call = {
-      pool: () => this.#search.pool(),
+      queueKey: () => this.#search.queueKey(),
       priority,
       tenant,
-      isBack,
+      isRequeued,
       isFollowUp,
       startedAt,
       begin,
-      isHomeFull: this.#homeCheck(),
-      maxPassed,
+      isAffinityTargetFull: this.#affinityTargetCheck(),
+      maxOvertakes,
       wait: this,
     };
-    const limit = { ms: this.#nextWaitMs(this.hasBusyWorker), moreMs: () => this.#moreMs(), signal };
-    const endWait = context.watch.beginWait({ method, options }, wasTaken ? undefined : startedAt);
-    const leaveQueue = this.#noteWaiting(priority);
+    const limit = { ms: this.#nextWaitMs(this.hasBusyWorker), extensionMs: () => this.#extensionMs(), signal };
+    const endWait = context.watch.beginWait({ method, options }, wasAccepted ? undefined : startedAt);
+    const leaveQueue = this.#recordWaiting(priority);
     const leave = (hasBegun: boolean): void => {
-      this.#noteLeft(hasBegun);
+      this.#recordLeftQueue(hasBegun);
       leaveQueue();
       endWait();
     };
@@ -140,8 +140,8 @@ export class WorkerWait {
         // A worker can appear right after the timer that has ended the wait, for example when a
         // frozen process resumes.
         if (!signal?.aborted && clock.now() < deadlineAt && this.hasBusyWorker)
-          return this.#beginOrQueue(beginAt, wasTaken);
-        throw this.#gaveUp();
+          return this.#beginOrQueue(beginAt, wasAccepted);
+        throw this.#abortOrTimeoutError();
       },
       (error: unknown) => {
         leave(false);
@@ -157,7 +157,7 @@ export class WorkerWait {
     const now = runtime.clock.now();
     // The deadline may have passed although its timer has not fired yet. Fail this call, so that
     // the free slot goes to the next one.
-    if (now >= this.#call.deadlineAt || registry.source.listing?.isRefused) throw this.#waitedInVain();
+    if (now >= this.#call.deadlineAt || registry.source.listing?.isRefused) throw this.#timeoutError();
     const worker = this.#search.findAfterWait(now);
     return worker && beginAt(worker, now);
   }
@@ -166,25 +166,25 @@ export class WorkerWait {
    * Records that the call has left its queue, so that the queue can later learn whether the wait
    * was too long.
    */
-  #noteLeft(hasBegun: boolean): void {
+  #recordLeftQueue(hasBegun: boolean): void {
     const { waiting, runtime } = this.#route.context;
     const { startedAt } = this.#call;
-    const first = this.#first ?? { startedAt, waitedMs: runtime.clock.now() - startedAt };
-    this.#pastWait = new PastWait(waiting, this.#search.firstPool(), { call: this.#call, first });
+    const firstWait = this.#firstWait ?? { startedAt, waitedMs: runtime.clock.now() - startedAt };
+    this.#pastWait = new PastWait(waiting, this.#search.baseQueueKey(), { call: this.#call, firstWait });
     if (!hasBegun || this.#route.method.kind !== 'unary') return;
-    noteTurn(this.#call, first);
+    recordDequeue(this.#call, firstWait);
     this.#pastWait.watchHandler(runtime.deadlines);
   }
 
-  #moreMs(): number {
+  #extensionMs(): number {
     const isBusy = this.hasBusyWorker;
     if (isBusy) this.#stuckSince = undefined;
     return this.#nextWaitMs(isBusy);
   }
 
   /** Records that the call has failed or that its caller has abandoned it. Idempotent. */
-  noteEnd(): void {
-    this.#pastWait?.noteEnd();
+  recordEnd(): void {
+    this.#pastWait?.recordEnd();
   }
 
   /**
@@ -203,9 +203,9 @@ export class WorkerWait {
       const worker = this.#search.findAfterWait(clock.now());
       return worker && { attempt: beginAt(worker, clock.now()) };
     });
-    const call = { pool: () => this.#search.pool(), priority, tenant, isBack: true, startedAt, begin };
-    const leaveQueue = this.#noteWaiting(priority);
-    return (await waiting.wait(call, { ms: WAIT_STEP_MS, moreMs: () => WAIT_STEP_MS, signal }).finally(leaveQueue))
+    const call = { queueKey: () => this.#search.queueKey(), priority, tenant, isRequeued: true, startedAt, begin };
+    const leaveQueue = this.#recordWaiting(priority);
+    return (await waiting.wait(call, { ms: WAIT_STEP_MS, extensionMs: () => WAIT_STEP_MS, signal }).finally(leaveQueue))
       ?.attempt;
   }
 
@@ -215,16 +215,17 @@ export class WorkerWait {
    */
   remainingMs(now: number): number {
     const { registry } = this.#route.context;
-    if (this.#route.silentOwner) {
+    if (this.#route.unresponsiveOwner) {
       this.#stuckSince = undefined;
       return Number.POSITIVE_INFINITY;
     }
-    const { isTooNew, unfit } = this.#call.policy;
-    if (isTooNew && !this.#route.hasPossibleReader(unfit)) return 0;
+    const { isTooNew, unfit: incompatible } = this.#call.policy;
+    if (isTooNew && !this.#route.hasPossibleDecoder(incompatible)) return 0;
     this.#stuckSince ??= now;
     // Keep this order of operations. Otherwise floating-point rounding could leave a remainder that
     // is too small to advance the clock, and the wait would never end.
-    const ms = this.#stuckSince + Math.max(this.#call.waitForWorkerMs, this.#refusingOwner ? OLD_VIEW_MS : 0) - now;
+    const ms =
+      this.#stuckSince + Math.max(this.#call.waitForWorkerMs, this.#refusingOwner ? STALE_VIEW_WAIT_MS : 0) - now;
     return registry.source.listing?.pending === undefined ? ms : Math.max(ms, REFUSAL_PAUSE_MS);
   }
 
@@ -236,9 +237,9 @@ export class WorkerWait {
     return this.#route.hasBusyWorker(this.#call.policy.unfit);
   }
 
-  #noteWaiting(priority: number): () => void {
+  #recordWaiting(priority: number): () => void {
     const { capacity, address, target } = this.#route;
-    return capacity.noteWaiting(priority, address?.kind === 'node' ? address.nodeId : target?.nodeId);
+    return capacity.recordWaiting(priority, address?.kind === 'node' ? address.nodeId : target?.nodeId);
   }
 
   /**
@@ -256,34 +257,38 @@ export class WorkerWait {
    * For a call with an affinity, returns a function that tells whether the worker with its cache is
    * full.
    */
-  #homeCheck(): (() => boolean) | undefined {
+  #affinityTargetCheck(): (() => boolean) | undefined {
     const { context, capacity } = this.#route;
     const affinity = preferenceOf(this.#call.options);
-    const home = affinity === undefined ? undefined : context.registry.homeOf(this.#route.pool, affinity);
-    return home && (() => context.registry.full.has(home.nodeId) || capacity.full.has(home.nodeId));
+    const affinityTarget =
+      affinity === undefined ? undefined : context.registry.affinityTargetOf(this.#route.pool, affinity);
+    return (
+      affinityTarget &&
+      (() => context.registry.full.has(affinityTarget.nodeId) || capacity.full.has(affinityTarget.nodeId))
+    );
   }
 
-  #gaveUp(): RpcError {
+  #abortOrTimeoutError(): RpcError {
     const { signal } = this.#call;
-    return signal?.aborted ? abortError(this.#route.method.name, signal) : this.#waitedInVain();
+    return signal?.aborted ? abortError(this.#route.method.name, signal) : this.#timeoutError();
   }
 
-  #waitedInVain(): RpcError {
+  #timeoutError(): RpcError {
     const route = this.#route;
     const { registry, runtime } = route.context;
-    const waitsAsNew = this.#lastFailure?.kind === 'unfit' && this.#call.patience?.() === 'worker';
+    const waitsAsNew = this.#lastFailure?.kind === 'incompatible' && this.#call.waitPolicy?.() === 'worker';
     const { kind, error } = (waitsAsNew ? undefined : this.#lastFailure) ?? {};
     route.stats.timedOut(runtime.clock.now());
     this.#call.policy.giveUp();
     const missing = route.missingMethodError();
     if (missing) return missing;
-    const { silentOwner } = route;
-    if (silentOwner) {
-      const message = `${route.method.name} timed out while ${silentOwner.label}, the owner of its key, did not respond. Its keys move once it is declared failed`;
+    const { unresponsiveOwner } = route;
+    if (unresponsiveOwner) {
+      const message = `${route.method.name} timed out while ${unresponsiveOwner.label}, the owner of its key, did not respond. Its keys move once it is declared failed`;
       return new RpcError('DEADLINE_EXCEEDED', message, { notTaken: true, ...(error && { cause: error }) });
     }
-    if (!this.hasBusyWorker && error && kind !== 'full' && route.address === undefined && route.pool.leftOut)
-      return changedError(error, { message: `${error.message}. No other worker is left. ${LOCAL_ADVICE}` });
+    if (!this.hasBusyWorker && error && kind !== 'full' && route.address === undefined && route.pool.excludedLocal)
+      return changedError(error, { message: `${error.message}. No other worker is left. ${INCLUDE_LOCAL_ADVICE}` });
     // Do not report an earlier refusal by a full worker. That worker has gone since, so its refusal
     // does not explain the failure.
     if (!this.hasBusyWorker)
@@ -314,16 +319,16 @@ const QUEUE_ADVICE = 'make fewer calls at once, raise timeoutMs or defaultTimeou
  * The minimum time for which a call keeps looking for the owner of its key while workers refuse to
  * own it, even if `waitForWorkerMs` is shorter. The caller's membership list may be out of date.
  */
-const OLD_VIEW_MS = 10_000;
+const STALE_VIEW_WAIT_MS = 10_000;
 /**
  * If workers have refused to own a key for this long, gossip has most likely failed to update this
  * caller, and the caller fetches a worker's membership list.
  */
-const GOSSIP_MS = 1_000;
+const GOSSIP_DELAY_MS = 1_000;
 /** How often a waiting call checks whether its workers are still busy or are gone. */
 const WAIT_STEP_MS = 1_000;
 /**
  * How many calls may overtake a call that is waiting for the worker with its cache, for each
  * healthy worker in the pool. After that many, the awaited worker has almost always become free.
  */
-const PASSED_PER_WORKER = 4;
+const OVERTAKES_PER_WORKER = 4;

@@ -95,14 +95,14 @@ export class MethodMeters {
  * exhaust memory.
  */
 export function entryOf<T>(entries: Map<string, T>, name: string, create: () => T): T {
-  const key = entries.size < MAX_NAMES || entries.has(name) ? name : OTHER;
+  const key = entries.size < MAX_NAMES || entries.has(name) ? name : OVERFLOW_NAME;
   const entry = entries.get(key) ?? create();
   entries.set(key, entry);
   return entry;
 }
 
 const MAX_NAMES = 1_000;
-const OTHER = '_OTHER';
+const OVERFLOW_NAME = '_OTHER';
 
 /** The calls of one method: how many there are, how they ended, and how long they took. */
 export class MethodMeter {
@@ -213,9 +213,9 @@ export class Durations {
   readonly #sumsMs = new Float64Array(BOUNDS_MS.length + 1);
 
   note(ms: number): void {
-    const place = placeOf(ms);
-    this.#counts[place] = (this.#counts[place] as number) + 1;
-    this.#sumsMs[place] = (this.#sumsMs[place] as number) + ms;
+    const bucketIndex = bucketIndexOf(ms);
+    this.#counts[bucketIndex] = (this.#counts[bucketIndex] as number) + 1;
+    this.#sumsMs[bucketIndex] = (this.#sumsMs[bucketIndex] as number) + ms;
     this.count++;
     this.sumMs += ms;
   }
@@ -225,9 +225,11 @@ export class Durations {
    * are reported with a bound of one hour.
    */
   buckets(): readonly DurationBucket[] {
-    const last = BOUNDS_MS.at(-1) as number;
-    return [...this.#counts].flatMap((count, place) =>
-      count === 0 ? [] : [{ upToMs: BOUNDS_MS[place] ?? last, count, sumMs: this.#sumsMs[place] as number }],
+    const lastBoundMs = BOUNDS_MS.at(-1) as number;
+    return [...this.#counts].flatMap((count, bucketIndex) =>
+      count === 0
+        ? []
+        : [{ upToMs: BOUNDS_MS[bucketIndex] ?? lastBoundMs, count, sumMs: this.#sumsMs[bucketIndex] as number }],
     );
   }
 
@@ -236,9 +238,9 @@ export class Durations {
    * a bucket.
    */
   countUpTo(ms: number): number {
-    const end = placeOf(ms);
+    const end = bucketIndexOf(ms);
     let sum = 0;
-    for (let place = 0; place <= end; place++) sum += this.#counts[place] as number;
+    for (let bucketIndex = 0; bucketIndex <= end; bucketIndex++) sum += this.#counts[bucketIndex] as number;
     return sum;
   }
 }
@@ -257,25 +259,25 @@ const BOUNDS_MS = Float64Array.from([
 
 /** Whether `ms` is one of the bounds that a {@link DurationBucket} can have as its `upToMs`. */
 export function isBucketBound(ms: number): boolean {
-  return BOUNDS_MS[placeOf(ms)] === ms;
+  return BOUNDS_MS[bucketIndexOf(ms)] === ms;
 }
 
-function placeOf(ms: number): number {
+function bucketIndexOf(ms: number): number {
   FLOAT[0] = ms;
   // Index a lookup table with the sign, the exponent and the highest five mantissa bits of the
   // float. Each table entry covers a range of about 3 %, which contains at most one bucket bound,
   // so one comparison then finds the exact bucket.
-  const first = FIRST_PLACES[(BITS[0] as number) >>> 18] as number;
+  const first = FIRST_BUCKET_INDEXES[(BITS[0] as number) >>> 18] as number;
   return ms > (BOUNDS_MS[first] as number) ? first + 1 : first;
 }
 
 const FLOAT = new Float32Array(1);
 const BITS = new Uint32Array(FLOAT.buffer);
-const FIRST_PLACES = Uint8Array.from({ length: 2 ** 14 }, (_, high) => {
-  BITS[0] = high << 18;
+const FIRST_BUCKET_INDEXES = Uint8Array.from({ length: 2 ** 14 }, (_, highBits) => {
+  BITS[0] = highBits << 18;
   const lowest = FLOAT[0] as number;
-  const place = BOUNDS_MS.findIndex((bound) => bound >= lowest);
-  return place === -1 ? BOUNDS_MS.length : place;
+  const bucketIndex = BOUNDS_MS.findIndex((bound) => bound >= lowest);
+  return bucketIndex === -1 ? BOUNDS_MS.length : bucketIndex;
 });
 
 /** The number of bytes sent and received over connections. */

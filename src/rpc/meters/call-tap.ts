@@ -39,7 +39,7 @@ export interface TapPage {
 export class CallTap {
   #calls: TappedCall[] = [];
   /** The position of `#calls[0]` in the sequence of all calls recorded so far. */
-  #first = 0;
+  #firstPosition = 0;
   #timer: ScheduledTask | undefined;
 
   get isOn(): boolean {
@@ -47,33 +47,33 @@ export class CallTap {
   }
 
   note(call: TappedCall): void {
-    if (this.isOn && this.#calls.push(call) > 2 * KEPT_CALLS) this.#forget(KEPT_CALLS);
+    if (this.isOn && this.#calls.push(call) > 2 * KEPT_CALLS) this.#dropOldest(KEPT_CALLS);
   }
 
   read({ position, method, failedOnly }: TapQuery, clock: Clock): TapPage {
     this.#timer?.cancel();
-    this.#timer = clock.schedule(ON_MS, () => this.#turnOff(), { unref: true });
-    const next = this.#first + this.#calls.length;
-    const start = (position >= 0 ? position : next) - this.#first;
+    this.#timer = clock.schedule(RECORDING_MS, () => this.#turnOff(), { unref: true });
+    const next = this.#firstPosition + this.#calls.length;
+    const start = (position >= 0 ? position : next) - this.#firstPosition;
     const wanted = this.#calls
       .slice(Math.max(0, start))
       .filter((call) => call.method.includes(method) && (!failedOnly || isFailure(call.code)));
-    const calls = wanted.slice(-PAGE_CALLS);
+    const calls = wanted.slice(-MAX_CALLS_PER_PAGE);
     return { calls, skipped: Math.max(0, -start) + wanted.length - calls.length, next };
   }
 
   #turnOff(): void {
     this.#timer = undefined;
-    this.#forget(this.#calls.length);
+    this.#dropOldest(this.#calls.length);
   }
 
-  #forget(count: number): void {
+  #dropOldest(count: number): void {
     this.#calls = this.#calls.slice(count);
-    this.#first += count;
+    this.#firstPosition += count;
   }
 }
 
 /** How long the tap keeps recording after the last `read`. */
-const ON_MS = 30_000;
+const RECORDING_MS = 30_000;
 const KEPT_CALLS = 10_000;
-const PAGE_CALLS = 500;
+const MAX_CALLS_PER_PAGE = 500;

@@ -1,6 +1,6 @@
 import { entryOf } from './call-meter.ts';
 
-/** The usage statistics of a model gateway for one model, or for one path that names no model. */
+/** The usage statistics of a model gateway for one model, or for one other path that it serves. */
 export class ModelUsage {
   /**
    * The number of finished client requests, by HTTP status. A stream that failed midway is counted

@@ -48,7 +48,7 @@ export class OutsideDemand {
   totals(): readonly Demand[] {
     const now = this.#clock.now();
     const rows = [...this.#reports.values()].flatMap(({ demand, atMs }) =>
-      now - atMs > LAPSE_MS ? demand.map(({ name }) => emptyRow(name)) : demand,
+      now - atMs > REPORT_EXPIRY_MS ? demand.map(({ name }) => emptyRow(name)) : demand,
     );
     const totals = new Map<string, Demand>();
     for (const row of [...rows.filter(hasCalls), ...rows.filter((each) => !hasCalls(each))])
@@ -81,7 +81,7 @@ function hasCalls({ waiting, running }: Demand): boolean {
 
 /** The maximum number of ejected workers that one {@link Demand} lists. */
 export const MAX_AVOIDED = 100;
-const LAPSE_MS = 5_000;
+const REPORT_EXPIRY_MS = 5_000;
 /**
  * Limits the number of services, because callers choose the service names, and each name adds a
  * time series to several metrics.

@@ -28,7 +28,7 @@ export class ServiceMeters {
    * One function for each cluster client, which returns the workers that the client has ejected.
    * They are called only when statistics are read.
    */
-  readonly avoided: Set<() => readonly AvoidedWorkers[]> = new Set();
+  readonly ejected: Set<() => readonly EjectedWorkers[]> = new Set();
   /**
    * For each service, a function that reports the incoming calls that are waiting until this node
    * may serve their keys. The functions are called only when statistics are read. {@link demand}
@@ -68,7 +68,7 @@ export class ServiceMeters {
       add({ name, waiting: meter.waiting, running: 0, longestWaitMs: Math.round(meter.longestWaitMs) });
     for (const read of this.callers)
       for (const { name, count } of read()) add({ name, waiting: 0, running: count, longestWaitMs: 0 });
-    for (const read of this.avoided)
+    for (const read of this.ejected)
       for (const row of read()) add({ ...row, waiting: 0, running: 0, longestWaitMs: 0 });
     for (const row of this.outside.totals()) add(row);
     return [...rows.values()].filter(({ name }) => !name.startsWith('rpcnet.'));
@@ -105,7 +105,7 @@ export interface CallsAtWorker {
 }
 
 /** The workers that one caller has ejected for a method of the named service. */
-export type AvoidedWorkers = Required<Pick<Demand, 'name' | 'avoided'>>;
+export type EjectedWorkers = Required<Pick<Demand, 'name' | 'avoided'>>;
 
 /** Statistics on the waiting calls and the streams of one service (or other row). */
 export class ServiceMeter {
@@ -170,7 +170,7 @@ export class ServiceMeter {
  */
 export class FirstItems {
   readonly all: Durations = new Durations();
-  readonly #latest: { readonly at: number; readonly ms: number }[] = [];
+  readonly #recentSamples: { readonly at: number; readonly ms: number }[] = [];
   readonly #clock: Clock;
 
   constructor(clock: Clock) {
@@ -180,7 +180,7 @@ export class FirstItems {
   /** Records that the first item has just arrived for a stream that began at `startedAt`. */
   note(startedAt: number): void {
     const at = this.#clock.now();
-    this.#latest[this.all.count % MAX_RECENT] = { at, ms: at - startedAt };
+    this.#recentSamples[this.all.count % MAX_RECENT] = { at, ms: at - startedAt };
     this.all.note(at - startedAt);
   }
 
@@ -190,7 +190,7 @@ export class FirstItems {
    */
   recentMs(): readonly number[] {
     const now = this.#clock.now();
-    return this.#latest.filter(({ at }) => now - at <= RECENT_MS).map(({ ms }) => ms);
+    return this.#recentSamples.filter(({ at }) => now - at <= RECENT_MS).map(({ ms }) => ms);
   }
 }
 

@@ -24,7 +24,7 @@ import { isUnreadable, type RpcError } from '../../base/errors/rpc-error.ts';
  */
 export type FailureKind =
   | 'missing'
-  | 'unfit'
+  | 'incompatible'
   | 'full'
   | 'paused'
   | 'unreachable'
@@ -69,11 +69,11 @@ export interface FailureFacts {
 export function classifyFailure(error: RpcError, facts: FailureFacts): FailureKind {
   const { isConnected, isConnectionLost, isEndedByCaller, isShuttingDown } = facts;
   const { code, notTaken, retryable, retryAfterMs } = error;
-  if (code === 'INVALID_ARGUMENT' && facts.isTooNew) return 'unfit';
+  if (code === 'INVALID_ARGUMENT' && facts.isTooNew) return 'incompatible';
   if (notTaken) {
     if (isUnreadable(error)) return 'callError';
     if (code === 'UNIMPLEMENTED' || code === 'FAILED_PRECONDITION') return 'missing';
-    if (code === 'NOT_FOUND' && facts.isRelayed) return 'unfit';
+    if (code === 'NOT_FOUND' && facts.isRelayed) return 'incompatible';
     // A full worker sends `retryAfterMs`. When the connection has reached `maxCalls`, the client
     // refuses the call locally instead, and that error has no `retryAfterMs`.
     if (code === 'RESOURCE_EXHAUSTED' && (retryAfterMs !== undefined || (retryable && isConnected))) return 'full';
@@ -88,10 +88,10 @@ export function classifyFailure(error: RpcError, facts: FailureFacts): FailureKi
 
 /** Whether an error's code indicates a fault of the worker rather than a problem with the call. */
 export function isWorkerFault({ code }: RpcError): boolean {
-  return FAULTS.has(code);
+  return WORKER_FAULT_CODES.has(code);
 }
 
-const FAULTS: ReadonlySet<ErrorCode> = new Set([
+const WORKER_FAULT_CODES: ReadonlySet<ErrorCode> = new Set([
   'UNAVAILABLE',
   'DEADLINE_EXCEEDED',
   'INTERNAL',

@@ -20,7 +20,7 @@ export class RetryBudget {
    * A ring buffer with the counts of calls and retries in each of the last ten seconds. The index
    * of a second is its number modulo 10.
    */
-  readonly #seconds: readonly Second[] = Array.from({ length: WINDOW_SECONDS }, () => ({
+  readonly #buckets: readonly SecondBucket[] = Array.from({ length: WINDOW_SECONDS }, () => ({
     second: 0,
     calls: 0,
     retries: 0,
@@ -36,7 +36,7 @@ export class RetryBudget {
    * milliseconds.
    */
   recordCall(now: number): void {
-    this.#at(now).calls++;
+    this.#bucketAt(now).calls++;
   }
 
   /**
@@ -45,27 +45,27 @@ export class RetryBudget {
    */
   tryRetry(now: number): boolean {
     if (this.left(now) === 0) return false;
-    this.#at(now).retries++;
+    this.#bucketAt(now).retries++;
     return true;
   }
 
   /** Returns how many more retries the budget allows now. */
   left(now: number): number {
-    const present = this.#at(now);
-    const recent = this.#seconds.filter(({ second }) => second > present.second - WINDOW_SECONDS);
+    const current = this.#bucketAt(now);
+    const recent = this.#buckets.filter(({ second }) => second > current.second - WINDOW_SECONDS);
     const allowed = this.#reserve + recent.reduce((sum, { calls }) => sum + calls, 0) / this.#callsPerRetry;
     return Math.max(0, Math.floor(allowed - recent.reduce((sum, { retries }) => sum + retries, 0)));
   }
 
-  #at(now: number): Second {
+  #bucketAt(now: number): SecondBucket {
     const second = Math.floor(now / 1000);
-    const slot = this.#seconds[second % WINDOW_SECONDS] as Second;
+    const slot = this.#buckets[second % WINDOW_SECONDS] as SecondBucket;
     if (slot.second !== second) Object.assign(slot, { second, calls: 0, retries: 0 });
     return slot;
   }
 }
 
-interface Second {
+interface SecondBucket {
   second: number;
   calls: number;
   retries: number;

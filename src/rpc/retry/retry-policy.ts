@@ -76,7 +76,7 @@ export interface RetryFacts {
    * - `noWorker`: no worker will ever accept the call.
    * - `sameWorkers`: only workers that have already refused or failed the call are left.
    */
-  readonly outlook: 'otherWorker' | 'noWorker' | 'sameWorkers';
+  readonly alternatives: 'otherWorker' | 'noWorker' | 'sameWorkers';
   /**
    * Returns whether the workers have been refusing the call for `waitForWorkerMs`. Only used with
    * `sameWorkers`.
@@ -127,10 +127,10 @@ export interface BrokenCall {
 export class RetryPolicy {
   readonly rules: RetryRules;
   readonly #failedBefore: ReadonlyMap<string, true> | undefined;
-  #avoided: Map<string, true> | undefined;
-  #unfit: Set<string> | undefined;
+  #failedWorkers: Map<string, true> | undefined;
+  #incompatibleWorkers: Set<string> | undefined;
   /** The error from the last worker that could not decode the request. */
-  #unread: RpcError | undefined;
+  #decodeError: RpcError | undefined;
   #wasServed = false;
   #isResumed = false;
   #isOver = false;
@@ -141,7 +141,7 @@ export class RetryPolicy {
   #attemptedAt = Number.NEGATIVE_INFINITY;
   #lastFailure: Failure | undefined;
   /** How many times a resumed stream has failed since it last made progress. */
-  #setbacks = 0;
+  #failuresWithoutProgress = 0;
 
   /**
    * `failedBefore` lists the node ids of workers that have failed an earlier call with the same
@@ -150,14 +150,14 @@ export class RetryPolicy {
   constructor(rules: RetryRules, failedBefore?: readonly string[]) {
     this.rules = rules;
     if (failedBefore?.length)
-      this.#failedBefore = new Map(failedBefore.slice(-MAX_AVOIDED).map((nodeId) => [nodeId, true]));
+      this.#failedBefore = new Map(failedBefore.slice(-MAX_FAILED_WORKERS).map((nodeId) => [nodeId, true]));
   }
 
   /**
    * The node ids of the workers that have failed this call, and that later attempts should avoid.
    */
   get avoided(): ReadonlyMap<string, true> | undefined {
-    return this.#avoided ?? this.#failedBefore;
+    return this.#failedWorkers ?? this.#failedBefore;
   }
 
   /**
@@ -165,7 +165,7 @@ export class RetryPolicy {
    * because their definition is older. The call is never sent to these workers again.
    */
   get unfit(): ReadonlySet<string> | undefined {
-    return this.#unfit;
+    return this.#incompatibleWorkers;
   }
 
   /**
@@ -173,7 +173,7 @@ export class RetryPolicy {
    * the caller's. If no other worker can decode it, the call fails with that worker's error.
    */
   get isTooNew(): boolean {
-    return this.#unread !== undefined;
+    return this.#decodeError !== undefined;
   }
 
   /**
@@ -212,7 +212,7 @@ export class RetryPolicy {
   }
 
   /** Whether a handler may have received an attempt. */
-  get wasTaken(): boolean {
+  get wasAccepted(): boolean {
     return this.#runs > 0;
   }
 
@@ -229,8 +229,8 @@ export class RetryPolicy {
     this.#isResumed ||= this.wasServed;
     // A resumption sends a different request, and the workers may have been upgraded in the
     // meantime, so workers that could not decode the previous request are tried again.
-    if (this.isTooNew) this.#unfit = undefined;
-    this.#unread = undefined;
+    if (this.isTooNew) this.#incompatibleWorkers = undefined;
+    this.#decodeError = undefined;
   }
 
   /** Records that a worker has sent the response, or the first item of a stream. */
@@ -245,10 +245,10 @@ export class RetryPolicy {
     const { kind, error, nodeId, hasCrashed } = failure;
     this.#lastFailure = failure;
     this.#isResumed ||= kind === 'shutdown';
-    if (this.rules.avoidsAfter(failure)) this.#avoid(nodeId);
+    if (this.rules.avoidsAfter(failure)) this.#addFailedWorker(nodeId);
     if (error.notTaken) this.#runs--;
-    if (kind === 'unfit') this.exclude(nodeId);
-    if (kind === 'unfit' && error.code === 'INVALID_ARGUMENT') this.#unread = error;
+    if (kind === 'incompatible') this.exclude(nodeId);
+    if (kind === 'incompatible' && error.code === 'INVALID_ARGUMENT') this.#decodeError = error;
     this.#hasCrashedTwice ||= hasCrashed && this.#hasRecentCrash(now);
     if (hasCrashed) this.#crashedAt = now;
     this.#isOver ||= this.#hasCrashedTwice || !this.hasRunsLeft;
@@ -263,7 +263,7 @@ export class RetryPolicy {
 
   /** Adds a worker to {@link incompatibleWorkers}, so that the call is never sent there again. */
   exclude(nodeId: string): void {
-    this.#unfit = new Set(this.#unfit).add(nodeId);
+    this.#incompatibleWorkers = new Set(this.#incompatibleWorkers).add(nodeId);
   }
 
   /**
@@ -294,7 +294,10 @@ export class RetryPolicy {
    */
   hasSpareAttempt(maxAttempts: number, now: number): boolean {
     if (this.#hasRecentCrash(now)) return false;
-    return this.#countedAttempts + 1 < maxAttempts && this.#setbacks + this.#countedAttempts + 2 < MAX_SETBACKS;
+    return (
+      this.#countedAttempts + 1 < maxAttempts &&
+      this.#failuresWithoutProgress + this.#countedAttempts + 2 < MAX_FAILURES_WITHOUT_PROGRESS
+    );
   }
 
   /**
@@ -304,25 +307,29 @@ export class RetryPolicy {
   resumeDelayMs(call: BrokenCall, random: Random): number {
     const { error, now, startedAt } = call;
     if (this.#isOver || !isResumable(error)) throw error;
-    const askedMs = askedPauseMs(error) ?? 0;
+    const requestedPauseMs = askedPauseMs(error) ?? 0;
     // Space out repeated resumptions even if they make progress. Otherwise a stream that delivers
     // one item and then fails every time would be resumed in a tight loop.
-    const spacingMs = this.#setbacks === 0 ? 0 : startedAt + RESUME_SPACING_MS - now;
+    const spacingMs = this.#failuresWithoutProgress === 0 ? 0 : startedAt + RESUME_SPACING_MS - now;
     // Measure from the start of the last attempt, so that time spent waiting for a free slot does
     // not count as progress.
     const isProgress = hasProgressed(call, Math.max(startedAt, this.#attemptedAt));
-    if (isProgress) this.#forgetSetbacks();
-    if (isFromShutdown(error) || this.#lastFailure?.kind === 'shutdown') return askedMs;
-    this.#setbacks += call.lastItemAt === undefined && !isProgress ? Math.max(this.#countedAttempts, 1) : 1;
-    if (this.#setbacks >= MAX_SETBACKS)
-      throw gaveUp(error, `the stream failed ${this.#setbacks} times without progress`);
-    return Math.max(askedMs, isProgress ? spacingMs : backoffMs(this.#setbacks, RESUME_BACKOFF, random));
+    if (isProgress) this.#resetAfterProgress();
+    if (isFromShutdown(error) || this.#lastFailure?.kind === 'shutdown') return requestedPauseMs;
+    this.#failuresWithoutProgress +=
+      call.lastItemAt === undefined && !isProgress ? Math.max(this.#countedAttempts, 1) : 1;
+    if (this.#failuresWithoutProgress >= MAX_FAILURES_WITHOUT_PROGRESS)
+      throw withGiveUpReason(error, `the stream failed ${this.#failuresWithoutProgress} times without progress`);
+    return Math.max(
+      requestedPauseMs,
+      isProgress ? spacingMs : backoffMs(this.#failuresWithoutProgress, RESUME_BACKOFF, random),
+    );
   }
 
-  #forgetSetbacks(): void {
-    this.#setbacks = 0;
-    this.#avoided = undefined;
-    if (this.#lastFailure && this.rules.avoidsAfter(this.#lastFailure)) this.#avoid(this.#lastFailure.nodeId);
+  #resetAfterProgress(): void {
+    this.#failuresWithoutProgress = 0;
+    this.#failedWorkers = undefined;
+    if (this.#lastFailure && this.rules.avoidsAfter(this.#lastFailure)) this.#addFailedWorker(this.#lastFailure.nodeId);
   }
 
   /**
@@ -331,17 +338,17 @@ export class RetryPolicy {
    */
   delayMs(failure: Failure, facts: RetryFacts): number {
     const { kind, error } = failure;
-    if (kind === 'unfit' && facts.outlook === 'otherWorker') return 0;
-    if (kind === 'missing' && facts.outlook === 'noWorker') throw this.#unread ?? error;
-    if (error.notTaken) return this.#afterRefusal(error, facts);
+    if (kind === 'incompatible' && facts.alternatives === 'otherWorker') return 0;
+    if (kind === 'missing' && facts.alternatives === 'noWorker') throw this.#decodeError ?? error;
+    if (error.notTaken) return this.#delayAfterRefusal(error, facts);
     if (!facts.isIdempotent) throw error;
-    if (this.rules.isRelayed) return this.#afterRun(failure, facts);
+    if (this.rules.isRelayed) return this.#delayAfterRelayedFailure(failure, facts);
     if (error.code !== 'UNAVAILABLE') throw error;
     if (this.#isOver) throw this.explain(error);
     if (kind === 'shutdown') return 0;
     // A stream that has already been resumed after a failure is not retried here. The error goes to
     // `resumeDelayMs` instead, which has its own backoff.
-    if (this.#setbacks > 0) throw error;
+    if (this.#failuresWithoutProgress > 0) throw error;
     return this.#backOff(failure, facts);
   }
 
@@ -350,7 +357,7 @@ export class RetryPolicy {
    * the call, the message says so; otherwise the error is returned unchanged.
    */
   explain(error: RpcError): RpcError {
-    return this.#hasCrashedTwice ? gaveUp(error, '2 workers broke down while they handled it') : error;
+    return this.#hasCrashedTwice ? withGiveUpReason(error, '2 workers broke down while they handled it') : error;
   }
 
   /**
@@ -359,20 +366,20 @@ export class RetryPolicy {
    * worker's reason, which is the likely cause of the failure.
    */
   explainUnread(error: RpcError): RpcError {
-    const unread = this.#unread;
+    const decodeError = this.#decodeError;
     const { code, notTaken } = error;
-    if (unread === undefined || code === 'INVALID_ARGUMENT' || code === 'CANCELLED') return error;
+    if (decodeError === undefined || code === 'INVALID_ARGUMENT' || code === 'CANCELLED') return error;
     const isTimeout = code === 'DEADLINE_EXCEEDED';
-    if (notTaken && !isTimeout && code !== 'RESOURCE_EXHAUSTED') return unread;
+    if (notTaken && !isTimeout && code !== 'RESOURCE_EXHAUSTED') return decodeError;
     if (!notTaken && !isTimeout && this.#lastFailure?.kind !== 'lost') return error;
     return changedError(error, {
-      message: `${error.message}. Another worker has refused the request: ${unread.message}`,
+      message: `${error.message}. Another worker has refused the request: ${decodeError.message}`,
     });
   }
 
-  #afterRefusal(error: RpcError, facts: RetryFacts): number {
-    if (!REFUSALS.has(error.code) || facts.outlook === 'noWorker') throw error;
-    if (facts.outlook === 'otherWorker') return 0;
+  #delayAfterRefusal(error: RpcError, facts: RetryFacts): number {
+    if (!RETRYABLE_REFUSAL_CODES.has(error.code) || facts.alternatives === 'noWorker') throw error;
+    if (facts.alternatives === 'otherWorker') return 0;
     if (error.retryAfterMs !== undefined && !this.rules.isRelayed)
       return this.#backOff({ error, hasCrashed: false }, facts);
     if (!facts.isStuck()) return askedPauseMs(error) ?? backoffMs(1, BACKOFF, facts.random);
@@ -380,9 +387,9 @@ export class RetryPolicy {
     throw error;
   }
 
-  #afterRun({ kind, error }: Failure, { outlook, random }: RetryFacts): number {
+  #delayAfterRelayedFailure({ kind, error }: Failure, { alternatives, random }: RetryFacts): number {
     if (this.#isOver || kind === 'callError' || kind === 'cancelled') throw error;
-    if (outlook === 'otherWorker') return 0;
+    if (alternatives === 'otherWorker') return 0;
     // The only remaining server has asked for a pause. Pass its error on, so that the gateway's
     // client can do the waiting.
     if (error.retryAfterMs !== undefined) throw error;
@@ -394,14 +401,14 @@ export class RetryPolicy {
     { maxAttempts, budget, now, random }: RetryFacts,
   ): number {
     if (++this.#countedAttempts >= maxAttempts)
-      throw gaveUp(error, maxAttempts === 1 ? '1 attempt' : `${maxAttempts} attempts`);
-    if (!hasCrashed && !budget.tryRetry(now)) throw gaveUp(error, 'too many calls are being retried');
+      throw withGiveUpReason(error, maxAttempts === 1 ? '1 attempt' : `${maxAttempts} attempts`);
+    if (!hasCrashed && !budget.tryRetry(now)) throw withGiveUpReason(error, 'too many calls are being retried');
     return Math.max(backoffMs(this.#countedAttempts, BACKOFF, random), askedPauseMs(error) ?? 0);
   }
 
-  #avoid(nodeId: string): void {
-    this.#avoided ??= new Map();
-    keepRecent(this.#avoided, { key: nodeId, value: true, limit: MAX_AVOIDED });
+  #addFailedWorker(nodeId: string): void {
+    this.#failedWorkers ??= new Map();
+    keepRecent(this.#failedWorkers, { key: nodeId, value: true, limit: MAX_FAILED_WORKERS });
   }
 
   #hasRecentCrash(now: number): boolean {
@@ -435,23 +442,23 @@ function hasProgressed(
   // A call that ended with a timeout may have been hanging since its last item, so only the time up
   // to that item counts. After `UNAVAILABLE`, the whole duration counts.
   const aliveMs = (error.code === 'UNAVAILABLE' && !error.notTaken ? now : (lastItemAt ?? startedAt)) - startedAt;
-  if (itemCount === 0) return aliveMs >= LASTING_MS;
-  if (repeated === 'request') return aliveMs >= (hasNewItem ? BRIEF_MS : STREAMING_MS);
-  if (repeated === 'upload') return hasNewItem && aliveMs >= LASTING_MS;
+  if (itemCount === 0) return aliveMs >= LONG_RUN_MS;
+  if (repeated === 'request') return aliveMs >= (hasNewItem ? MIN_RUN_WITH_NEW_ITEM_MS : MIN_RUN_WITH_SAME_ITEM_MS);
+  if (repeated === 'upload') return hasNewItem && aliveMs >= LONG_RUN_MS;
   // A single new item proves nothing, because a job that starts over may begin with a different
   // item each time, such as a new job id.
-  if (repeated === 'unknown') return (hasNewItem && itemCount > 1) || aliveMs >= LASTING_MS;
+  if (repeated === 'unknown') return (hasNewItem && itemCount > 1) || aliveMs >= LONG_RUN_MS;
   return true;
 }
 
-function gaveUp(error: RpcError, reason: string): RpcError {
+function withGiveUpReason(error: RpcError, reason: string): RpcError {
   return changedError(error, { message: `${error.message} (gave up: ${reason})` });
 }
 
 /**
  * The error codes of refused calls (which reached no handler) that may be sent to another worker.
  */
-const REFUSALS: ReadonlySet<ErrorCode> = new Set([
+const RETRYABLE_REFUSAL_CODES: ReadonlySet<ErrorCode> = new Set([
   'UNAVAILABLE',
   'RESOURCE_EXHAUSTED',
   'UNAUTHENTICATED',
@@ -460,14 +467,14 @@ const REFUSALS: ReadonlySet<ErrorCode> = new Set([
 ]);
 const BACKOFF: BackoffSettings = { firstMs: 100, factor: 2, maxMs: 1_000, jitter: 0.2 };
 /** A call makes at most five attempts, so it has to remember at most four failed workers. */
-const MAX_AVOIDED = 4;
-const MAX_SETBACKS = 5;
+const MAX_FAILED_WORKERS = 4;
+const MAX_FAILURES_WITHOUT_PROGRESS = 5;
 /**
  * The backoff between resumptions of a stream. The pauses add up to about 13 s, so that a stream
  * survives a short outage of a service that its workers depend on.
  */
 const RESUME_BACKOFF: BackoffSettings = { firstMs: 100, factor: 5, maxMs: 10_000, jitter: 0.2 };
 const RESUME_SPACING_MS = 1_000;
-const BRIEF_MS = 5_000;
-const STREAMING_MS = 30_000;
-const LASTING_MS = 600_000;
+const MIN_RUN_WITH_NEW_ITEM_MS = 5_000;
+const MIN_RUN_WITH_SAME_ITEM_MS = 30_000;
+const LONG_RUN_MS = 600_000;

@@ -38,7 +38,7 @@ export type Affinity =
  * communicating, even after a restart.
  */
 export class AffinityChoice {
-  readonly #sent = new SentPrompts();
+  readonly #sentPrompts = new SentPrompts();
   /** Caches the hashes of each call's prompt, because a call may look for a worker many times. */
   readonly #prompts = new WeakMap<object, Prompt & { readonly text: string }>();
   /**
@@ -49,25 +49,27 @@ export class AffinityChoice {
   /** The node id of the worker that got the last call with each string key, by the key's hash. */
   readonly #lastWorkers = new Map<string, string>();
   /** The recent calls with an affinity at each worker, by node id. */
-  readonly #recent = new Map<string, RecentCalls>();
-  #counted = 0;
+  readonly #recentCalls = new Map<string, RecentCalls>();
+  #recentCallCount = 0;
 
   /**
    * Returns the index of the candidate that gets the call. `poolSize` is the number of all matching
    * workers, including full ones that are not among the candidates.
    */
   choose(candidates: readonly Candidate[], affinity: Affinity, poolSize: number): number {
-    const subject = typeof affinity === 'string' ? hashText(affinity) : this.#promptOf(affinity);
+    const keyOrPrompt = typeof affinity === 'string' ? hashText(affinity) : this.#promptOf(affinity);
     const index =
-      typeof subject === 'number' ? this.#place(candidates, subject) : this.#chooseForPrompt(candidates, subject);
+      typeof keyOrPrompt === 'number'
+        ? this.#chooseForKey(candidates, keyOrPrompt)
+        : this.#chooseForPrompt(candidates, keyOrPrompt);
     const { nodeId } = candidates[index] as Candidate;
-    if (typeof subject === 'number')
-      keepRecent(this.#lastWorkers, { key: String(subject), value: nodeId, limit: MAX_KEYS });
+    if (typeof keyOrPrompt === 'number')
+      keepRecent(this.#lastWorkers, { key: String(keyOrPrompt), value: nodeId, limit: MAX_KEYS });
     else {
-      this.#lengthsBefore.set(subject, { nodeId, length: this.#sent.lengthAt(nodeId, subject) });
-      this.#sent.add(nodeId, subject);
+      this.#lengthsBefore.set(keyOrPrompt, { nodeId, length: this.#sentPrompts.lengthAt(nodeId, keyOrPrompt) });
+      this.#sentPrompts.add(nodeId, keyOrPrompt);
     }
-    this.#count(nodeId, poolSize);
+    this.#countCall(nodeId, poolSize);
     return index;
   }
 
@@ -79,7 +81,7 @@ export class AffinityChoice {
     if (typeof affinity === 'string') return;
     const prompt = this.#promptOf(affinity);
     const before = this.#lengthsBefore.get(prompt);
-    if (before?.nodeId === nodeId) this.#sent.remove(nodeId, prompt, before.length);
+    if (before?.nodeId === nodeId) this.#sentPrompts.remove(nodeId, prompt, before.length);
   }
 
   /**
@@ -87,7 +89,7 @@ export class AffinityChoice {
    * stands out, for example because the key is new, the key's hash selects one of the `preferred`
    * workers.
    */
-  homeOf(all: readonly Candidate[], affinity: Affinity, preferred: readonly Candidate[]): string | undefined {
+  targetOf(all: readonly Candidate[], affinity: Affinity, preferred: readonly Candidate[]): string | undefined {
     if (typeof affinity === 'string') {
       const key = hashText(affinity);
       return this.#lastWorkers.get(String(key)) ?? preferred[chooseByHash(preferred, key)]?.nodeId;
@@ -104,14 +106,14 @@ export class AffinityChoice {
   #promptOf(affinity: Exclude<Affinity, string>): Prompt {
     const { prefixOf: text, prompt } = affinity;
     if (prompt === undefined && this.#prompts.get(affinity)?.text !== text)
-      this.#prompts.set(affinity, { text, ...this.#sent.read(text) });
+      this.#prompts.set(affinity, { text, ...this.#sentPrompts.read(text) });
     return prompt ?? (this.#prompts.get(affinity) as Prompt);
   }
 
   /** Returns, for each candidate, how many leading bytes of the prompt it has probably cached. */
   #cachedLengths(candidates: readonly Candidate[], prompt: Prompt): number[] {
     return candidates.map(({ nodeId }) => {
-      const length = this.#sent.lengthAt(nodeId, prompt);
+      const length = this.#sentPrompts.lengthAt(nodeId, prompt);
       return length < (prompt.minCacheLength ?? 0) ? 0 : length;
     });
   }
@@ -120,81 +122,86 @@ export class AffinityChoice {
     const { length } = prompt.whole;
     const cached = this.#cachedLengths(candidates, prompt);
     const calls = callsOf(candidates);
-    const [longest, fewest] = [Math.max(...cached), Math.min(...calls)];
+    const [longest, fewestCalls] = [Math.max(...cached), Math.min(...calls)];
     // Treat a widely shared prefix, such as a system prompt, as cached at every worker. Otherwise
     // the first worker that received it would attract all calls.
-    const common = Math.max(Math.min(...cached), this.#sent.popularLength(prompt));
-    const home = this.#place(candidates, keyOf(prompt, common));
-    const lostAtHome = longest - (cached[home] as number);
+    const commonLength = Math.max(Math.min(...cached), this.#sentPrompts.sharedPrefixLength(prompt));
+    const target = this.#chooseForKey(candidates, keyOf(prompt, commonLength));
+    const bytesLostAtTarget = longest - (cached[target] as number);
     // Decide whether another caller sent the previous turn of this conversation. A plain text has
     // no message boundaries that would show this, so assume it if the workers' loads show that
     // other callers make many calls.
     const hasMissedTurn =
       prompt.key === undefined
-        ? (fewest >= IDLE_CALLS || longest > common + CHANCE_BYTES) && isShared(candidates)
-        : lacksTurn(prompt, longest, lostAtHome);
+        ? (fewestCalls >= IDLE_CALLS || longest > commonLength + CHANCE_MATCH_BYTES) && isShared(candidates)
+        : hasMissedPreviousTurn(prompt, longest, bytesLostAtTarget);
     const isSecondTurn = prompt.earlierLength > 0 && longest <= (prompt.keyEnd ?? -1);
-    const mayMoveHome = isSecondTurn && lostAtHome < MOVED_SHARE * length;
-    if (hasMissedTurn || mayMoveHome) cached[home] = hasMissedTurn ? length : longest;
-    if (hasMissedTurn || mayMoveHome || fewest >= IDLE_CALLS)
-      calls[home] = Math.max(fewest, (calls[home] as number) - (HOME_SLACK * Math.max(...cached)) / (length || 1));
+    const mayMoveToTarget = isSecondTurn && bytesLostAtTarget < MAX_MOVE_LOSS_SHARE * length;
+    if (hasMissedTurn || mayMoveToTarget) cached[target] = hasMissedTurn ? length : longest;
+    if (hasMissedTurn || mayMoveToTarget || fewestCalls >= IDLE_CALLS)
+      calls[target] = Math.max(
+        fewestCalls,
+        (calls[target] as number) - (TARGET_DISCOUNT_CALLS * Math.max(...cached)) / (length || 1),
+      );
     const scores = cached.map((bytes, at) => {
-      const work = 1 + length - Math.max(bytes, common) + CACHED_COST * (length - common);
-      const tieBreak = bytes > CHANCE_BYTES ? bytes / (10 * length + 1) : 0;
+      const work = 1 + length - Math.max(bytes, commonLength) + CACHED_COST * (length - commonLength);
+      const tieBreak = bytes > CHANCE_MATCH_BYTES ? bytes / (10 * length + 1) : 0;
       return work * (2 + (calls[at] as number)) - tieBreak;
     });
     const best = Math.min(...scores);
-    return scores[home] === best ? home : scores.indexOf(best);
+    return scores[target] === best ? target : scores.indexOf(best);
   }
 
   /**
    * Returns the index of the first worker in the key's hash order that is within its load bound. If
    * the first few workers are all over their bounds, returns the least loaded worker.
    */
-  #place(candidates: readonly Candidate[], key: number): number {
+  #chooseForKey(candidates: readonly Candidate[], key: number): number {
     const hasWeights = candidates.every(({ capacity }) => Number.isFinite(capacity));
     const weightOf = ({ capacity }: Candidate): number => (hasWeights ? capacity : 1);
-    const takenBy = ({ nodeId }: Candidate): number => this.#recent.get(nodeId)?.taken ?? 0;
+    const acceptedBy = ({ nodeId }: Candidate): number => this.#recentCalls.get(nodeId)?.accepted ?? 0;
     let weights = 0;
     let inFlight = 0;
-    let taken = 0;
+    let accepted = 0;
     for (const candidate of candidates) {
       weights += weightOf(candidate);
       inFlight += candidate.callsInFlight;
-      taken += takenBy(candidate);
+      accepted += acceptedBy(candidate);
     }
     const rank = mix(key) % RANKS;
-    const passed = new Set<number>();
-    while (passed.size < Math.min(candidates.length, MAX_PASSED)) {
-      const index = chooseByHash(candidates, key, passed);
+    const skipped = new Set<number>();
+    while (skipped.size < Math.min(candidates.length, MAX_SKIPPED_WORKERS)) {
+      const index = chooseByHash(candidates, key, skipped);
       const candidate = candidates[index] as Candidate;
       const share = weightOf(candidate) / weights;
-      const fits = this.#recentAt(candidate.nodeId).offer(
+      const fits = this.#recentCallsAt(candidate.nodeId).offer(
         rank,
-        Math.max(MAX_LOAD_FACTOR * share * taken, share * taken + FEW_CALLS / 2),
+        Math.max(MAX_LOAD_FACTOR * share * accepted, share * accepted + TOLERANCE_CALLS / 2),
       );
       // Also compare the calls in flight, because a slow worker builds up a backlog even if it gets
       // no more than its share of the calls.
-      const isBehind = candidate.callsInFlight >= 2 * share * inFlight + FEW_CALLS;
+      const isBehind = candidate.callsInFlight >= 2 * share * inFlight + TOLERANCE_CALLS;
       if (candidate.callsInFlight === 0 || (fits && !isBehind)) return index;
-      passed.add(index);
+      skipped.add(index);
     }
-    const loads = candidates.map((candidate) => (takenBy(candidate) + candidate.callsInFlight) / weightOf(candidate));
+    const loads = candidates.map(
+      (candidate) => (acceptedBy(candidate) + candidate.callsInFlight) / weightOf(candidate),
+    );
     return loads.indexOf(Math.min(...loads));
   }
 
-  #recentAt(nodeId: string): RecentCalls {
-    const recent = this.#recent.get(nodeId) ?? new RecentCalls();
-    this.#recent.set(nodeId, recent);
+  #recentCallsAt(nodeId: string): RecentCalls {
+    const recent = this.#recentCalls.get(nodeId) ?? new RecentCalls();
+    this.#recentCalls.set(nodeId, recent);
     return recent;
   }
 
-  #count(nodeId: string, workers: number): void {
-    this.#recentAt(nodeId).taken++;
-    this.#counted++;
-    if (this.#counted < COUNTED_PER_WORKER * workers) return;
-    this.#counted /= 2;
-    for (const [id, recent] of this.#recent) if (recent.halve() < 1) this.#recent.delete(id);
+  #countCall(nodeId: string, workers: number): void {
+    this.#recentCallsAt(nodeId).accepted++;
+    this.#recentCallCount++;
+    if (this.#recentCallCount < HALVING_CALLS_PER_WORKER * workers) return;
+    this.#recentCallCount /= 2;
+    for (const [id, recent] of this.#recentCalls) if (recent.halve() < 1) this.#recentCalls.delete(id);
   }
 }
 
@@ -203,8 +210,8 @@ export class AffinityChoice {
  * so it uses the hash of its first prefix that is longer than `common`, the number of bytes that
  * all prompts share (such as a system prompt).
  */
-function keyOf({ key, prefixes, whole }: Prompt, common: number): number {
-  return key ?? (prefixes.find(({ length }) => length > common) ?? whole).hash;
+function keyOf({ key, prefixes, whole }: Prompt, commonLength: number): number {
+  return key ?? (prefixes.find(({ length }) => length > commonLength) ?? whole).hash;
 }
 
 /**
@@ -215,10 +222,14 @@ function keyOf({ key, prefixes, whole }: Prompt, common: number): number {
  * changes with every turn. The second condition keeps such a client from being moved each time,
  * which would lose the cache of its system prompt.
  */
-function lacksTurn({ earlierLength, keyEnd = 0 }: Prompt, longest: number, lostAtHome: number): boolean {
+function hasMissedPreviousTurn(
+  { earlierLength, keyEnd = 0 }: Prompt,
+  longest: number,
+  bytesLostAtTarget: number,
+): boolean {
   return (
     longest < Math.min(earlierLength, MAX_PROMPT_BYTES) &&
-    (longest >= keyEnd || lostAtHome < Math.max(FEW_BYTES, earlierLength - longest))
+    (longest >= keyEnd || bytesLostAtTarget < Math.max(ACCEPTABLE_LOSS_BYTES, earlierLength - longest))
   );
 }
 
@@ -233,9 +244,9 @@ function callsOf(candidates: readonly Candidate[]): number[] {
 
 /** Whether other callers make a large share of the calls that these workers are handling. */
 function isShared(candidates: readonly Candidate[]): boolean {
-  const ownShare = ({ cost, capacity, callsInFlight }: Candidate): number =>
-    cost * (Number.isFinite(capacity) ? capacity : 1) - MIN_COST_ALONE * callsInFlight;
-  return candidates.reduce((sum, candidate) => sum + ownShare(candidate), 0) < 0;
+  const excessCost = ({ cost, capacity, callsInFlight }: Candidate): number =>
+    cost * (Number.isFinite(capacity) ? capacity : 1) - MIN_UNSHARED_COST_RATIO * callsInFlight;
+  return candidates.reduce((sum, candidate) => sum + excessCost(candidate), 0) < 0;
 }
 
 /**
@@ -243,9 +254,9 @@ function isShared(candidates: readonly Candidate[]): boolean {
  * older calls weigh less.
  */
 class RecentCalls {
-  taken = 0;
+  accepted = 0;
   /** The number of calls for which this worker was considered, by the rank of their key. */
-  readonly #offered = new Float32Array(RANKS);
+  readonly #offeredByRank = new Float32Array(RANKS);
 
   /**
    * Counts a call whose key has this rank, and returns whether the worker should accept it. The
@@ -254,17 +265,17 @@ class RecentCalls {
    */
   offer(rank: number, limit: number): boolean {
     let left = limit;
-    for (const calls of this.#offered.subarray(0, rank)) if (calls <= left) left -= calls;
-    const calls = (this.#offered[rank] as number) + 1;
-    this.#offered[rank] = calls;
+    for (const calls of this.#offeredByRank.subarray(0, rank)) if (calls <= left) left -= calls;
+    const calls = (this.#offeredByRank[rank] as number) + 1;
+    this.#offeredByRank[rank] = calls;
     return calls <= left;
   }
 
   /** Halves all counts, and returns the new count of accepted calls. */
   halve(): number {
-    for (const [rank, calls] of this.#offered.entries()) this.#offered[rank] = calls / 2;
-    this.taken /= 2;
-    return this.taken;
+    for (const [rank, calls] of this.#offeredByRank.entries()) this.#offeredByRank[rank] = calls / 2;
+    this.accepted /= 2;
+    return this.accepted;
   }
 }
 
@@ -278,7 +289,7 @@ const MAX_LOAD_FACTOR = 1.15;
  * their calls in flight. A call of another caller adds only half to the cost, so this threshold is
  * reached when other callers make over a quarter of all calls.
  */
-const MIN_COST_ALONE = 7 / 8;
+const MIN_UNSHARED_COST_RATIO = 7 / 8;
 /**
  * The work that a call causes even if its whole prompt is cached, as a fraction of the prompt's
  * length.
@@ -288,19 +299,19 @@ const CACHED_COST = 0.15;
  * The advantage of a prompt's affinity target: up to this many of the target's calls in flight are
  * left out of its score, in proportion to how much of the prompt is cached.
  */
-const HOME_SLACK = 5;
+const TARGET_DISCOUNT_CALLS = 5;
 /**
  * The second turn of a conversation moves to its affinity target if the move loses less than this
  * fraction of the prompt from the cache.
  */
-const MOVED_SHARE = 0.25;
+const MAX_MOVE_LOSS_SHARE = 0.25;
 /** A common prefix of up to this many bytes can occur by chance between unrelated texts. */
-const CHANCE_BYTES = 32;
+const CHANCE_MATCH_BYTES = 32;
 /**
  * A prompt may move to its affinity target if that loses fewer cached bytes than this, which is
  * about a thousand tokens.
  */
-const FEW_BYTES = 4_096;
+const ACCEPTABLE_LOSS_BYTES = 4_096;
 /**
  * A worker with fewer calls than this counts as idle. The threshold is above 0.5, because an
  * outdated report of another caller's finished call still counts as half a call.
@@ -310,8 +321,8 @@ const IDLE_CALLS = 0.75;
  * The tolerance, in calls, when a worker's load is compared with its fair share. With fewer calls
  * than this, the differences between workers are mostly random.
  */
-const FEW_CALLS = 6;
+const TOLERANCE_CALLS = 6;
 const RANKS = 64;
-const MAX_PASSED = 4;
-const COUNTED_PER_WORKER = 200;
+const MAX_SKIPPED_WORKERS = 4;
+const HALVING_CALLS_PER_WORKER = 200;
 const MAX_KEYS = 50_000;

@@ -7,25 +7,25 @@ export class CallTimes {
   readonly #usualMs = new Quantile(0.75);
   readonly #lateMs = new Quantile(0.95);
   readonly #streamMs = new Quantile(0.95);
-  readonly #longest = new LongestTimes();
+  readonly #longestTimes = new LongestTimes();
   /**
    * For each worker, by node id, how many more overdue calls are tolerated before they count as
    * failures.
    */
-  readonly #excuses = new Map<string, number>();
+  readonly #overdueAllowances = new Map<string, number>();
 
   /** Records that a call got its response after `ms` milliseconds. */
-  noteAnswer(ms: number): void {
-    this.#usualMs.note(ms);
-    this.#lateMs.note(ms);
+  recordResponse(ms: number): void {
+    this.#usualMs.record(ms);
+    this.#lateMs.record(ms);
   }
 
   /**
    * Records a stream that ended successfully. `ms` is the total time that its reader spent waiting
    * for items after the first.
    */
-  noteStream(ms: number): void {
-    this.#streamMs.note(ms);
+  recordStream(ms: number): void {
+    this.#streamMs.record(ms);
   }
 
   /**
@@ -46,20 +46,20 @@ export class CallTimes {
    * because, when many calls start together, the short ones end first, and then all the long ones
    * become overdue in a row.
    */
-  noteWorkerAnswer(nodeId: string, ms: number, inFlight: number): void {
-    this.#longest.note(nodeId, ms);
-    const excuses = this.#excuses.get(nodeId) ?? SAVED_EXCUSES;
-    if (ms < this.overdueMs) this.#setExcuses(nodeId, Math.min(excuses + 1, SAVED_EXCUSES + inFlight));
+  recordWorkerResponse(nodeId: string, ms: number, inFlight: number): void {
+    this.#longestTimes.record(nodeId, ms);
+    const allowance = this.#overdueAllowances.get(nodeId) ?? BASE_ALLOWANCE;
+    if (ms < this.overdueMs) this.#setAllowance(nodeId, Math.min(allowance + 1, BASE_ALLOWANCE + inFlight));
   }
 
   /**
    * Charges an overdue call to the worker's allowance. Returns false if the allowance is used up,
    * which means that most of the worker's recent calls were overdue.
    */
-  tryExcuse(nodeId: string): boolean {
-    const excuses = this.#excuses.get(nodeId) ?? SAVED_EXCUSES;
-    if (excuses > 0) this.#setExcuses(nodeId, excuses - 1);
-    return excuses > 0;
+  tryUseAllowance(nodeId: string): boolean {
+    const allowance = this.#overdueAllowances.get(nodeId) ?? BASE_ALLOWANCE;
+    if (allowance > 0) this.#setAllowance(nodeId, allowance - 1);
+    return allowance > 0;
   }
 
   /**
@@ -68,7 +68,7 @@ export class CallTimes {
    * cover a hanging call. Without `nodeId`, the response times of all workers count.
    */
   hangingMs(nodeId?: string): number {
-    return HANGING_FACTOR * this.#longest.msWithout(nodeId);
+    return HANGING_FACTOR * this.#longestTimes.msWithout(nodeId);
   }
 
   /**
@@ -90,16 +90,16 @@ export class CallTimes {
 
   /** The 75th percentile of the response times in milliseconds, or 0 before the first response. */
   get usualMs(): number {
-    return this.#usualMs.guess;
+    return this.#usualMs.roughValue;
   }
 
   /**
    * Sets a worker's allowance of overdue calls. The map is cleared when it is full, because it
    * keeps the entries of workers that have left. A worker without an entry has `BASE_ALLOWANCE`.
    */
-  #setExcuses(nodeId: string, excuses: number): void {
-    if (this.#excuses.size >= MAX_WORKERS) this.#excuses.clear();
-    this.#excuses.set(nodeId, excuses);
+  #setAllowance(nodeId: string, allowance: number): void {
+    if (this.#overdueAllowances.size >= MAX_WORKERS) this.#overdueAllowances.clear();
+    this.#overdueAllowances.set(nodeId, allowance);
   }
 }
 
@@ -119,11 +119,11 @@ class Quantile {
   }
 
   /** The estimate even if there are too few samples. */
-  get guess(): number {
+  get roughValue(): number {
     return this.#value;
   }
 
-  note(sample: number): void {
+  record(sample: number): void {
     this.#samples++;
     if (this.#samples === 1) this.#value = sample;
     // Step towards the sample. Upward and downward steps are weighted so that they cancel out when
@@ -140,20 +140,20 @@ class Quantile {
 class LongestTimes {
   #nodeId = '';
   #ms = 0;
-  #elsewhereMs = 0;
+  #otherWorkersMs = 0;
 
   /**
    * Returns the longest response time at any worker other than `nodeId`, so that a slow worker is
    * not compared with itself.
    */
   msWithout(nodeId: string | undefined): number {
-    return nodeId === this.#nodeId ? this.#elsewhereMs : this.#ms;
+    return nodeId === this.#nodeId ? this.#otherWorkersMs : this.#ms;
   }
 
-  note(nodeId: string, ms: number): void {
-    this.#ms *= LONGEST_KEPT;
-    this.#elsewhereMs *= LONGEST_KEPT;
-    if (nodeId !== this.#nodeId) this.#elsewhereMs = Math.max(this.#elsewhereMs, Math.min(ms, this.#ms));
+  record(nodeId: string, ms: number): void {
+    this.#ms *= LONGEST_TIME_DECAY;
+    this.#otherWorkersMs *= LONGEST_TIME_DECAY;
+    if (nodeId !== this.#nodeId) this.#otherWorkersMs = Math.max(this.#otherWorkersMs, Math.min(ms, this.#ms));
     if (ms <= this.#ms) return;
     this.#nodeId = nodeId;
     this.#ms = ms;
@@ -169,8 +169,8 @@ const HANGING_FACTOR = 2;
 /**
  * The factor by which each response shrinks the longest times. About 1,400 responses halve them.
  */
-const LONGEST_KEPT = 0.9995;
-const SAVED_EXCUSES = 10;
+const LONGEST_TIME_DECAY = 0.9995;
+const BASE_ALLOWANCE = 10;
 /**
  * The minimum age of an overdue call. A garbage collection or a lost packet can cause a shorter
  * delay even at a healthy worker.

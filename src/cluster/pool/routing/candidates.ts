@@ -62,8 +62,8 @@ export class CandidatePools {
     if (known) return known;
     const filter = parseTagFilter(input);
     const pool = this.#byDescription.get(filter.description) ?? this.create(filter);
-    remember(this.#byDescription, filter.description, pool);
-    if (typeof input === 'string') remember(this.#byInput, input, pool);
+    cachePool(this.#byDescription, filter.description, pool);
+    if (typeof input === 'string') cachePool(this.#byInput, input, pool);
     return pool;
   }
 }
@@ -77,7 +77,7 @@ export class CandidatePool {
   /** The service that the workers must have. Undefined if the pool only applies the filter. */
   readonly service: string | undefined;
   /** The pool of the same filter without a service. */
-  readonly anyService: CandidatePool;
+  readonly withoutService: CandidatePool;
   /**
    * The context that a strategy gets for calls without an affinity. It is created once, to avoid an
    * allocation for each call.
@@ -91,7 +91,7 @@ export class CandidatePool {
    * The local node, if it could serve the calls of this pool and is missing from `healthy` only
    * because `includeLocal` is not set.
    */
-  leftOut: LiveWorker | undefined;
+  excludedLocal: LiveWorker | undefined;
   /** The first error that the filter function threw, with the worker for which it threw. */
   failure: FilterFailure | undefined;
   /**
@@ -114,7 +114,7 @@ export class CandidatePool {
   ) {
     this.filter = filter;
     this.service = narrowed?.service;
-    this.anyService = narrowed?.from ?? this;
+    this.withoutService = narrowed?.from ?? this;
     this.#source = source;
   }
 
@@ -127,14 +127,14 @@ export class CandidatePool {
     let pool = this.#byService.get(service);
     if (pool === undefined) {
       pool = new CandidatePool(this.filter, this.#source, { from: this, service });
-      remember(this.#byService, service, pool);
+      cachePool(this.#byService, service, pool);
     }
     return pool.updated();
   }
 
   /** The `matching` workers, without the local node once it has left its cluster. */
   get members(): readonly LiveWorker[] {
-    return this.matching.filter(({ nodeId }) => nodeId !== this.#source.workers.leavingId);
+    return this.matching.filter(({ nodeId }) => nodeId !== this.#source.workers.departedLocalId);
   }
 
   /**
@@ -168,11 +168,11 @@ export class CandidatePool {
 
   /** Brings the lists up to date if the workers have changed, and returns the pool. */
   updated(): this {
-    const { ordered, leftOutId } = this.#source.workers;
+    const { ordered, excludedLocalId } = this.#source.workers;
     if (ordered === this.#workers) return this;
     this.matching = this.#match(ordered);
-    const local = this.matching.find(({ nodeId }) => nodeId === leftOutId);
-    this.leftOut = this.service !== undefined && local?.services?.length === 0 ? undefined : local;
+    const local = this.matching.find(({ nodeId }) => nodeId === excludedLocalId);
+    this.excludedLocal = this.service !== undefined && local?.services?.length === 0 ? undefined : local;
     this.healthy = this.matching.filter((worker) => worker.health === 'healthy' && worker !== local);
     this.suspect = this.matching.filter((worker) => worker.health === 'suspect' && worker !== local);
     this.#owners = undefined;
@@ -185,15 +185,15 @@ export class CandidatePool {
   #match(workers: readonly LiveWorker[]): readonly LiveWorker[] {
     const { service } = this;
     if (service !== undefined) {
-      this.failure = this.anyService.updated().failure;
-      return this.anyService.matching.filter((worker) => mayHaveService(worker, service));
+      this.failure = this.withoutService.updated().failure;
+      return this.withoutService.matching.filter((worker) => mayHaveService(worker, service));
     }
     this.failure = undefined;
-    const noteFailure = (failure: FilterFailure): void => {
+    const recordFailure = (failure: FilterFailure): void => {
       this.failure ??= failure;
       this.#source.onFailure(failure);
     };
-    return workers.filter((worker) => isMatch(this.filter, worker, noteFailure));
+    return workers.filter((worker) => isMatch(this.filter, worker, recordFailure));
   }
 }
 
@@ -273,7 +273,7 @@ type OnFilterFailure = (failure: FilterFailure) => void;
  * Adds a pool to a cache, and clears the cache first if it is full. The size is limited because
  * filters may be built from user input.
  */
-function remember(pools: Map<string, CandidatePool>, name: string, pool: CandidatePool): void {
+function cachePool(pools: Map<string, CandidatePool>, name: string, pool: CandidatePool): void {
   if (pools.size >= MAX_REMEMBERED_FILTERS) pools.clear();
   pools.set(name, pool);
 }
@@ -288,11 +288,11 @@ export class WorkerTable {
    * The id of the local node if `includeLocal` is not set. The local node then gets only calls that
    * are addressed to it, by node id or by a key that it owns.
    */
-  leftOutId: string | undefined;
+  excludedLocalId: string | undefined;
   /**
    * The id of the local node after it has left its cluster. From then on, the node owns no keys.
    */
-  leavingId: string | undefined;
+  departedLocalId: string | undefined;
 
   /**
    * All workers in ascending order of node id. Every change creates a new array, so callers can
@@ -306,12 +306,12 @@ export class WorkerTable {
   get listed(): readonly LiveWorker[] {
     return this.size === this.#ordered.length
       ? this.#ordered
-      : this.#ordered.filter(({ nodeId }) => nodeId !== this.leftOutId);
+      : this.#ordered.filter(({ nodeId }) => nodeId !== this.excludedLocalId);
   }
 
   /** The number of workers in `listed`. */
   get size(): number {
-    return this.#ordered.length - (this.leftOutId !== undefined && this.#byId.has(this.leftOutId) ? 1 : 0);
+    return this.#ordered.length - (this.excludedLocalId !== undefined && this.#byId.has(this.excludedLocalId) ? 1 : 0);
   }
 
   get(nodeId: string): LiveWorker | undefined {

@@ -19,26 +19,26 @@ export class ErrorRates {
    * For each worker whose error rate is above {@link MARGIN}, the number of upcoming choices in
    * which the worker is skipped.
    */
-  readonly #rests = new Map<string, number>();
+  readonly #skipsLeft = new Map<string, number>();
 
-  note(nodeId: string, hasFailed: boolean): void {
+  record(nodeId: string, hasFailed: boolean): void {
     if (!hasFailed && this.#rates.size === 0) return;
     const rate = (1 - CALL_WEIGHT) * this.#rateOf(nodeId) + (hasFailed ? CALL_WEIGHT : 0);
-    if (rate < FORGOTTEN_BELOW) return this.forget(nodeId);
+    if (rate < MIN_TRACKED_RATE) return this.forget(nodeId);
     this.#rates.set(nodeId, rate);
-    if (rate <= MARGIN) this.#rests.delete(nodeId);
-    else if (!this.#rests.has(nodeId)) this.#rests.set(nodeId, 0);
+    if (rate <= MARGIN) this.#skipsLeft.delete(nodeId);
+    else if (!this.#skipsLeft.has(nodeId)) this.#skipsLeft.set(nodeId, 0);
   }
 
   /** Discards a worker's error rate, because the worker is gone, has restarted or has recovered. */
   forget(nodeId: string): void {
     this.#rates.delete(nodeId);
-    this.#rests.delete(nodeId);
+    this.#skipsLeft.delete(nodeId);
   }
 
   /** Whether any worker has a high error rate. If none has, {@link choose} skips no candidate. */
   get hasFailing(): boolean {
-    return this.#rests.size > 0;
+    return this.#skipsLeft.size > 0;
   }
 
   /**
@@ -47,15 +47,15 @@ export class ErrorRates {
    */
   choose<T extends Candidate>(candidates: readonly T[], pick: (candidates: readonly T[]) => T): T {
     const limit = MARGIN + candidates.reduce((lowest, { nodeId }) => Math.min(lowest, this.#rateOf(nodeId)), 1);
-    const chosen = pick(candidates.filter(({ nodeId }) => this.#rateOf(nodeId) <= limit || !this.#tryRest(nodeId)));
-    if (this.#rateOf(chosen.nodeId) > limit) this.#rests.set(chosen.nodeId, candidates.length - 1);
+    const chosen = pick(candidates.filter(({ nodeId }) => this.#rateOf(nodeId) <= limit || !this.#trySkip(nodeId)));
+    if (this.#rateOf(chosen.nodeId) > limit) this.#skipsLeft.set(chosen.nodeId, candidates.length - 1);
     return chosen;
   }
 
-  #tryRest(nodeId: string): boolean {
-    const rest = this.#rests.get(nodeId) ?? 0;
-    if (rest > 0) this.#rests.set(nodeId, rest - 1);
-    return rest > 0;
+  #trySkip(nodeId: string): boolean {
+    const skipsLeft = this.#skipsLeft.get(nodeId) ?? 0;
+    if (skipsLeft > 0) this.#skipsLeft.set(nodeId, skipsLeft - 1);
+    return skipsLeft > 0;
   }
 
   #rateOf(nodeId: string): number {
@@ -70,4 +70,4 @@ const CALL_WEIGHT = 0.1;
  * variation alone rarely causes such a difference.
  */
 const MARGIN = 0.4;
-const FORGOTTEN_BELOW = 0.01;
+const MIN_TRACKED_RATE = 0.01;

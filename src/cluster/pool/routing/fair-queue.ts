@@ -2,7 +2,7 @@ import { type Linked, LinkedList, partitionPoint } from '../../../base/util/list
 import { LearnedLimit, type Wait } from './learned-limit.ts';
 
 /** An item that waits in a {@link FairQueue}. */
-export interface Waiting {
+export interface QueueItem {
   /** Higher numbers go first. */
   readonly priority: number;
   readonly tenant: string;
@@ -10,7 +10,7 @@ export interface Waiting {
    * Whether the item was dequeued before and has come back, for example because a worker refused
    * it. A requeued item goes before the other items of its tenant, and is never shed.
    */
-  readonly isBack: boolean;
+  readonly isRequeued: boolean;
   /**
    * When the item's call began. Requeued items are served in this order, because ordering them by
    * the time of requeuing could starve some of them.
@@ -29,14 +29,14 @@ export interface Waiting {
  * waiting, or when it would otherwise starve. Whether an item was passed over has no effect on
  * which item is shed.
  */
-export class FairQueue<T extends Waiting & Linked<T>> {
+export class FairQueue<T extends QueueItem & Linked<T>> {
   /** One level for each priority that has waiting items, the highest priority first. */
-  readonly #levels: Level<T>[] = [];
+  readonly #levels: PriorityLevel<T>[] = [];
   /**
    * The level that most recently became empty, kept so that its learned limit is not lost. When
    * many callers share the workers, each caller's queue is often empty even during an overload.
    */
-  #emptied: Level<T> | undefined;
+  #lastEmptiedLevel: PriorityLevel<T> | undefined;
   #size = 0;
 
   get size(): number {
@@ -50,14 +50,14 @@ export class FairQueue<T extends Waiting & Linked<T>> {
 
   /** The lowest priority of an item that can be shed. */
   get lowestPriority(): number | undefined {
-    return this.#lowest?.priority;
+    return this.#lowestSheddableLevel?.priority;
   }
 
   add(item: T): void {
     const { priority } = item;
     const index = this.#indexOf(priority);
     if (this.#levels[index]?.priority !== priority)
-      this.#levels.splice(index, 0, this.#levelOf(priority) ?? new Level(priority));
+      this.#levels.splice(index, 0, this.#levelOf(priority) ?? new PriorityLevel(priority));
     this.#levels[index]?.add(item);
     this.#size++;
   }
@@ -71,7 +71,7 @@ export class FairQueue<T extends Waiting & Linked<T>> {
    * Whether the queue has detected overload for this priority and tenant, and so passes over items
    * that have waited too long.
    */
-  isOverloadedFor({ priority, tenant }: Waiting): boolean {
+  isOverloadedFor({ priority, tenant }: QueueItem): boolean {
     return this.#levelOf(priority)?.isOverloadedFor(tenant) === true;
   }
 
@@ -97,14 +97,14 @@ export class FairQueue<T extends Waiting & Linked<T>> {
   /** Removes an item without counting it as served. The item must be in the queue. */
   remove(item: T): void {
     const index = this.#indexOf(item.priority);
-    const level = this.#levels[index] as Level<T>;
+    const level = this.#levels[index] as PriorityLevel<T>;
     level.remove(item);
-    if (level.lines.size === 0) [this.#emptied] = this.#levels.splice(index, 1);
+    if (level.tenantQueues.size === 0) [this.#lastEmptiedLevel] = this.#levels.splice(index, 1);
     this.#size--;
   }
 
   /** Records that the caller of an item has given up, while the item waited or soon afterwards. */
-  recordLoss(item: Waiting & Wait, now: number): void {
+  recordLoss(item: QueueItem & Wait, now: number): void {
     this.#levelOf(item.priority)?.recordLoss(item, now);
   }
 
@@ -113,22 +113,26 @@ export class FairQueue<T extends Waiting & Linked<T>> {
    * priority. If the given `tenant` is tied for the most items, the item is one of that tenant's.
    */
   leastImportant(tenant: string): T | undefined {
-    return this.#lowest?.newestOfLargest(tenant);
+    return this.#lowestSheddableLevel?.newestOfLargest(tenant);
   }
 
   /**
    * Returns all items, grouped by priority and tenant, with each tenant's items in serving order.
    */
   toArray(): T[] {
-    return this.#levels.flatMap((level) => [...level.lines.values()].flatMap((line) => [...line.items('all')]));
+    return this.#levels.flatMap((level) =>
+      [...level.tenantQueues.values()].flatMap((queue) => [...queue.items('all')]),
+    );
   }
 
-  get #lowest(): Level<T> | undefined {
-    return this.#levels.findLast(({ newCount }) => newCount > 0);
+  get #lowestSheddableLevel(): PriorityLevel<T> | undefined {
+    return this.#levels.findLast(({ sheddableCount }) => sheddableCount > 0);
   }
 
-  #levelOf(priority: number): Level<T> | undefined {
-    return [this.#levels[this.#indexOf(priority)], this.#emptied].find((level) => level?.priority === priority);
+  #levelOf(priority: number): PriorityLevel<T> | undefined {
+    return [this.#levels[this.#indexOf(priority)], this.#lastEmptiedLevel].find(
+      (level) => level?.priority === priority,
+    );
   }
 
   #indexOf(priority: number): number {
@@ -137,7 +141,7 @@ export class FairQueue<T extends Waiting & Linked<T>> {
 }
 
 /** The waiting items of one priority, with one queue for each tenant. */
-class Level<T extends Waiting & Linked<T>> {
+class PriorityLevel<T extends QueueItem & Linked<T>> {
   readonly priority: number;
   /**
    * The wait limit that all tenants of this priority share. It is needed because a tenant with few
@@ -145,28 +149,28 @@ class Level<T extends Waiting & Linked<T>> {
    */
   readonly limit = new LearnedLimit();
   /** The number of items that are not requeued, and so can be shed. */
-  newCount = 0;
+  sheddableCount = 0;
   /** The queue of each tenant that has items. Each is in either `#rotation` or `#passedOver`. */
-  readonly lines = new Map<string, Line<T>>();
+  readonly tenantQueues = new Map<string, TenantQueue<T>>();
   /** The tenants' queues in round-robin order. */
-  readonly #rotation = new LinkedList<Line<T>>();
+  readonly #rotation = new LinkedList<TenantQueue<T>>();
   /**
    * The tenants' queues whose items have all been passed over. They are kept apart so that `peek`
    * does not have to scan them again.
    */
-  readonly #passedOver = new LinkedList<Line<T>>();
+  readonly #passedOver = new LinkedList<TenantQueue<T>>();
 
   constructor(priority: number) {
     this.priority = priority;
   }
 
   add(item: T): void {
-    const line = this.lines.get(item.tenant) ?? new Line<T>();
-    this.lines.set(item.tenant, line);
-    if (line.list !== this.#rotation) moveToEnd(line, this.#rotation);
-    line.add(item);
+    const queue = this.tenantQueues.get(item.tenant) ?? new TenantQueue<T>();
+    this.tenantQueues.set(item.tenant, queue);
+    if (queue.list !== this.#rotation) moveToEnd(queue, this.#rotation);
+    queue.add(item);
     this.limit.recordArrival(item.startedAt);
-    if (!item.isBack) this.newCount++;
+    if (!item.isRequeued) this.sheddableCount++;
   }
 
   peek(now: number): T | undefined {
@@ -174,10 +178,10 @@ class Level<T extends Waiting & Linked<T>> {
     // after a while, and must not starve.
     const overdue = this.#passedOver.first?.peek(now, this.limit);
     if (overdue) return overdue;
-    for (let line = this.#rotation.first; line; line = this.#rotation.first) {
-      const item = line.peek(now, this.limit);
+    for (let queue = this.#rotation.first; queue; queue = this.#rotation.first) {
+      const item = queue.peek(now, this.limit);
       if (item) return item;
-      moveToEnd(line, this.#passedOver);
+      moveToEnd(queue, this.#passedOver);
     }
     // Every item has waited too long. Serve the newest item of the tenant that was passed over
     // last, because that item has the most time left before its caller gives up.
@@ -185,34 +189,34 @@ class Level<T extends Waiting & Linked<T>> {
   }
 
   *upcoming(): Generator<T> {
-    for (let line = this.#rotation.first; line; line = line.next) yield* line.items('upcoming');
+    for (let queue = this.#rotation.first; queue; queue = queue.next) yield* queue.items('upcoming');
   }
 
   recordDequeue(tenant: string): void {
-    const line = this.lines.get(tenant) as Line<T>;
+    const queue = this.tenantQueues.get(tenant) as TenantQueue<T>;
     this.limit.recordDequeue();
-    line.limit.recordDequeue();
-    moveToEnd(line, this.#rotation);
+    queue.limit.recordDequeue();
+    moveToEnd(queue, this.#rotation);
   }
 
-  recordLoss(item: Waiting & Wait, now: number): void {
-    const own = this.lines.get(item.tenant)?.limit;
-    own?.recordLoss(item, now);
+  recordLoss(item: QueueItem & Wait, now: number): void {
+    const tenantLimit = this.tenantQueues.get(item.tenant)?.limit;
+    tenantLimit?.recordLoss(item, now);
     // A tenant that has learned its own limit must not impose it on other waiting tenants.
-    if (!own?.isActive || this.lines.size === 1) this.limit.recordLoss(item, now);
+    if (!tenantLimit?.isActive || this.tenantQueues.size === 1) this.limit.recordLoss(item, now);
   }
 
   isOverloadedFor(tenant: string): boolean {
-    return this.limit.isActive || this.lines.get(tenant)?.limit.isActive === true;
+    return this.limit.isActive || this.tenantQueues.get(tenant)?.limit.isActive === true;
   }
 
   remove(item: T): void {
-    const line = this.lines.get(item.tenant) as Line<T>;
-    line.remove(item);
-    if (!item.isBack) this.newCount--;
-    if (line.newest) return;
-    line.list?.remove(line);
-    this.lines.delete(item.tenant);
+    const queue = this.tenantQueues.get(item.tenant) as TenantQueue<T>;
+    queue.remove(item);
+    if (!item.isRequeued) this.sheddableCount--;
+    if (queue.newest) return;
+    queue.list?.remove(queue);
+    this.tenantQueues.delete(item.tenant);
   }
 
   /**
@@ -220,24 +224,25 @@ class Level<T extends Waiting & Linked<T>> {
    * in a tie. This scans all tenants, unless each has exactly one item.
    */
   newestOfLargest(tenant: string): T | undefined {
-    let largest = this.lines.get(tenant);
-    if (largest?.newCount === 1 && this.newCount === this.lines.size) return largest.newest;
-    for (const line of this.lines.values()) if (line.newCount > (largest?.newCount ?? 0)) largest = line;
+    let largest = this.tenantQueues.get(tenant);
+    if (largest?.sheddableCount === 1 && this.sheddableCount === this.tenantQueues.size) return largest.newest;
+    for (const queue of this.tenantQueues.values())
+      if (queue.sheddableCount > (largest?.sheddableCount ?? 0)) largest = queue;
     return largest?.newest;
   }
 }
 
 /** The waiting items of one tenant at one priority. */
-class Line<T extends Waiting & Linked<T>> implements Linked<Line<T>> {
+class TenantQueue<T extends QueueItem & Linked<T>> implements Linked<TenantQueue<T>> {
   readonly limit = new LearnedLimit();
   /** The number of items that are not requeued, and so can be shed. */
-  newCount = 0;
-  list: LinkedList<Line<T>> | undefined = undefined;
-  previous: Line<T> | undefined = undefined;
-  next: Line<T> | undefined = undefined;
+  sheddableCount = 0;
+  list: LinkedList<TenantQueue<T>> | undefined = undefined;
+  previous: TenantQueue<T> | undefined = undefined;
+  next: TenantQueue<T> | undefined = undefined;
   /** The requeued items, sorted so that the oldest is last. */
-  readonly #back: T[] = [];
-  readonly #new = new LinkedList<T>();
+  readonly #requeued: T[] = [];
+  readonly #newItems = new LinkedList<T>();
   /** The first item of `#new` that has not been passed over. The cursor only moves forward. */
   #cursor: T | undefined;
 
@@ -245,18 +250,18 @@ class Line<T extends Waiting & Linked<T>> implements Linked<Line<T>> {
    * The item that arrived last. A requeued item is returned only if the tenant has no other items.
    */
   get newest(): T | undefined {
-    return this.#new.last ?? this.#back[0];
+    return this.#newItems.last ?? this.#requeued[0];
   }
 
   add(item: T): void {
     this.limit.recordArrival(item.startedAt);
-    if (item.isBack) {
-      const index = partitionPoint(this.#back, ({ startedAt }) => startedAt > item.startedAt);
-      this.#back.splice(index, 0, item);
+    if (item.isRequeued) {
+      const index = partitionPoint(this.#requeued, ({ startedAt }) => startedAt > item.startedAt);
+      this.#requeued.splice(index, 0, item);
     } else {
-      this.#new.push(item);
+      this.#newItems.push(item);
       this.#cursor ??= item;
-      this.newCount++;
+      this.sheddableCount++;
     }
   }
 
@@ -269,7 +274,11 @@ class Line<T extends Waiting & Linked<T>> implements Linked<Line<T>> {
       !this.limit.passesOver(now - startedAt) && !shared.passesOver(now - startedAt);
     // Check the oldest items first. An item is eligible while its age is within the limits, and
     // becomes eligible again when it is so old that it would otherwise starve.
-    for (const item of [this.#back.at(-1), this.#back[partitionPoint(this.#back, isEligible) - 1], this.#new.first])
+    for (const item of [
+      this.#requeued.at(-1),
+      this.#requeued[partitionPoint(this.#requeued, isEligible) - 1],
+      this.#newItems.first,
+    ])
       if (item && isEligible(item)) return item;
     while (this.#cursor && !isEligible(this.#cursor)) this.#cursor = this.#cursor.next;
     return this.#cursor;
@@ -280,16 +289,16 @@ class Line<T extends Waiting & Linked<T>> implements Linked<Line<T>> {
    * items that have been passed over are omitted.
    */
   *items(which: 'all' | 'upcoming'): Generator<T> {
-    for (let index = this.#back.length - 1; index >= 0; index--) yield this.#back[index] as T;
-    for (let item = which === 'all' ? this.#new.first : this.#cursor; item; item = item.next) yield item;
+    for (let index = this.#requeued.length - 1; index >= 0; index--) yield this.#requeued[index] as T;
+    for (let item = which === 'all' ? this.#newItems.first : this.#cursor; item; item = item.next) yield item;
   }
 
   remove(item: T): void {
-    if (item.isBack) this.#back.splice(this.#back.lastIndexOf(item), 1);
+    if (item.isRequeued) this.#requeued.splice(this.#requeued.lastIndexOf(item), 1);
     else {
       if (item === this.#cursor) this.#cursor = item.next;
-      this.#new.remove(item);
-      this.newCount--;
+      this.#newItems.remove(item);
+      this.sheddableCount--;
     }
   }
 }

@@ -32,9 +32,9 @@ export class MethodStats {
   readonly #times = new WeakMap<WorkerGroup, CallTimes>();
   /** The workers whose last call got a response, but only after it was overdue. */
   readonly #slow = new Set<string>();
-  #wasTaken = false;
+  #wasEverAccepted = false;
   #hasOtherDefinition = false;
-  #askAgainAt = 0;
+  #nextProbeAt = 0;
   /** For each affinity key whose calls are failing, the time of the first failure. */
   readonly #failingKeys = new Map<string, number>();
   /** When a call last succeeded at a worker, by node id. */
@@ -49,55 +49,55 @@ export class MethodStats {
    * Returns the workers that are ejected or paused, for this method or for all methods. They get
    * calls of this method only if no other worker can take them.
    */
-  avoided(now: number): readonly NodeIds[] {
-    return listSets(this.#shared.health.avoided(now), this.#health.avoided(now));
+  ejected(now: number): readonly NodeIds[] {
+    return listSets(this.#shared.health.ejected(now), this.#health.ejected(now));
   }
 
   /** Returns the workers that are healthy but have asked for a pause that ends by `until`. */
   paused(now: number, until: number): readonly string[] {
-    return this.#health.paused(now, until).filter((nodeId) => !this.isDistrusted(nodeId, now));
+    return this.#health.paused(now, until).filter((nodeId) => !this.isOutlier(nodeId, now));
   }
 
   /**
    * Returns the workers at which most calls fail, both for this method and for all methods. See
    * {@link WorkerHealth.failing}.
    */
-  failing(now: number, excusesLate: boolean): readonly NodeIds[] {
-    return [this.#shared.health.failing(now, excusesLate), this.#health.failing(now, excusesLate)];
+  failing(now: number, ignoresSlow: boolean): readonly NodeIds[] {
+    return [this.#shared.health.failing(now, ignoresSlow), this.#health.failing(now, ignoresSlow)];
   }
 
-  isAvoided(nodeId: string, now: number): boolean {
-    const avoided = this.avoided(now);
-    return avoided.length > 0 && avoided.some((nodeIds) => nodeIds.has(nodeId));
+  isEjected(nodeId: string, now: number): boolean {
+    const ejected = this.ejected(now);
+    return ejected.length > 0 && ejected.some((nodeIds) => nodeIds.has(nodeId));
   }
 
   /**
    * Whether the worker is ejected or half-open, for this method or for all methods, while its peers
    * are healthy.
    */
-  isDistrusted(nodeId: string, now: number): boolean {
-    return this.#health.isDistrusted(nodeId, now) || this.#shared.health.isDistrusted(nodeId, now);
+  isOutlier(nodeId: string, now: number): boolean {
+    return this.#health.isOutlier(nodeId, now) || this.#shared.health.isOutlier(nodeId, now);
   }
 
   /** Returns the workers that are ejected or paused by this method's own circuit breaker. */
-  avoidedHere(now: number): ReadonlySet<string> {
-    return this.#health.avoided(now);
+  ejectedForMethod(now: number): ReadonlySet<string> {
+    return this.#health.ejected(now);
   }
 
   /**
    * Returns the workers that operators see as ejected for this method. See
    * {@link WorkerHealth.ejectedOrHalfOpen}.
    */
-  inTrouble(now: number): readonly string[] {
-    return [...this.#shared.health.inTrouble(now), ...this.#health.inTrouble(now)];
+  ejectedOrHalfOpen(now: number): readonly string[] {
+    return [...this.#shared.health.ejectedOrHalfOpen(now), ...this.#health.ejectedOrHalfOpen(now)];
   }
 
   /**
    * Whether any worker lacks this method or is ejected for it. The method's calls then cannot use
    * the same workers as the other methods of its service.
    */
-  hasOwnTrouble(now: number): boolean {
-    return this.missing(now).size > 0 || this.avoidedHere(now).size > 0;
+  hasExcludedWorkers(now: number): boolean {
+    return this.missing(now).size > 0 || this.ejectedForMethod(now).size > 0;
   }
 
   /**
@@ -127,9 +127,9 @@ export class MethodStats {
   /**
    * Restores trust in the worker in both circuit breakers. See {@link WorkerHealth.restoreTrust}.
    */
-  cleared(nodeId: string, now: number): void {
-    this.#shared.health.cleared(nodeId, now);
-    this.#health.cleared(nodeId, now);
+  restoreTrust(nodeId: string, now: number): void {
+    this.#shared.health.restoreTrust(nodeId, now);
+    this.#health.restoreTrust(nodeId, now);
   }
 
   get hasFailingKeys(): boolean {
@@ -140,7 +140,7 @@ export class MethodStats {
    * Records that a call succeeded at a worker. `key` is the call's affinity key, if it has one.
    * This only needs to be called while {@link hasFailingKeys} is true.
    */
-  noteWorking(nodeId: string, key: string | undefined, now: number): void {
+  recordKeySuccess(nodeId: string, key: string | undefined, now: number): void {
     if (key !== undefined) this.#failingKeys.delete(key);
     this.#succeededAt.set(nodeId, now);
   }
@@ -162,13 +162,13 @@ export class MethodStats {
    * one.
    */
   failed(nodeId: string, call: FailedCall, now: number): void {
-    const { health, failedLast } = this.#shared;
+    const { health, lastFailedMethod } = this.#shared;
     if (this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
     this.#health.failed(nodeId, call, now);
     // Repeated failures of the same method say nothing about the worker's other methods, so only
     // the first of them counts in the shared circuit breaker.
-    if (failedLast.get(nodeId) === this) return health.dropped(nodeId, now);
-    failedLast.set(nodeId, this);
+    if (lastFailedMethod.get(nodeId) === this) return health.endedInconclusively(nodeId, now);
+    lastFailedMethod.set(nodeId, this);
     health.failed(nodeId, call, now);
   }
 
@@ -182,14 +182,14 @@ export class MethodStats {
    * Records in both circuit breakers that a call ended without showing whether its worker is
    * healthy.
    */
-  dropped(nodeId: string, now: number): void {
-    this.#shared.health.dropped(nodeId, now);
-    this.#health.dropped(nodeId, now);
+  endedInconclusively(nodeId: string, now: number): void {
+    this.#shared.health.endedInconclusively(nodeId, now);
+    this.#health.endedInconclusively(nodeId, now);
   }
 
   /** Records that the worker has asked not to get calls of this method before `until`. */
-  refused(nodeId: string, until: number): void {
-    this.#health.refused(nodeId, until);
+  pauseUntil(nodeId: string, until: number): void {
+    this.#health.pauseUntil(nodeId, until);
   }
 
   /**
@@ -229,15 +229,15 @@ export class MethodStats {
   }
 
   /** Records that a worker does not have the method, or has an incompatible definition of it. */
-  noteMissing(nodeId: string, now: number, hasOtherDefinition = false): void {
+  recordMissing(nodeId: string, now: number, hasOtherDefinition = false): void {
     this.#hasOtherDefinition = hasOtherDefinition;
     this.#missingUntil.set(nodeId, now + MISSING_MS);
     this.#lacking.add(nodeId);
   }
 
   /** Records that a worker has accepted a call, which proves that the worker has the method. */
-  noteTaken(nodeId: string): void {
-    this.#wasTaken = true;
+  recordAccepted(nodeId: string): void {
+    this.#wasEverAccepted = true;
     if (this.#lacking.size > 0 && this.#lacking.delete(nodeId)) this.#missingUntil.delete(nodeId);
   }
 
@@ -246,9 +246,9 @@ export class MethodStats {
    * {@link mayBecomeAvailable} is true, only one probe is allowed every 250 ms, and the other calls
    * wait for its result.
    */
-  tryAskingAgain(now: number): boolean {
-    if (this.mayCome && now < this.#askAgainAt) return false;
-    this.#askAgainAt = now + ASK_AGAIN_MS;
+  tryProbe(now: number): boolean {
+    if (this.mayBecomeAvailable && now < this.#nextProbeAt) return false;
+    this.#nextProbeAt = now + PROBE_INTERVAL_MS;
     return true;
   }
 
@@ -256,13 +256,13 @@ export class MethodStats {
    * Whether calls should wait when no worker has the method, because a worker may still register
    * it. False if the last worker that refused it has an incompatible definition of the method.
    */
-  get mayCome(): boolean {
+  get mayBecomeAvailable(): boolean {
     return !this.#hasOtherDefinition;
   }
 
   /** Whether any worker has ever accepted a call of this method. */
-  get wasTaken(): boolean {
-    return this.#wasTaken;
+  get wasEverAccepted(): boolean {
+    return this.#wasEverAccepted;
   }
 
   /**
@@ -298,7 +298,7 @@ export class MethodStats {
   }
 
   /** Records whether the call that has just ended at a worker got an overdue response. */
-  noteSlow(nodeId: string, isSlow: boolean): void {
+  recordSlow(nodeId: string, isSlow: boolean): void {
     if (isSlow) this.#slow.add(nodeId);
     else if (this.#slow.size > 0) this.#slow.delete(nodeId);
   }
@@ -316,7 +316,7 @@ export class MethodStatsTable {
    * separately, because a worker may have only one of them.
    */
   readonly #byMethod = new Map<string, Map<string, MethodStats>>();
-  readonly #histories: MethodStats[] = [];
+  readonly #allStats: MethodStats[] = [];
   readonly #shared: SharedHealth;
   readonly #createHealth: () => WorkerHealth;
 
@@ -326,29 +326,29 @@ export class MethodStatsTable {
    */
   constructor(createHealth: () => WorkerHealth, shared: WorkerHealth = createHealth()) {
     this.#createHealth = createHealth;
-    this.#shared = { health: shared, failedLast: new Map() };
+    this.#shared = { health: shared, lastFailedMethod: new Map() };
   }
 
   of({ name, fingerprint = '' }: { readonly name: string; readonly fingerprint?: string }): MethodStats {
-    let history = this.#byMethod.get(fingerprint)?.get(name);
-    if (history === undefined) {
-      history = new MethodStats(this.#shared, this.#createHealth());
-      this.#byMethod.set(fingerprint, (this.#byMethod.get(fingerprint) ?? new Map()).set(name, history));
-      this.#histories.push(history);
+    let stats = this.#byMethod.get(fingerprint)?.get(name);
+    if (stats === undefined) {
+      stats = new MethodStats(this.#shared, this.#createHealth());
+      this.#byMethod.set(fingerprint, (this.#byMethod.get(fingerprint) ?? new Map()).set(name, stats));
+      this.#allStats.push(stats);
     }
-    return history;
+    return stats;
   }
 
   /** Returns the workers that operators see as ejected, for each method that has any. */
-  inTrouble(now: number): readonly { readonly method: string; readonly avoided: readonly string[] }[] {
+  ejectedOrHalfOpen(now: number): readonly { readonly method: string; readonly ejected: readonly string[] }[] {
     return [...this.#byMethod.values()]
-      .flatMap((byName) => [...byName].map(([method, history]) => ({ method, avoided: history.inTrouble(now) })))
-      .filter(({ avoided }) => avoided.length > 0);
+      .flatMap((byName) => [...byName].map(([method, stats]) => ({ method, ejected: stats.ejectedOrHalfOpen(now) })))
+      .filter(({ ejected }) => ejected.length > 0);
   }
 
   /** Returns the node ids of the workers that are ejected or paused for at least one method. */
-  avoided(now: number): readonly string[] {
-    const sets = [this.#shared.health.avoided(now), ...this.#histories.map((history) => history.avoidedHere(now))];
+  ejected(now: number): readonly string[] {
+    const sets = [this.#shared.health.ejected(now), ...this.#allStats.map((stats) => stats.ejectedForMethod(now))];
     return [...new Set(sets.flatMap((nodeIds) => [...nodeIds]))];
   }
 
@@ -358,13 +358,13 @@ export class MethodStatsTable {
    */
   forget(nodeId: string): void {
     this.#shared.health.forget(nodeId);
-    this.#shared.failedLast.delete(nodeId);
-    for (const history of this.#histories) history.forget(nodeId);
+    this.#shared.lastFailedMethod.delete(nodeId);
+    for (const stats of this.#allStats) stats.forget(nodeId);
   }
 
   /** Forgets which methods a worker lacked. Called when the worker announces different services. */
   forgetMissing(nodeId: string): void {
-    for (const history of this.#histories) history.forgetMissing(nodeId);
+    for (const stats of this.#allStats) stats.forgetMissing(nodeId);
   }
 }
 
@@ -372,9 +372,9 @@ export class MethodStatsTable {
 interface SharedHealth {
   readonly health: WorkerHealth;
   /** The method that most recently failed at each worker, by node id. */
-  readonly failedLast: Map<string, MethodStats>;
+  readonly lastFailedMethod: Map<string, MethodStats>;
 }
 
 const MAX_FAILING_KEYS = 256;
 const MISSING_MS = 5_000;
-const ASK_AGAIN_MS = 250;
+const PROBE_INTERVAL_MS = 250;

@@ -27,9 +27,9 @@ export function noWorkerError(pool: CandidatePool, { workers, workerFilter, else
   const { failure, service = '' } = pool;
   const known = workers.length === 1 ? '1 worker is known' : `${workers.length} workers are known`;
   let reason = `${known}, but all ${matching.length} that match have failed this call or were excluded by the caller`;
-  if (pool.leftOut && matching.length === 0)
-    reason = isServing(pool.leftOut.tags, service)
-      ? `only this node matches. ${LOCAL_ADVICE}`
+  if (pool.excludedLocal && matching.length === 0)
+    reason = isServing(pool.excludedLocal.tags, service)
+      ? `only this node matches. ${INCLUDE_LOCAL_ADVICE}`
       : 'only this node matches, and its health is NOT_SERVING';
   else if (elsewhere && !failure) reason = `${known}${example ? ', but none matches' : ''}. ${elsewhere}`;
   else if (!example)
@@ -39,7 +39,7 @@ export function noWorkerError(pool: CandidatePool, { workers, workerFilter, else
   else if (matching.length === 0)
     reason = `${known}, but none matches. Check the tags of the workers: ${example.label} at ${example.address} has ${listTags(example.tags)}`;
   else if (!matching.some(({ tags }) => isServing(tags, service)))
-    reason = `${known}, but none that matches is ready: ${NOT_READY}`;
+    reason = `${known}, but none that matches is ready: ${NOT_READY_ADVICE}`;
   return new RpcError('UNAVAILABLE', `No worker for ${pool.filter.description}: ${reason}`, {
     notTaken: true,
     ...(failure && { cause: failure.error }),
@@ -58,10 +58,10 @@ export function findElsewhere(
   if (matching.some(({ services }) => services?.includes(service))) return undefined;
   const node = nodes.find(({ state, services }) => isActive(state) && services?.includes(service));
   if (node === undefined) return undefined;
-  const lack = isMatch(workerFilter, node, () => {})
+  const problem = isMatch(workerFilter, node, () => {})
     ? `does not match the filter ${filter.description}`
     : `is no worker: add the tag ${workerFilter.description} there, or set workerFilter here`;
-  return `The node ${node.nodeId} has ${service}, but ${lack}. Its tags are ${listTags(node.tags)}`;
+  return `The node ${node.nodeId} has ${service}, but ${problem}. Its tags are ${listTags(node.tags)}`;
 }
 
 /** Returns the names of the services that these nodes announce, without duplicates. */
@@ -106,11 +106,11 @@ interface NamedNode {
 
 function listTags(tags: Tags): string {
   const pairs = Object.entries(tags).map(([key, value]) => `${key}=${value}`);
-  const hidden = pairs.splice(MAX_SHOWN_TAGS).length;
-  return `${pairs.join(',') || 'none'}${hidden > 0 ? ` and ${hidden} more` : ''}`;
+  const hiddenCount = pairs.splice(MAX_SHOWN_TAGS).length;
+  return `${pairs.join(',') || 'none'}${hiddenCount > 0 ? ` and ${hiddenCount} more` : ''}`;
 }
 
 /** The hint that is added to an error when the local node could have served its own call. */
-export const LOCAL_ADVICE = 'A node calls itself only with workers: { includeLocal: true }';
-const NOT_READY = 'their health is NOT_SERVING. If they are starting, raise waitForWorkerMs';
+export const INCLUDE_LOCAL_ADVICE = 'A node calls itself only with workers: { includeLocal: true }';
+const NOT_READY_ADVICE = 'their health is NOT_SERVING. If they are starting, raise waitForWorkerMs';
 const MAX_SHOWN_TAGS = 8;

@@ -37,14 +37,14 @@ export type Address =
  * The sets of node ids that restrict or rank the workers for one call. Usually all sets are empty,
  * and filtering then takes constant time.
  */
-export interface Marks {
+export interface PickFilters {
   /**
    * Workers that cannot take the call: they are unreachable or not ready, lack the method, or have
    * just refused the call.
    */
-  readonly barred: readonly NodeIds[];
+  readonly excluded: readonly NodeIds[];
   /** Workers that a circuit breaker has ejected, or that have asked for a pause. */
-  readonly avoided: readonly NodeIds[];
+  readonly ejected: readonly NodeIds[];
   /** Workers that have failed this call. */
   readonly failed: readonly NodeIds[];
   /** Workers without a free slot. */
@@ -54,12 +54,12 @@ export interface Marks {
    * they are ejected. The set is empty until the call has waited so long that a slow worker is
    * better than none.
    */
-  readonly spare: readonly NodeIds[];
+  readonly fallback: readonly NodeIds[];
   /**
    * Workers that are chosen only if no other worker of the same rank is free. The call never waits
    * in order to avoid these workers.
    */
-  readonly last: readonly NodeIds[];
+  readonly deprioritized: readonly NodeIds[];
   /**
    * Workers that the call itself or the option `prefer` prefers. Each set narrows the result of the
    * previous set. The call never waits for a preferred worker.
@@ -100,28 +100,31 @@ export function workerAt(pool: CandidatePool, address: Address): LiveWorker | un
 /**
  * Returns the workers from which a strategy may choose. If the list is empty, the call has to wait.
  */
-export function freeWorkers(workers: Workers, marks: Marks): readonly LiveWorker[] {
-  const { barred, failed, full, spare, last } = marks;
-  const free = without(bestWorkers(workers, marks), full);
-  if (free.length > 0) return preferredAmong(unmarkedIfAny(free, last), marks);
-  if (isEmpty(spare)) return free;
-  const spares = workers.healthy.filter(({ nodeId }) => isAmong(nodeId, spare));
-  return without(spares, [...barred, ...failed, ...full]);
+export function freeWorkers(workers: Workers, filters: PickFilters): readonly LiveWorker[] {
+  const { excluded, failed, full, fallback, deprioritized } = filters;
+  const free = without(bestWorkers(workers, filters), full);
+  if (free.length > 0) return preferredAmong(withoutIfPossible(free, deprioritized), filters);
+  if (isEmpty(fallback)) return free;
+  const fallbacks = workers.healthy.filter(({ nodeId }) => isAmong(nodeId, fallback));
+  return without(fallbacks, [...excluded, ...failed, ...full]);
 }
 
 /** Returns the workers of the best rank that is not empty, including those that are full. */
-export function bestWorkers({ healthy, suspect }: Workers, { barred, avoided, failed }: Marks): readonly LiveWorker[] {
-  const ready = without(healthy, barred);
-  return unmarkedIfAny(unmarkedIfAny(ready.length > 0 ? ready : without(suspect, barred), avoided), failed);
+export function bestWorkers(
+  { healthy, suspect }: Workers,
+  { excluded, ejected, failed }: PickFilters,
+): readonly LiveWorker[] {
+  const ready = without(healthy, excluded);
+  return withoutIfPossible(withoutIfPossible(ready.length > 0 ? ready : without(suspect, excluded), ejected), failed);
 }
 
 /** Whether at least one of the workers is in none of the given sets. */
-export function hasUnmarked({ healthy, suspect }: Workers, marked: readonly NodeIds[]): boolean {
-  const isUnmarked = ({ nodeId }: LiveWorker): boolean => !isAmong(nodeId, marked);
-  return healthy.some(isUnmarked) || suspect.some(isUnmarked);
+export function hasWorkerOutside({ healthy, suspect }: Workers, sets: readonly NodeIds[]): boolean {
+  const isOutside = ({ nodeId }: LiveWorker): boolean => !isAmong(nodeId, sets);
+  return healthy.some(isOutside) || suspect.some(isOutside);
 }
 
-function preferredAmong(workers: readonly LiveWorker[], { preferred, failing }: Marks): readonly LiveWorker[] {
+function preferredAmong(workers: readonly LiveWorker[], { preferred, failing }: PickFilters): readonly LiveWorker[] {
   if (isEmpty(preferred)) return workers;
   return preferred.reduce((left, nodeIds) => {
     const matching = left.filter(({ nodeId }) => nodeIds.has(nodeId));
@@ -130,8 +133,8 @@ function preferredAmong(workers: readonly LiveWorker[], { preferred, failing }: 
 }
 
 /** Returns the workers that are in none of the sets, or all workers if that would leave none. */
-function unmarkedIfAny(workers: readonly LiveWorker[], marked: readonly NodeIds[]): readonly LiveWorker[] {
-  const others = without(workers, marked);
+function withoutIfPossible(workers: readonly LiveWorker[], sets: readonly NodeIds[]): readonly LiveWorker[] {
+  const others = without(workers, sets);
   return others.length > 0 ? others : workers;
 }
 
@@ -139,8 +142,8 @@ function unmarkedIfAny(workers: readonly LiveWorker[], marked: readonly NodeIds[
  * Returns the workers that are in none of the sets. If all sets are empty, the same array is
  * returned, because strategies use the array as a cache key.
  */
-function without(workers: readonly LiveWorker[], marked: readonly NodeIds[]): readonly LiveWorker[] {
-  return isEmpty(marked) ? workers : workers.filter(({ nodeId }) => !isAmong(nodeId, marked));
+function without(workers: readonly LiveWorker[], sets: readonly NodeIds[]): readonly LiveWorker[] {
+  return isEmpty(sets) ? workers : workers.filter(({ nodeId }) => !isAmong(nodeId, sets));
 }
 
 function isAmong(nodeId: string, sets: readonly NodeIds[]): boolean {

@@ -12,14 +12,14 @@ import { hashText } from '../../../base/util/hash-text.ts';
 export function chooseByHash(
   workers: readonly HashedWorker[],
   keyHash: number,
-  passed: ReadonlySet<number> = NONE,
+  skipped: ReadonlySet<number> = NONE,
 ): number {
   let best = 0;
   let bestScore = -1;
   for (let i = 0; i < workers.length; i++) {
     const worker = workers[i] as HashedWorker;
     const score = mix(keyHash ^ (worker.idHash ?? hashText(worker.nodeId)));
-    if (score <= bestScore || passed.has(i)) continue;
+    if (score <= bestScore || skipped.has(i)) continue;
     best = i;
     bestScore = score;
   }

@@ -74,11 +74,11 @@ export function hashPrompt(
  * {@link MAX_HASHES} each, and the older generation is dropped when the newer one is full.
  */
 export class SentPrompts {
-  #recent = new Map<string, Set<number>>();
-  #older = new Map<string, Set<number>>();
+  #recentHashes = new Map<string, Set<number>>();
+  #olderHashes = new Map<string, Set<number>>();
   #size = 0;
   /** The prompts that were most recently sent to any worker, the newest first. */
-  #latest: readonly (Pick<Prompt, 'whole' | 'earlierLength'> & { readonly hashes: readonly number[] })[] = [];
+  #latestPrompts: readonly (Pick<Prompt, 'whole' | 'earlierLength'> & { readonly hashes: readonly number[] })[] = [];
 
   /**
    * Hashes a plain text as a prompt. A plain text has no message boundaries, so it is recognized as
@@ -89,7 +89,7 @@ export class SentPrompts {
     const step = Math.max(1, 2 ** Math.floor(Math.log2(bytes.length / 512)));
     const steps = Math.floor(bytes.length / step);
     const tail = Array.from({ length: Math.min(steps, TAIL_STEPS) }, (_, back) => (steps - back) * step).reverse();
-    const { length, hash } = this.#latest[0]?.whole ?? { length: 0 };
+    const { length, hash } = this.#latestPrompts[0]?.whole ?? { length: 0 };
     const continuesLast =
       text.length > MAX_PROMPT_BYTES || (bytes.length > length && crc32(bytes.subarray(0, length)) >> 1 === hash);
     return { ...hashPrompt([bytes], tail), earlierLength: continuesLast ? text.length : 0 };
@@ -99,7 +99,7 @@ export class SentPrompts {
    * Returns the length in bytes of the longest prefix of the prompt that was sent to this worker.
    */
   lengthAt(nodeId: string, prompt: Prompt): number {
-    const [recent, older] = [this.#recent.get(nodeId), this.#older.get(nodeId)];
+    const [recent, older] = [this.#recentHashes.get(nodeId), this.#olderHashes.get(nodeId)];
     return longestKnown(prompt, ({ hash }) => recent?.has(hash) === true || older?.has(hash) === true);
   }
 
@@ -108,11 +108,11 @@ export class SentPrompts {
    * is the prefix that a new conversation shares with the previous prompt, or the point at which at
    * least three recent prompts diverge from this one.
    */
-  popularLength(prompt: Prompt): number {
+  sharedPrefixLength(prompt: Prompt): number {
     const isNew = prompt.earlierLength === 0;
     // A prompt with few-shot examples looks like a later turn of a conversation. Unlike real turns,
     // the examples always end at the same offset, so compare prompts with the same `earlierLength`.
-    const others = this.#latest.filter(({ earlierLength }) => isNew || earlierLength === prompt.earlierLength);
+    const others = this.#latestPrompts.filter(({ earlierLength }) => isNew || earlierLength === prompt.earlierLength);
     const shared = others.map(({ hashes }) => longestKnown(prompt, ({ hash }) => hashes.includes(hash)));
     return Math.max(
       0,
@@ -121,15 +121,16 @@ export class SentPrompts {
   }
 
   add(nodeId: string, prompt: Prompt): void {
-    if (this.#size >= MAX_HASHES) [this.#older, this.#recent, this.#size] = [this.#recent, new Map(), 0];
-    const sent = this.#recent.get(nodeId) ?? new Set();
+    if (this.#size >= MAX_HASHES)
+      [this.#olderHashes, this.#recentHashes, this.#size] = [this.#recentHashes, new Map(), 0];
+    const sent = this.#recentHashes.get(nodeId) ?? new Set();
     const { size } = sent;
     const { prefixes, tail, whole, earlierLength } = prompt;
     const hashes = [...prefixes, ...tail, whole].map(({ hash }) => hash);
     for (const hash of hashes) sent.add(hash);
-    this.#recent.set(nodeId, sent);
+    this.#recentHashes.set(nodeId, sent);
     this.#size += sent.size - size;
-    this.#latest = [{ whole, earlierLength, hashes }, ...this.#latest.slice(0, LATEST - 1)];
+    this.#latestPrompts = [{ whole, earlierLength, hashes }, ...this.#latestPrompts.slice(0, MAX_LATEST_PROMPTS - 1)];
   }
 
   /**
@@ -137,10 +138,10 @@ export class SentPrompts {
    * already received those bytes with earlier prompts.
    */
   remove(nodeId: string, { prefixes, tail, whole }: Prompt, keptLength: number): void {
-    const sent = this.#recent.get(nodeId);
+    const sent = this.#recentHashes.get(nodeId);
     for (const { length, hash } of [...prefixes, ...tail, whole])
       if (length > keptLength && sent?.delete(hash)) this.#size--;
-    this.#latest = this.#latest.filter((latest) => latest.whole !== whole);
+    this.#latestPrompts = this.#latestPrompts.filter((latest) => latest.whole !== whole);
   }
 }
 
@@ -154,7 +155,7 @@ function longestKnown({ prefixes, tail }: Prompt, isKnown: (prefix: Prefix) => b
 
 /** Only this many leading bytes of a prompt are hashed. */
 export const MAX_PROMPT_BYTES: number = 1024 * 1024;
-const LATEST = 9;
+const MAX_LATEST_PROMPTS = 9;
 const MIN_STEP = 16;
 const TAIL_STEPS = 48;
 const MAX_HASHES = 250_000;

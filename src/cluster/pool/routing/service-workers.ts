@@ -16,15 +16,15 @@ export class ServiceWorkers {
   readonly #weighted = new Map<LiveWorker, LiveWorker>();
   readonly #hash: number;
   /** Whether the load of some worker includes calls of other services. */
-  readonly #isMixed: boolean;
+  readonly #hasMixedLoads: boolean;
 
   constructor(service: string, workers: readonly LiveWorker[]) {
     this.#hash = serviceHash(service);
-    this.#isMixed = workers.some(({ services = [] }) => services.length > 1 && services.includes(service));
+    this.#hasMixedLoads = workers.some(({ services = [] }) => services.length > 1 && services.includes(service));
     this.notServing = new Set(workers.filter(({ tags }) => !isServing(tags, service)).map(({ nodeId }) => nodeId));
     for (const worker of workers) {
       const capacity = Math.min(capacityOf(worker.tags, `capacity.${service}`), worker.capacity);
-      if (this.#isMixed || capacity < worker.capacity) this.#weighted.set(worker, copyOf(worker, capacity));
+      if (this.#hasMixedLoads || capacity < worker.capacity) this.#weighted.set(worker, copyOf(worker, capacity));
     }
   }
 
@@ -38,12 +38,13 @@ export class ServiceWorkers {
     return candidates.map((worker) => {
       const weighted = this.#weighted.get(worker);
       if (weighted === undefined) return worker;
-      const load = this.#isMixed ? loads.of(worker.nodeId) : undefined;
-      const all = worker.cost * slotsOf(worker);
-      const own = load?.costOf(this.#hash) ?? all;
-      const rest = load === undefined || isByAffinity ? 0 : Math.max(all - own, 0);
+      const load = this.#hasMixedLoads ? loads.of(worker.nodeId) : undefined;
+      const totalCalls = worker.cost * slotsOf(worker);
+      const serviceCalls = load?.costOf(this.#hash) ?? totalCalls;
+      const otherServiceCalls = load === undefined || isByAffinity ? 0 : Math.max(totalCalls - serviceCalls, 0);
       weighted.callsInFlight = load && isByAffinity ? load.callsOf(this.#hash) : worker.callsInFlight;
-      weighted.cost = (own + (TIE_BREAK * rest) / (rest + 1)) / slotsOf(weighted);
+      weighted.cost =
+        (serviceCalls + (TIE_BREAK_WEIGHT * otherServiceCalls) / (otherServiceCalls + 1)) / slotsOf(weighted);
       return weighted;
     });
   }
@@ -60,4 +61,4 @@ function copyOf(worker: LiveWorker, capacity: number): LiveWorker {
   });
 }
 
-const TIE_BREAK = 0.01;
+const TIE_BREAK_WEIGHT = 0.01;

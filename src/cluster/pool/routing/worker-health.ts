@@ -32,14 +32,14 @@ export class WorkerHealth {
   readonly #records = new Map<string, HealthRecord>();
   /** The set of all workers, used as the peers for a failed call that does not specify any. */
   readonly #allWorkers: NodeIds;
-  readonly #ejects: boolean;
-  #avoided: ReadonlySet<string> = NO_WORKERS;
+  readonly #isEjectionEnabled: boolean;
+  #ejected: ReadonlySet<string> = NO_WORKERS;
   /** The time at which the cached set of ejected workers has to be computed again. */
   #changesAt = Number.POSITIVE_INFINITY;
   /** The share of recent calls that timed out at any worker, as a moving average. */
   #timeoutShare = 0;
   /** When an ejected worker was last trusted again. */
-  #returnedAt = Number.NEGATIVE_INFINITY;
+  #lastRecoveryAt = Number.NEGATIVE_INFINITY;
 
   constructor(workerCount: () => number, { ejects = true }: { readonly ejects?: boolean } = {}) {
     this.#allWorkers = {
@@ -48,7 +48,7 @@ export class WorkerHealth {
       },
       has: () => true,
     };
-    this.#ejects = ejects;
+    this.#isEjectionEnabled = ejects;
   }
 
   /**
@@ -56,9 +56,9 @@ export class WorkerHealth {
    * them: workers that are ejected, that are half-open with a probe in flight, or that have asked
    * for a pause.
    */
-  avoided(now: number): ReadonlySet<string> {
+  ejected(now: number): ReadonlySet<string> {
     if (now >= this.#changesAt) this.#update(now);
-    return this.#avoided;
+    return this.#ejected;
   }
 
   /**
@@ -66,12 +66,12 @@ export class WorkerHealth {
    * regardless of how their peers are doing. With `ignoresSlow`, workers whose last failure was
    * only a slow call are omitted.
    */
-  failing(now: number, excusesLate: boolean = false): ReadonlySet<string> {
+  failing(now: number, ignoresSlow: boolean = false): ReadonlySet<string> {
     if (this.#records.size === 0) return NO_WORKERS;
     const failing = [...this.#records].filter(
-      ([, record]) => record.ejectionMs > 0 || record.failureShareAt(now) > EJECTED_ABOVE,
+      ([, record]) => record.ejectionMs > 0 || record.failureShareAt(now) > EJECTION_THRESHOLD,
     );
-    return new Set(failing.filter(([, { wasLate }]) => !(excusesLate && wasLate)).map(([nodeId]) => nodeId));
+    return new Set(failing.filter(([, { wasLate }]) => !(ignoresSlow && wasLate)).map(([nodeId]) => nodeId));
   }
 
   /**
@@ -79,12 +79,12 @@ export class WorkerHealth {
    */
   paused(now: number, until: number): readonly string[] {
     return [...this.#records]
-      .filter(([, { refusesUntil }]) => refusesUntil > now && refusesUntil <= until)
+      .filter(([, { pausedUntil }]) => pausedUntil > now && pausedUntil <= until)
       .map(([nodeId]) => nodeId);
   }
 
   /** Whether the worker is ejected or half-open while its peers are healthy. */
-  isDistrusted(nodeId: string, now: number): boolean {
+  isOutlier(nodeId: string, now: number): boolean {
     const record = this.#recordIfAny(nodeId);
     return record !== undefined && record.ejectionMs > 0 && !this.#areFailing(record.peers, now);
   }
@@ -93,9 +93,9 @@ export class WorkerHealth {
    * Returns the workers that are ejected, paused or half-open. This is the list that operators see,
    * so that a half-open worker does not look healthy while it waits for its next probe.
    */
-  inTrouble(now: number): readonly string[] {
-    const avoided = this.avoided(now);
-    return [...this.#records.keys()].filter((nodeId) => avoided.has(nodeId) || this.isDistrusted(nodeId, now));
+  ejectedOrHalfOpen(now: number): readonly string[] {
+    const ejected = this.ejected(now);
+    return [...this.#records.keys()].filter((nodeId) => ejected.has(nodeId) || this.isOutlier(nodeId, now));
   }
 
   /**
@@ -104,10 +104,11 @@ export class WorkerHealth {
    */
   begin(nodeId: string, now: number): void {
     const record = this.#recordIfAny(nodeId);
-    if (record === undefined || record.ejectionMs === 0 || now < record.ejectedUntil || now < record.triedUntil) return;
-    const hasOutlastedFailures = record.triedUntil > Number.NEGATIVE_INFINITY && record.trialMs < MAX_TRIAL_MS;
-    if (hasOutlastedFailures) record.trialMs = 0;
-    record.triedUntil = now + record.trialMs;
+    if (record === undefined || record.ejectionMs === 0 || now < record.ejectedUntil || now < record.probingUntil)
+      return;
+    const hasOutlastedFailures = record.probingUntil > Number.NEGATIVE_INFINITY && record.probeMs < MAX_PROBE_MS;
+    if (hasOutlastedFailures) record.probeMs = 0;
+    record.probingUntil = now + record.probeMs;
     this.#changesAt = now;
   }
 
@@ -118,7 +119,7 @@ export class WorkerHealth {
   streamed(nodeId: string, startedAt: number, now: number): void {
     const record = this.#recordIfAny(nodeId);
     if (record === undefined || record.ejectionMs === 0 || startedAt < record.ejectedAt) return;
-    record.triedUntil = Number.NEGATIVE_INFINITY;
+    record.probingUntil = Number.NEGATIVE_INFINITY;
     record.trustedAt = Math.min(record.trustedAt, now + PROVEN_STREAM_MS);
     this.#changesAt = now;
   }
@@ -131,13 +132,13 @@ export class WorkerHealth {
     this.#timeoutShare *= 1 - CALL_WEIGHT;
     const record = this.#recordIfAny(nodeId);
     if (record === undefined) return;
-    if (record.ejectionMs === 0) record.note(0, now);
+    if (record.ejectionMs === 0) record.recordOutcome(0, now);
     // A response to a call that began before the ejection does not prove that the worker has
     // recovered.
     else if (startedAt < record.ejectedAt) return;
     else {
       record.trust(now);
-      this.#returnedAt = now;
+      this.#lastRecoveryAt = now;
     }
     this.#changesAt = now;
   }
@@ -146,7 +147,7 @@ export class WorkerHealth {
    * Trusts the worker again, because a call that had been counted as hanging has completed
    * successfully.
    */
-  cleared(nodeId: string, now: number): void {
+  restoreTrust(nodeId: string, now: number): void {
     this.#recordIfAny(nodeId)?.trust(now);
     this.#changesAt = now;
   }
@@ -164,11 +165,11 @@ export class WorkerHealth {
     if (record.ejectionMs === 0 || peers.size >= record.peers.size) record.peers = peers;
     this.#changesAt = now;
     if (record.ejectionMs === 0) {
-      record.note(1, now);
-      if (record.failureShare > EJECTED_ABOVE && !this.#isAftermath(call, now) && this.#mayEject(peers))
+      record.recordOutcome(1, now);
+      if (record.failureShare > EJECTION_THRESHOLD && !this.#isInRecoveryPeriod(call, now) && this.#mayEject(peers))
         record.eject(call, now);
     } else if (startedAt >= record.ejectedAt) {
-      record.triedUntil = Number.NEGATIVE_INFINITY;
+      record.probingUntil = Number.NEGATIVE_INFINITY;
       if (!this.#areFailing(record.peers, now)) record.eject(call, now);
     }
   }
@@ -180,9 +181,9 @@ export class WorkerHealth {
    */
   timedOut(now: number): void {
     this.#timeoutShare += CALL_WEIGHT * (1 - this.#timeoutShare);
-    if (this.#timeoutShare <= POOL_FAILS_ABOVE) return;
+    if (this.#timeoutShare <= POOL_FAILURE_THRESHOLD) return;
     for (const record of this.#records.values())
-      record.ejectedUntil = Math.min(record.ejectedUntil, record.ejectedAt + URGENT_TRIAL_MS);
+      record.ejectedUntil = Math.min(record.ejectedUntil, record.ejectedAt + URGENT_PROBE_MS);
     this.#changesAt = now;
   }
 
@@ -190,16 +191,16 @@ export class WorkerHealth {
    * Records that a call ended without showing whether the worker is healthy, for example because
    * the caller cancelled it. If the worker is half-open, the next probe may start.
    */
-  dropped(nodeId: string, now: number): void {
+  endedInconclusively(nodeId: string, now: number): void {
     const record = this.#recordIfAny(nodeId);
     if (record === undefined) return;
-    record.triedUntil = Number.NEGATIVE_INFINITY;
+    record.probingUntil = Number.NEGATIVE_INFINITY;
     this.#changesAt = now;
   }
 
   /** Records that the worker has asked not to get calls before `until`. */
-  refused(nodeId: string, until: number): void {
-    this.#recordOf(nodeId).refusesUntil = until;
+  pauseUntil(nodeId: string, until: number): void {
+    this.#recordOf(nodeId).pausedUntil = until;
     this.#changesAt = Number.NEGATIVE_INFINITY;
   }
 
@@ -209,24 +210,24 @@ export class WorkerHealth {
   }
 
   #update(now: number): void {
-    const verdicts = new Map<NodeIds, boolean>();
+    const isFailingByPeers = new Map<NodeIds, boolean>();
     const areFailing = (peers: NodeIds): boolean => {
-      const verdict = verdicts.get(peers) ?? this.#areFailing(peers, now);
-      verdicts.set(peers, verdict);
-      return verdict;
+      const isFailing = isFailingByPeers.get(peers) ?? this.#areFailing(peers, now);
+      isFailingByPeers.set(peers, isFailing);
+      return isFailing;
     };
-    const avoided = new Set<string>();
+    const ejected = new Set<string>();
     this.#changesAt = Number.POSITIVE_INFINITY;
     for (const [nodeId, record] of this.#records) {
       if (now >= record.trustedAt) record.trust(now);
-      const { refusesUntil, ejectedUntil, ejectionMs, triedUntil, trustedAt } = record;
-      for (const at of [refusesUntil, ejectedUntil, triedUntil, trustedAt])
+      const { pausedUntil, ejectedUntil, ejectionMs, probingUntil, trustedAt } = record;
+      for (const at of [pausedUntil, ejectedUntil, probingUntil, trustedAt])
         if (at > now) this.#changesAt = Math.min(this.#changesAt, at);
-      const isEjected = ejectionMs > 0 && (ejectedUntil > now || triedUntil > now);
-      if (refusesUntil > now || (isEjected && !areFailing(record.peers))) avoided.add(nodeId);
+      const isEjected = ejectionMs > 0 && (ejectedUntil > now || probingUntil > now);
+      if (pausedUntil > now || (isEjected && !areFailing(record.peers))) ejected.add(nodeId);
       else if (record.isForgettable(now)) this.#records.delete(nodeId);
     }
-    this.#avoided = avoided.size === 0 ? NO_WORKERS : avoided;
+    this.#ejected = ejected.size === 0 ? NO_WORKERS : ejected;
   }
 
   /**
@@ -241,22 +242,22 @@ export class WorkerHealth {
       if (record.ejectionMs > 0) others--;
       else sum += record.failureShareAt(now);
     }
-    return sum > others * POOL_FAILS_ABOVE;
+    return sum > others * POOL_FAILURE_THRESHOLD;
   }
 
   /**
    * Whether an ejected worker returned so recently that this slow call may be a side effect of that
    * ejection: the call's worker may still be working off the extra calls that it received.
    */
-  #isAftermath({ lateAfterMs = 0 }: FailedCall, now: number): boolean {
-    return now - this.#returnedAt < AFTERMATH_FACTOR * lateAfterMs;
+  #isInRecoveryPeriod({ lateAfterMs = 0 }: FailedCall, now: number): boolean {
+    return now - this.#lastRecoveryAt < RECOVERY_PERIOD_FACTOR * lateAfterMs;
   }
 
   /** Whether one more worker may be ejected. At most half of the peers may be ejected at a time. */
   #mayEject(peers: NodeIds): boolean {
     let ejected = 1;
     for (const [nodeId, { ejectionMs }] of this.#records) if (ejectionMs > 0 && peers.has(nodeId)) ejected++;
-    return this.#ejects && ejected <= peers.size / 2;
+    return this.#isEjectionEnabled && ejected <= peers.size / 2;
   }
 
   /**
@@ -319,7 +320,7 @@ class HealthRecord {
   failureShare = 0;
   /** Whether the worker's last failure was a slow call rather than an error. */
   wasLate = false;
-  refusesUntil = Number.NEGATIVE_INFINITY;
+  pausedUntil = Number.NEGATIVE_INFINITY;
   ejectedAt = Number.NEGATIVE_INFINITY;
   ejectedUntil = Number.NEGATIVE_INFINITY;
   /** The length of the current ejection, or 0 while the worker is trusted. */
@@ -328,69 +329,69 @@ class HealthRecord {
    * How long a probe of the half-open worker blocks other calls. It becomes 0 once a probe has
    * lasted that long without failing, unless it is at its maximum.
    */
-  trialMs = 0;
+  probeMs = 0;
   /** The time until which the probe in flight blocks other calls to the half-open worker. */
-  triedUntil = Number.NEGATIVE_INFINITY;
+  probingUntil = Number.NEGATIVE_INFINITY;
   /**
    * The time at which the half-open worker becomes trusted because a probe stream has delivered an
    * item, unless the worker is ejected again before then.
    */
   trustedAt = Number.POSITIVE_INFINITY;
   #lastEjectionMs = 0;
-  #notedAt = 0;
+  #recordedAt = 0;
 
-  note(outcome: 0 | 1, now: number): void {
+  recordOutcome(outcome: 0 | 1, now: number): void {
     const share = this.failureShareAt(now);
     this.failureShare = share + CALL_WEIGHT * (outcome - share);
-    this.#notedAt = now;
+    this.#recordedAt = now;
   }
 
   /** Returns the failure share after exponential decay, so that old failures count less. */
   failureShareAt(now: number): number {
-    return this.failureShare === 0 ? 0 : this.failureShare * 0.5 ** ((now - this.#notedAt) / HALF_LIFE_MS);
+    return this.failureShare === 0 ? 0 : this.failureShare * 0.5 ** ((now - this.#recordedAt) / HALF_LIFE_MS);
   }
 
   eject({ startedAt, lateAfterMs }: FailedCall, now: number): void {
-    this.trialMs =
+    this.probeMs =
       lateAfterMs !== undefined
-        ? MAX_TRIAL_MS
-        : Math.min(Math.max(TRIAL_FACTOR * (now - startedAt), EJECTION_MS), MAX_TRIAL_MS);
-    const isRepeated = this.#wasEjectedLately(now);
+        ? MAX_PROBE_MS
+        : Math.min(Math.max(PROBE_FACTOR * (now - startedAt), EJECTION_MS), MAX_PROBE_MS);
+    const isRepeated = this.#wasEjectedRecently(now);
     this.ejectionMs = isRepeated ? Math.min(2 * this.#lastEjectionMs, MAX_EJECTION_MS) : EJECTION_MS;
     this.#lastEjectionMs = this.ejectionMs;
     this.ejectedAt = now;
     this.ejectedUntil = now + this.ejectionMs;
-    this.triedUntil = Number.NEGATIVE_INFINITY;
+    this.probingUntil = Number.NEGATIVE_INFINITY;
     this.trustedAt = Number.POSITIVE_INFINITY;
   }
 
   trust(now: number): void {
     this.ejectionMs = 0;
     this.ejectedUntil = now;
-    this.triedUntil = Number.NEGATIVE_INFINITY;
+    this.probingUntil = Number.NEGATIVE_INFINITY;
     this.trustedAt = Number.POSITIVE_INFINITY;
     this.failureShare = 0;
   }
 
   isForgettable(now: number): boolean {
-    return this.ejectionMs === 0 && this.failureShareAt(now) < 0.01 && !this.#wasEjectedLately(now);
+    return this.ejectionMs === 0 && this.failureShareAt(now) < 0.01 && !this.#wasEjectedRecently(now);
   }
 
-  #wasEjectedLately(now: number): boolean {
-    return now - this.ejectedUntil < Math.max(2 * this.#lastEjectionMs, LATELY_MS);
+  #wasEjectedRecently(now: number): boolean {
+    return now - this.ejectedUntil < Math.max(2 * this.#lastEjectionMs, RECENT_EJECTION_MS);
   }
 }
 
 const NO_WORKERS: ReadonlySet<string> = new Set();
 const CALL_WEIGHT = 0.2;
-const EJECTED_ABOVE = 0.6;
-const POOL_FAILS_ABOVE = 0.3;
+const EJECTION_THRESHOLD = 0.6;
+const POOL_FAILURE_THRESHOLD = 0.3;
 const HALF_LIFE_MS = 30_000;
 const EJECTION_MS = 250;
-const URGENT_TRIAL_MS = 1_000;
-const LATELY_MS = 10_000;
+const URGENT_PROBE_MS = 1_000;
+const RECENT_EJECTION_MS = 10_000;
 const MAX_EJECTION_MS = 60_000;
-const TRIAL_FACTOR = 4;
-const AFTERMATH_FACTOR = 3;
-const MAX_TRIAL_MS = 30_000;
+const PROBE_FACTOR = 4;
+const RECOVERY_PERIOD_FACTOR = 3;
+const MAX_PROBE_MS = 30_000;
 const PROVEN_STREAM_MS = 60_000;

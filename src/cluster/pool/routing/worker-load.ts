@@ -42,7 +42,7 @@ export class WorkerLoad {
    */
   unexplained = 0;
   /** The number of calls from other clients in the last report. */
-  #others = 0;
+  #othersCalls = 0;
   #reportedAtMs: number | undefined;
   #weight = OTHERS_WEIGHT;
   /**
@@ -54,7 +54,7 @@ export class WorkerLoad {
   #serviceLoads: ServiceLoads | undefined;
   /** The calls of each service that this process uses, by the hash of the service's name. */
   readonly #shares = new Map<number, ServiceShare>();
-  readonly #unnamed: ServiceShare = { own: 0, others: 0 };
+  readonly #serviceUnknown: ServiceShare = { own: 0, others: 0 };
   readonly #onFullChange: (isFull: boolean) => void;
 
   constructor(nodeId: string, onFullChange: (isFull: boolean) => void) {
@@ -62,7 +62,7 @@ export class WorkerLoad {
     this.#onFullChange = onFullChange;
   }
 
-  noteEpoch(epoch: number): void {
+  recordEpoch(epoch: number): void {
     if (epoch !== (this.#epoch ?? epoch)) {
       this.restarts++;
       this.ownBeforeRestart = this.own;
@@ -75,7 +75,7 @@ export class WorkerLoad {
    * for calls that the application tracks itself with `acquire`, which count towards every service.
    */
   shareOf(service: number | undefined): ServiceShare {
-    if (service === undefined) return this.#unnamed;
+    if (service === undefined) return this.#serviceUnknown;
     let share = this.#shares.get(service);
     if (share === undefined) {
       share = { own: 0, others: this.#reportedFor(service) };
@@ -87,15 +87,15 @@ export class WorkerLoad {
   /** Returns the part of the worker's `callsInFlight` that may belong to a service. */
   callsOf(service: number): number {
     const share = this.shareOf(service);
-    return share.own + this.#unnamed.own + this.#othersOf(share);
+    return share.own + this.#serviceUnknown.own + this.#othersOf(share);
   }
 
   /** Returns the part of the worker's `cost` that may belong to a service, as a number of calls. */
   costOf(service: number): number {
     const share = this.shareOf(service);
-    const part = this.#others === 0 ? 0 : this.#othersOf(share) / this.#others;
-    return toHalves(
-      part * (this.#weight * this.unexplained + this.#estimate) + share.own + this.#unnamed.own + this.assigned,
+    const part = this.#othersCalls === 0 ? 0 : this.#othersOf(share) / this.#othersCalls;
+    return roundToHalf(
+      part * (this.#weight * this.unexplained + this.#estimate) + share.own + this.#serviceUnknown.own + this.assigned,
     );
   }
 
@@ -104,7 +104,7 @@ export class WorkerLoad {
    * service, all of its calls are assumed to belong to this service.
    */
   #othersOf({ others }: ServiceShare): number {
-    return this.#serviceLoads === undefined ? this.#others : Math.min(others, this.#others);
+    return this.#serviceLoads === undefined ? this.#othersCalls : Math.min(others, this.#othersCalls);
   }
 
   #reportedFor(service: number): number {
@@ -135,8 +135,8 @@ export class WorkerLoad {
     }
     this.reported = load;
     this.#reportedAtMs = atMs;
-    this.#others = Math.max(0, load - this.own);
-    this.unexplained = Math.max(0, this.#others - this.assigned);
+    this.#othersCalls = Math.max(0, load - this.own);
+    this.unexplained = Math.max(0, this.#othersCalls - this.assigned);
     this.#weight = OTHERS_WEIGHT;
     this.#estimate = 0;
     this.update();
@@ -146,7 +146,7 @@ export class WorkerLoad {
   forgetReport(): void {
     this.reported = 0;
     this.#reportedAtMs = undefined;
-    this.#others = 0;
+    this.#othersCalls = 0;
     this.unexplained = 0;
   }
 
@@ -170,8 +170,8 @@ export class WorkerLoad {
     const { worker } = this;
     const isFull = worker !== undefined && this.own - this.ownBeforeRestart >= worker.capacity;
     if (worker) {
-      const cost = toHalves(this.#weight * this.unexplained + this.#estimate + this.own + this.assigned);
-      worker.callsInFlight = this.#others + this.own;
+      const cost = roundToHalf(this.#weight * this.unexplained + this.#estimate + this.own + this.assigned);
+      worker.callsInFlight = this.#othersCalls + this.own;
       worker.cost = worker.capacity === Number.POSITIVE_INFINITY ? cost : cost / worker.capacity;
     }
     if (isFull === this.#isFull) return;
@@ -180,7 +180,7 @@ export class WorkerLoad {
   }
 }
 
-function toHalves(calls: number): number {
+function roundToHalf(calls: number): number {
   return Math.round(2 * calls) / 2;
 }
 

@@ -41,17 +41,17 @@ export class WorkerLoads {
   /** The node ids of the workers whose tag `capacity` is used up by calls from this process. */
   readonly full: Set<string> = new Set();
   /** Listeners that are called when a worker that was full has a free slot again. */
-  readonly roomListeners: Set<(nodeId: string) => void> = new Set();
+  readonly freeSlotListeners: Set<(nodeId: string) => void> = new Set();
   /** Whether a worker was chosen since the last `refresh`. */
   #isInUse = false;
   #usedAtMs = Number.NEGATIVE_INFINITY;
 
   /** Starts keeping the `callsInFlight` and `cost` of `worker` up to date. */
-  attach(worker: LiveWorker, { isNewLife }: { readonly isNewLife: boolean }): void {
+  attach(worker: LiveWorker, { isNewInstance }: { readonly isNewInstance: boolean }): void {
     const load = this.#loadOf(worker.nodeId);
     load.worker = worker;
-    load.noteEpoch(worker.epoch);
-    if (isNewLife) load.forgetReport();
+    load.recordEpoch(worker.epoch);
+    if (isNewInstance) load.forgetReport();
     load.update();
   }
 
@@ -84,7 +84,7 @@ export class WorkerLoads {
   /**
    * Records that a worker was chosen. Call `acquire` next if this process makes the call itself.
    */
-  noteChoice(nodeId: string): void {
+  recordChoice(nodeId: string): void {
     this.#isInUse = true;
     if (this.#lastChoice) this.#assignments.push(this.#lastChoice);
     this.#lastChoice = this.#loads.get(nodeId);
@@ -134,15 +134,15 @@ export class WorkerLoads {
   #loadOf(nodeId: string): WorkerLoad {
     let load = this.#loads.get(nodeId);
     if (!load) {
-      load = new WorkerLoad(nodeId, (isFull) => this.#noteFull(nodeId, isFull));
+      load = new WorkerLoad(nodeId, (isFull) => this.#recordFull(nodeId, isFull));
       this.#loads.set(nodeId, load);
     }
     return load;
   }
 
-  #noteFull(nodeId: string, isFull: boolean): void {
+  #recordFull(nodeId: string, isFull: boolean): void {
     if (isFull) this.full.add(nodeId);
-    else if (this.full.delete(nodeId)) for (const listener of this.roomListeners) listener(nodeId);
+    else if (this.full.delete(nodeId)) for (const listener of this.freeSlotListeners) listener(nodeId);
   }
 
   readonly #dropIfUnused = (load: WorkerLoad): void => {

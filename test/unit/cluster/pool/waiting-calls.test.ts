@@ -11,7 +11,7 @@ describe('calls that gave up waiting for a worker', () => {
     it(`are not kept ${isBehind ? 'behind one that still waits' : 'when no other waits'}`, async () => {
       const waiting = new WaitingCalls(new FakeClock(), 10);
       const pool = {};
-      const common = { pool: () => pool, priority: 0, tenant: '', isBack: false };
+      const common = { queueKey: () => pool, priority: 0, tenant: '', isRequeued: false };
       const first = isBehind && waiting.wait({ ...common, begin: () => true }, { ms: 1_000, signal: undefined });
       const calls: WeakRef<object>[] = [];
       for (let i = 0; i < 50; i++) {
@@ -34,7 +34,7 @@ describe('a free slot', () => {
     for (const nodeId of ['a', 'b', undefined, 'c']) {
       const key = { service: 'S', nodeId };
       void waiting.wait(
-        { pool: () => key, priority: 0, tenant: '', begin: () => void tried.push(nodeId) },
+        { queueKey: () => key, priority: 0, tenant: '', begin: () => void tried.push(nodeId) },
         { ms: 1_000 },
       );
     }
@@ -58,12 +58,12 @@ describe('calls that wait for the only slot', () => {
 });
 
 describe('a waiting call whose strategy throws', () => {
-  it('keeps the attempt that it begins in the same turn', async () => {
+  it('keeps the attempt that it begins in the same event-loop iteration', async () => {
     const clock = new FakeClock();
     const waiting = new WaitingCalls(clock, 10);
     const pool = {};
-    const call = { pool: () => pool, priority: 0, tenant: '', isBack: false, begin: () => 'attempt' };
-    const begun = waiting.wait(call, { ms: 10, moreMs: () => assert.fail('a broken filter'), signal: undefined });
+    const call = { queueKey: () => pool, priority: 0, tenant: '', isRequeued: false, begin: () => 'attempt' };
+    const begun = waiting.wait(call, { ms: 10, extensionMs: () => assert.fail('a broken filter'), signal: undefined });
     clock.advance(10);
     waiting.dispatch();
     assert.equal(await begun, 'attempt');
@@ -74,7 +74,7 @@ describe('a waiting call whose strategy throws', () => {
     const pool = {};
     const wait = (begin: () => boolean): Promise<unknown> =>
       waiting.wait(
-        { pool: () => pool, priority: 0, tenant: '', isBack: false, begin },
+        { queueKey: () => pool, priority: 0, tenant: '', isRequeued: false, begin },
         { ms: 1_000, signal: undefined },
       );
     const [first, second] = [wait(() => assert.fail('no choice')), wait(() => true)];

@@ -17,7 +17,7 @@ describe('the kind of a failure', () => {
     ['missing', 'UNIMPLEMENTED', REFUSED, {}],
     ['missing', 'FAILED_PRECONDITION', REFUSED, {}],
     ['full', 'RESOURCE_EXHAUSTED', { ...REFUSED, retryAfterMs: 100 }, {}],
-    ['unfit', 'NOT_FOUND', REFUSED, { isRelayed: true }],
+    ['incompatible', 'NOT_FOUND', REFUSED, { isRelayed: true }],
     ['refused', 'NOT_FOUND', REFUSED, {}],
     ['full', 'RESOURCE_EXHAUSTED', REFUSED, {}],
     ['paused', 'UNAVAILABLE', { ...REFUSED, retryAfterMs: 1_000 }, {}],

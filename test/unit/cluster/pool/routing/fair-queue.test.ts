@@ -16,14 +16,14 @@ describe('a fair queue', () => {
     const queue = new FairQueue();
     for (const name of ['a1', 'a2', 'b1']) queue.add(item(name));
     queue.take(queue.peek(0));
-    queue.add({ ...item('a1'), isBack: true });
+    queue.add({ ...item('a1'), isRequeued: true });
     assert.deepEqual(drain(queue), ['b1', 'a1', 'a2']);
   });
 
   it('serves requeued items oldest first', () => {
     const queue = new FairQueue();
     queue.add(item('a5'));
-    for (const startedAt of [2, 1, 4, 3]) queue.add({ ...item(`a${startedAt}`), isBack: true, startedAt });
+    for (const startedAt of [2, 1, 4, 3]) queue.add({ ...item(`a${startedAt}`), isRequeued: true, startedAt });
     assert.deepEqual(drain(queue), ['a1', 'a2', 'a3', 'a4', 'a5']);
   });
 
@@ -39,7 +39,7 @@ describe('a fair queue', () => {
     const queue = queueOf([
       ...['a1', 'a2', 'b1'].map((name) => item(name)),
       item('x1', 5),
-      { ...item('y1', -1), isBack: true },
+      { ...item('y1', -1), isRequeued: true },
     ]);
     const shed = [];
     for (let next = queue.leastImportant('b'); next; next = queue.leastImportant('b')) {
@@ -87,7 +87,7 @@ describe('a fair queue whose callers give up', () => {
   });
 
   it('applies the limit to requeued items', () => {
-    const queue = withItems(withItems(afterLosses(10), ['a10']), ['a90', 'a80', 'a60', 'a50'], { isBack: true });
+    const queue = withItems(withItems(afterLosses(10), ['a10']), ['a90', 'a80', 'a60', 'a50'], { isRequeued: true });
     assert.deepEqual(drain(queue), ['a60', 'a50', 'a10', 'a80', 'a90']);
   });
 
@@ -159,7 +159,7 @@ describe('a fair queue whose callers give up', () => {
           if (kind === 'add' || kind === 'requeue') {
             const added = {
               ...item('abc'[number % 3]),
-              isBack: kind === 'requeue',
+              isRequeued: kind === 'requeue',
               startedAt: kind === 'add' ? now : now - number,
             };
             items.add(added);
@@ -177,7 +177,7 @@ describe('a fair queue whose callers give up', () => {
 });
 
 function item(name, priority = 0) {
-  return { name, priority, tenant: name.slice(0, 1), isBack: false, startedAt: 0 };
+  return { name, priority, tenant: name.slice(0, 1), isRequeued: false, startedAt: 0 };
 }
 
 function queueOf(items) {

@@ -8,19 +8,19 @@ import { seededRandom } from '../../../../../src/testing/fake-clock.ts';
 describe('the history of a method', () => {
   it('no longer takes it for missing at a worker that was asked again and is slow with it', () => {
     const history = historyOf();
-    history.noteMissing('a', 0);
+    history.recordMissing('a', 0);
     history.begin('a', 6_000);
     assert.equal(history.missing(6_000).has('a'), true);
     history.failed('a', { startedAt: 6_000, lateAfterMs: 100, peers: undefined }, 6_100);
-    history.noteTaken('a');
+    history.recordAccepted('a');
     assert.equal(history.missing(6_400).has('a'), false);
   });
 
   it('knows after 20 calls when one is overdue', () => {
     const history = new CallTimes();
-    for (let i = 0; i < 19; i++) history.noteAnswer(100);
+    for (let i = 0; i < 19; i++) history.recordResponse(100);
     assert.equal(history.overdueMs, Number.POSITIVE_INFINITY);
-    history.noteAnswer(100);
+    history.recordResponse(100);
     assert.ok(history.overdueMs >= 300 && history.overdueMs <= 500, `${history.overdueMs}`);
   });
 
@@ -40,7 +40,7 @@ describe('the history of a method', () => {
           usual++;
           if (ms > history.overdueMs) overdue++;
         }
-        history.noteAnswer(ms);
+        history.recordResponse(ms);
       }
       assert.ok(overdue / usual < 0.02, `${overdue} of ${usual}`);
       assert.ok(history.overdueMs < 5_000, `${history.overdueMs}`);
@@ -54,37 +54,37 @@ describe('the history of a method', () => {
     for (let i = 0; i < 20_000; i++) {
       const ms = -Math.log(1 - random.next()) * 200;
       if (ms > history.lateMs) late++;
-      history.noteAnswer(ms);
+      history.recordResponse(ms);
     }
     assert.ok(late > 800 && late < 1_200, `${late} of 20,000`);
   });
 
-  it('excuses an overdue call for each answer in time, up to ten and the calls in flight', () => {
+  it('allows one overdue call for each timely response, up to ten and the calls in flight', () => {
     const history = new CallTimes();
-    const countExcuses = (): number => Array.from({ length: 100 }).filter(() => history.tryExcuse('a')).length;
-    for (const [answers, inFlight, excuses] of [
+    const countAllowance = (): number => Array.from({ length: 100 }).filter(() => history.tryUseAllowance('a')).length;
+    for (const [answers, inFlight, allowance] of [
       [0, 0, 10],
       [3, 0, 3],
       [90, 0, 10],
       [90, 40, 50],
     ] as const) {
-      for (let i = 0; i < answers; i++) history.noteWorkerAnswer('a', 5, inFlight);
-      assert.equal(countExcuses(), excuses);
+      for (let i = 0; i < answers; i++) history.recordWorkerResponse('a', 5, inFlight);
+      assert.equal(countAllowance(), allowance);
     }
   });
 
-  it('judges whether a call hangs by the latest answers of other workers', () => {
+  it('judges whether a call hangs by the latest responses of other workers', () => {
     const history = new CallTimes();
-    history.noteWorkerAnswer('a', 100, 0);
-    history.noteWorkerAnswer('b', 900, 0);
+    history.recordWorkerResponse('a', 100, 0);
+    history.recordWorkerResponse('b', 900, 0);
     assert.deepEqual([Math.round(history.hangingMs('a')), Math.round(history.hangingMs('b'))], [1_800, 200]);
-    for (let i = 0; i < 5_000; i++) history.noteWorkerAnswer('b', 100, 0);
+    for (let i = 0; i < 5_000; i++) history.recordWorkerResponse('b', 100, 0);
     assert.equal(Math.round(history.hangingMs('a')), 200);
   });
 
   it('remembers for 5 s which workers do not have the method', () => {
     const history = historyOf();
-    history.noteMissing('a', 0);
+    history.recordMissing('a', 0);
     assert.ok(history.missing(4_999).has('a'));
     assert.equal(history.missing(5_000).size, 0);
   });
@@ -98,17 +98,17 @@ describe('the histories of several methods', () => {
       if (now % 10 === 0) histories.of({ name: 'good' }).succeeded('a', now, now);
     }
     assert.deepEqual(
-      ['bad', 'good'].map((name) => isAvoided(histories, name)),
+      ['bad', 'good'].map((name) => isEjected(histories, name)),
       [true, false],
     );
   });
 
-  it('avoid a worker for all methods when several fail', () => {
+  it('eject a worker for all methods when several fail', () => {
     const histories = new MethodStatsTable(() => new WorkerHealth(() => 10));
     for (let i = 0; i < 5; i++) histories.of({ name: `bad${i}` }).failed('a', { startedAt: 0 }, 0);
-    assert.ok(isAvoided(histories, 'another'));
+    assert.ok(isEjected(histories, 'another'));
     histories.forget('a');
-    assert.ok(!isAvoided(histories, 'another'));
+    assert.ok(!isEjected(histories, 'another'));
   });
 });
 
@@ -116,9 +116,9 @@ function historyOf(): MethodStats {
   return new MethodStatsTable(() => new WorkerHealth(() => 10)).of({ name: 'any' });
 }
 
-function isAvoided(histories: MethodStatsTable, name: string): boolean {
+function isEjected(histories: MethodStatsTable, name: string): boolean {
   return histories
     .of({ name })
-    .avoided(100)
+    .ejected(100)
     .some((nodeIds) => nodeIds.has('a'));
 }

@@ -4,7 +4,7 @@ import {
   type Address,
   addressedWorkers,
   freeWorkers,
-  type Marks,
+  type PickFilters,
   type Workers,
   workerAt,
 } from '../../../../../src/cluster/pool/routing/pick.ts';
@@ -17,44 +17,44 @@ const workers = (ids: string) => [...ids].map((id) => createWorker(node(id), () 
 /** Workers `a` and `b` are healthy, and `s` is suspect. */
 const POOL = { healthy: workers('ab'), suspect: workers('s') };
 
-type Marked = Partial<Record<keyof Marks, string>>;
+type FilteredIds = Partial<Record<keyof PickFilters, string>>;
 
-const NO_MARKS: Marks = {
-  barred: [],
-  avoided: [],
+const NO_FILTERS: PickFilters = {
+  excluded: [],
+  ejected: [],
   failed: [],
   full: [],
-  spare: [],
-  last: [],
+  fallback: [],
+  deprioritized: [],
   preferred: [],
   failing: [],
 };
 
-const RULES: readonly (readonly [fact: string, marked: Marked, expected: string])[] = [
+const RULES: readonly (readonly [fact: string, filtered: FilteredIds, expected: string])[] = [
   ['offers all healthy workers', {}, 'ab'],
-  ['never offers a barred worker', { barred: 'abs' }, ''],
-  ['offers a suspect worker when no healthy one is left', { barred: 'ab' }, 's'],
-  ['prefers an avoided worker to a suspect one', { avoided: 'ab' }, 'ab'],
+  ['never offers an excluded worker', { excluded: 'abs' }, ''],
+  ['offers a suspect worker when no healthy one is left', { excluded: 'ab' }, 's'],
+  ['prefers an ejected worker to a suspect one', { ejected: 'ab' }, 'ab'],
   ['prefers a worker that has not failed the call', { failed: 'a' }, 'b'],
-  ['prefers a worker that has failed the call to an avoided one', { failed: 'a', avoided: 'b' }, 'a'],
+  ['prefers a worker that has failed the call to an ejected one', { failed: 'a', ejected: 'b' }, 'a'],
   ['prefers a worker that has failed the call to a suspect one', { failed: 'ab' }, 'ab'],
-  ['prefers an avoided worker that has not failed the call to one that has', { avoided: 'ab', failed: 'a' }, 'b'],
+  ['prefers an ejected worker that has not failed the call to one that has', { ejected: 'ab', failed: 'a' }, 'b'],
   ['passes over a full worker', { full: 'a' }, 'b'],
   ['waits for full workers beside a suspect one', { full: 'ab' }, ''],
-  ['waits for a full worker beside an avoided one', { full: 'a', avoided: 'b' }, ''],
+  ['waits for a full worker beside an ejected one', { full: 'a', ejected: 'b' }, ''],
   ['waits for a full worker beside one that has failed the call', { full: 'a', failed: 'b' }, ''],
-  ['takes a spare worker instead of waiting', { full: 'a', avoided: 'b', spare: 'b' }, 'b'],
-  ['takes no spare worker while a better one is free', { avoided: 'b', spare: 'b' }, 'a'],
-  ['takes no spare worker that is barred', { full: 'a', barred: 'b', spare: 'b' }, ''],
-  ['takes no spare worker that is full', { full: 'ab', avoided: 'b', spare: 'b' }, ''],
-  ['takes no spare worker that is suspect', { full: 'ab', spare: 's' }, ''],
-  ['takes no spare worker that has failed the call', { full: 'a', avoided: 'b', spare: 'b', failed: 'b' }, ''],
-  ['passes over a last worker while another one is free', { last: 'a' }, 'b'],
-  ['does not wait because of a last worker', { last: 'a', full: 'b' }, 'a'],
+  ['takes a fallback worker instead of waiting', { full: 'a', ejected: 'b', fallback: 'b' }, 'b'],
+  ['takes no fallback worker while a better one is free', { ejected: 'b', fallback: 'b' }, 'a'],
+  ['takes no fallback worker that is excluded', { full: 'a', excluded: 'b', fallback: 'b' }, ''],
+  ['takes no fallback worker that is full', { full: 'ab', ejected: 'b', fallback: 'b' }, ''],
+  ['takes no fallback worker that is suspect', { full: 'ab', fallback: 's' }, ''],
+  ['takes no fallback worker that has failed the call', { full: 'a', ejected: 'b', fallback: 'b', failed: 'b' }, ''],
+  ['passes over a deprioritized worker while another one is free', { deprioritized: 'a' }, 'b'],
+  ['does not wait because of a deprioritized worker', { deprioritized: 'a', full: 'b' }, 'a'],
   ['offers only the preferred workers', { preferred: 'a' }, 'a'],
   ['offers the others while the preferred workers are full', { preferred: 'a', full: 'a' }, 'b'],
-  ['offers the others while the preferred workers are barred', { preferred: 'a', barred: 'a' }, 'b'],
-  ['offers the others while the preferred workers are avoided', { preferred: 'a', avoided: 'a' }, 'b'],
+  ['offers the others while the preferred workers are excluded', { preferred: 'a', excluded: 'a' }, 'b'],
+  ['offers the others while the preferred workers are ejected', { preferred: 'a', ejected: 'a' }, 'b'],
   ['offers the others while the preferred workers are suspect', { preferred: 's' }, 'ab'],
   ['offers the others once the preferred workers have failed the call', { preferred: 'a', failed: 'a' }, 'b'],
   ['drops the preference while all preferred workers are failing', { preferred: 'a', failing: 'a' }, 'ab'],
@@ -69,7 +69,7 @@ interface Scene {
   /** What differs from three alive workers `a`, `b` and `c` with the service `Cache`. The order of {@link KEY} is b, c, a. */
   readonly nodes?: Readonly<Record<string, Partial<NodeInfo>>>;
   readonly address?: Address;
-  readonly marked?: Marked;
+  readonly filtered?: FilteredIds;
   readonly filter?: string;
 }
 
@@ -110,48 +110,52 @@ const ADDRESS_RULES: readonly (readonly [fact: string, scene: Scene, expected: s
     'b',
   ],
   [
-    'keeps an owner that is avoided or has failed the call',
-    { address: KEY, marked: { avoided: 'b', failed: 'b' } },
+    'keeps an owner that is ejected or has failed the call',
+    { address: KEY, filtered: { ejected: 'b', failed: 'b' } },
     'b',
   ],
-  ['keeps an owner that is not preferred', { address: KEY, marked: { preferred: 'a' } }, 'b'],
-  ['waits for a full owner, also beside a spare worker', { address: KEY, marked: { full: 'b', spare: 'a' } }, ''],
-  ['waits for an owner that cannot be reached', { address: KEY, marked: { barred: 'b' } }, ''],
+  ['keeps an owner that is not preferred', { address: KEY, filtered: { preferred: 'a' } }, 'b'],
+  [
+    'waits for a full owner, also beside a fallback worker',
+    { address: KEY, filtered: { full: 'b', fallback: 'a' } },
+    '',
+  ],
+  ['waits for an owner that cannot be reached', { address: KEY, filtered: { excluded: 'b' } }, ''],
   ['waits for a suspect owner', { address: KEY, nodes: { b: { state: 'suspect' } } }, ''],
 
-  ['offers only the worker that the call names', { address: B, marked: { preferred: 'a' } }, 'b'],
+  ['offers only the worker that the call names', { address: B, filtered: { preferred: 'a' } }, 'b'],
   ['offers the local node if the call names it', { address: B, nodes: { b: { isLocal: true } } }, 'b'],
   [
-    'offers a named worker that is suspect and avoided',
-    { address: B, nodes: { b: { state: 'suspect' } }, marked: { avoided: 'b' } },
+    'offers a named worker that is suspect and ejected',
+    { address: B, nodes: { b: { state: 'suspect' } }, filtered: { ejected: 'b' } },
     'b',
   ],
-  ['waits for a named worker that is full', { address: B, marked: { full: 'b' } }, ''],
+  ['waits for a named worker that is full', { address: B, filtered: { full: 'b' } }, ''],
   ['offers no other worker if the named one has left', { address: B, nodes: { b: { state: 'left' } } }, ''],
   ['offers no named worker that lacks the service', { address: B, nodes: { b: { services: ['Mail'] } } }, ''],
   ['offers no named worker outside the filter', { address: B, nodes: { c: IN_EU }, filter: 'region=eu' }, ''],
 ];
 
-function pick(workers: Workers, marked: Marked = {}): string {
-  const marks = Object.fromEntries(Object.entries(marked).map(([mark, ids]) => [mark, [new Set(ids)]]));
-  return freeWorkers(workers, { ...NO_MARKS, ...marks })
+function pick(workers: Workers, filtered: FilteredIds = {}): string {
+  const filters = Object.fromEntries(Object.entries(filtered).map(([name, ids]) => [name, [new Set(ids)]]));
+  return freeWorkers(workers, { ...NO_FILTERS, ...filters })
     .map(({ nodeId }) => nodeId)
     .join('');
 }
 
 describe('a pick', () => {
-  for (const [fact, marked, expected] of RULES) it(fact, () => assert.equal(pick(POOL, marked), expected));
+  for (const [fact, filtered, expected] of RULES) it(fact, () => assert.equal(pick(POOL, filtered), expected));
 
-  for (const [fact, { nodes = {}, address, marked, filter }, expected] of ADDRESS_RULES)
+  for (const [fact, { nodes = {}, address, filtered, filter }, expected] of ADDRESS_RULES)
     it(fact, () => {
       const registry = new WorkerRegistry(
         new FakeMembership(...[...'abc'].map((id) => node(id, { ...CACHE, ...nodes[id] }))),
       );
       const pool = registry.poolOf(filter).withService('Cache');
-      assert.equal(pick(address ? addressedWorkers(workerAt(pool, address), address) : pool, marked), expected);
+      assert.equal(pick(address ? addressedWorkers(workerAt(pool, address), address) : pool, filtered), expected);
     });
 
-  it('returns the same list while no worker is marked', () => {
-    assert.equal(freeWorkers(POOL, NO_MARKS), POOL.healthy);
+  it('returns the same list while all filters are empty', () => {
+    assert.equal(freeWorkers(POOL, NO_FILTERS), POOL.healthy);
   });
 });

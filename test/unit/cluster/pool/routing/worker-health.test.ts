@@ -8,18 +8,18 @@ describe('the health of workers', () => {
     const health = healthOf(10);
     const counts = [1, 2, 3, 4, 5].map((now) => {
       health.failed('a', { startedAt: now }, now);
-      return health.avoided(now).size;
+      return health.ejected(now).size;
     });
     assert.deepEqual(counts, [0, 0, 0, 0, 1]);
   });
 
-  it('tries a worker again whose trial failed while the others failed too', () => {
+  it('tries a worker again whose probe failed while the others failed too', () => {
     const health = healthOf(2);
     for (let i = 0; i < 5; i++) health.failed('a', { startedAt: 0 }, 0);
     health.begin('a', 5_000);
     for (const nodeId of ['b', 'b', 'a']) health.failed(nodeId, { startedAt: 5_000 }, 5_001);
     health.succeeded('b', 5_002, 5_003);
-    assert.deepEqual([...health.avoided(3_600_000)], []);
+    assert.deepEqual([...health.ejected(3_600_000)], []);
   });
 
   for (const [failing, description, least, most] of [
@@ -31,7 +31,7 @@ describe('the health of workers', () => {
       const random = seededRandom(3);
       let calls = 0;
       for (let now = 0; now < 1_000_000; now += 100) {
-        if (health.avoided(now).has('a')) continue;
+        if (health.ejected(now).has('a')) continue;
         calls++;
         health.begin('a', now);
         if (random.next() < failing) health.failed('a', { startedAt: now }, now);
@@ -45,22 +45,22 @@ describe('the health of workers', () => {
   it('lets an ejected worker return with one call at a time, and trusts it when that succeeds', () => {
     const health = healthOf(10);
     eject(health, 'a', 0);
-    assert.ok(health.avoided(249).has('a'));
-    assert.ok(!health.avoided(250).has('a'), 'on trial');
+    assert.ok(health.ejected(249).has('a'));
+    assert.ok(!health.ejected(250).has('a'), 'half-open');
     health.begin('a', 5_000);
-    assert.ok(health.avoided(5_001).has('a'), 'a call tries it');
+    assert.ok(health.ejected(5_001).has('a'), 'a call tries it');
     health.succeeded('a', 5_000, 5_100);
     health.begin('a', 5_101);
-    assert.ok(!health.avoided(5_102).has('a'), 'trusted');
+    assert.ok(!health.ejected(5_102).has('a'), 'trusted');
   });
 
-  it('ejects for twice as long when the trial fails, up to a minute', () => {
+  it('ejects for twice as long when the probe fails, up to a minute', () => {
     const health = healthOf(10);
     eject(health, 'a', 0);
     const lengths: number[] = [];
     for (let now = 0; lengths.length < 10; ) {
       const from = now;
-      while (health.avoided(now).has('a')) now += 50;
+      while (health.ejected(now).has('a')) now += 50;
       lengths.push((now - from) / 1_000);
       health.begin('a', now);
       health.failed('a', { startedAt: now }, now);
@@ -72,8 +72,8 @@ describe('the health of workers', () => {
     const health = healthOf(10);
     eject(health, 'a', 0);
     health.begin('a', 5_000);
-    health.dropped('a', 5_500);
-    assert.ok(!health.avoided(5_500).has('a'));
+    health.endedInconclusively('a', 5_500);
+    assert.ok(!health.ejected(5_500).has('a'));
   });
 
   it('trusts a worker whose stream has not broken for a minute', () => {
@@ -81,55 +81,55 @@ describe('the health of workers', () => {
     eject(health, 'a', 0);
     health.begin('a', 5_000);
     health.streamed('a', 5_000, 5_000);
-    assert.ok(!health.avoided(65_000).has('a'), 'after a minute');
+    assert.ok(!health.ejected(65_000).has('a'), 'after a minute');
     health.failed('a', { startedAt: 65_000 }, 65_000);
-    assert.ok(!health.avoided(65_000).has('a'), 'after one failure');
+    assert.ok(!health.ejected(65_000).has('a'), 'after one failure');
   });
 
-  it('gives a worker its calls back when a trial lasts far longer than its failures did', () => {
+  it('gives a worker its calls back when a probe lasts far longer than its failures did', () => {
     const health = healthOf(10);
     eject(health, 'a', 0);
     health.begin('a', 250);
-    assert.ok(health.avoided(499).has('a'));
+    assert.ok(health.ejected(499).has('a'));
     health.begin('a', 500);
-    assert.ok(!health.avoided(501).has('a'));
+    assert.ok(!health.ejected(501).has('a'));
   });
 
-  it('ignores answers to calls from before the ejection', () => {
+  it('ignores responses to calls from before the ejection', () => {
     const health = healthOf(10);
     eject(health, 'a', 100);
     health.succeeded('a', 50, 200);
-    assert.ok(health.avoided(200).has('a'));
+    assert.ok(health.ejected(200).has('a'));
   });
 
   it('ejects nobody while all workers fail, whichever failed first', () => {
     const health = healthOf(8);
     for (let i = 0; i < 8; i++) eject(health, `w${i}`, 0);
-    assert.equal(health.avoided(0).size, 0);
+    assert.equal(health.ejected(0).size, 0);
   });
 
   it('ejects at most half of the workers, and never the only one', () => {
     const health = healthOf(1);
     eject(health, 'a', 0);
-    assert.equal(health.avoided(0).size, 0);
+    assert.equal(health.ejected(0).size, 0);
   });
 
   it('forgets failures of long ago, and of a process that is gone', () => {
     const health = healthOf(10);
     for (let i = 0; i < 4; i++) health.failed('a', { startedAt: 0 }, 0);
     health.failed('a', { startedAt: 300_000 }, 300_000);
-    assert.equal(health.avoided(300_000).size, 0);
+    assert.equal(health.ejected(300_000).size, 0);
     eject(health, 'b', 300_000);
     health.forget('b');
-    assert.equal(health.avoided(300_000).size, 0);
+    assert.equal(health.ejected(300_000).size, 0);
   });
 
   it('avoids a worker that asked for a pause for as long as that, also while all fail', () => {
     const health = healthOf(2, { ejects: false });
     eject(health, 'b', 0);
-    health.refused('a', 1_000);
-    assert.deepEqual([...health.avoided(999)], ['a']);
-    assert.deepEqual([...health.avoided(1_000)], []);
+    health.pauseUntil('a', 1_000);
+    assert.deepEqual([...health.ejected(999)], ['a']);
+    assert.deepEqual([...health.ejected(1_000)], []);
   });
 });
 
@@ -139,7 +139,7 @@ describe('an ejected worker that fails a call which only it can take', () => {
     for (let i = 0; i < 5; i++) health.failed('a', { startedAt: 0 }, 0);
     health.failed('a', { startedAt: 1, peers: new Set(['a']) }, 1);
     for (const nodeId of ['b', 'c', 'd', 'b', 'c', 'd']) health.failed(nodeId, { startedAt: 2 }, 2);
-    assert.equal(health.avoided(3).size, 0);
+    assert.equal(health.ejected(3).size, 0);
   });
 });
 
@@ -156,7 +156,7 @@ describe('a worker that has stood in for an ejected one', () => {
       health.succeeded('a', 1_000, 1_000);
       const now = 1_000 + afterMs;
       for (let i = 0; i < 5; i++) health.failed('b', { startedAt: now - (lateAfterMs ?? 0), lateAfterMs }, now);
-      assert.equal(health.avoided(now).has('b'), isEjected);
+      assert.equal(health.ejected(now).has('b'), isEjected);
     });
 });
 
@@ -175,8 +175,8 @@ describe('a worker that is ejected for long', () => {
         health.failed('a', { startedAt: now }, now);
       }
       for (let i = 0; i < timeouts; i++) health.timedOut(now + 100);
-      assert.ok(health.avoided(now + ejectedMs - 1).has('a'), 'still ejected');
-      assert.ok(!health.avoided(now + ejectedMs).has('a'), 'on trial');
+      assert.ok(health.ejected(now + ejectedMs - 1).has('a'), 'still ejected');
+      assert.ok(!health.ejected(now + ejectedMs).has('a'), 'half-open');
     });
 });
 
