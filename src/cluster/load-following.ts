@@ -6,8 +6,8 @@ import type { LoadBalancer, LoadReport } from './pool/routing/node-source.ts';
 import { MAX_FOLLOWED } from './swim/load-follower.ts';
 
 /**
- * Passes on the loads that nodes report, and keeps those fresh that balancers need: asks each
- * balancer once a second which ones.
+ * Passes the load reports of other nodes on to listeners, and keeps the reports fresh that load
+ * balancers need. Each balancer is asked once a second which nodes it needs.
  */
 export class LoadFollowing {
   readonly #runtime: Runtime;
@@ -15,15 +15,15 @@ export class LoadFollowing {
   readonly #listeners = new Set<(report: LoadReport) => void>();
   readonly #balancers = new Set<LoadBalancer>();
   /**
-   * Where this process starts in a list that is too long, so that other processes follow other
-   * nodes.
+   * A random fraction that selects which nodes to follow when the balancers want more than the
+   * limit. It differs between processes, so that they do not all follow the same nodes.
    */
   readonly #offset: number;
   #isFollowing = false;
   #isClosed = false;
   #timer: ScheduledTask | undefined;
 
-  /** `follow` is called with all nodes to follow from then on. */
+  /** `follow` is called with the complete list of nodes whose load should be kept fresh. */
   constructor(runtime: Runtime, follow: (nodeIds: readonly string[]) => void) {
     this.#runtime = runtime;
     this.#follow = follow;
@@ -45,7 +45,7 @@ export class LoadFollowing {
     };
   }
 
-  /** Asks `balancer` from now on. Returns a function that ends this. */
+  /** Registers a load balancer. Returns a function that removes it. */
   add(balancer: LoadBalancer): () => void {
     if (typeof balancer?.wantedLoads !== 'function')
       throw invalidArgument('balancer', 'an object with a function wantedLoads(now) that returns node ids', balancer);
@@ -60,7 +60,7 @@ export class LoadFollowing {
     for (const listener of this.#listeners) callListener(this.#runtime.logger, 'load', () => listener(report));
   }
 
-  /** Idempotent. */
+  /** Stops the timer, and drops all balancers and listeners. Idempotent. */
   close(): void {
     this.#isClosed = true;
     this.#timer?.cancel();
@@ -80,7 +80,7 @@ export class LoadFollowing {
       callListener(logger, 'load', () => {
         for (const nodeId of balancer.wantedLoads(clock.now())) wanted.add(nodeId);
       });
-    // An empty list is passed on once.
+    // When no load is wanted any more, pass the empty list on once, to stop following the nodes.
     if (wanted.size > 0 || this.#isFollowing) this.#follow(this.#limit([...wanted]));
     this.#isFollowing = wanted.size > 0;
     this.#timer = undefined;

@@ -12,9 +12,9 @@ interface OwnHostOptions {
 }
 
 /**
- * The IP address at which other nodes reach this machine: the one from which it reaches the seeds.
- * Without seeds, and while they cannot be looked up, the one from which it reaches other networks.
- * Undefined when there is none.
+ * Finds the IP address at which other nodes can reach this machine. That is the local address of
+ * the route to the seeds. If there are no seeds, or they cannot be resolved, it is the local
+ * address of the default route. Returns undefined if there is no route.
  */
 export async function findOwnHost(
   seeds: readonly Seed[],
@@ -41,21 +41,22 @@ export async function findOwnHost(
 }
 
 /**
- * The address to bind for `listen`: every IPv4 address in place of a name of this machine that only
- * leads to loopback here.
+ * Returns the address to bind for `listen`. If `listen` has this machine's own name, and that name
+ * resolves only to loopback here, the result is `0.0.0.0`, so that other machines can connect.
  */
 export async function findListenAddress(listen: string, network: DatagramNetwork): Promise<string> {
   const { host, port } = (typeof listen === 'string' && parseAddress(listen)) || {};
   if (host === undefined || port === undefined || !isName(host)) return listen;
-  // Listening reports a name that cannot be looked up.
+  // Ignore a failed lookup here, because the attempt to listen will report it.
   const ips = (await network.names?.addresses(host).catch(() => undefined)) ?? [];
   const isOwn = ips.some((ip) => isOwnNameOnLoopback(host, ip, network)) && ips.every((ip) => LOOPBACK.test(ip));
   return isOwn && (await network.hostSeenFrom?.(OTHER_NETWORK)) ? formatAddress('0.0.0.0', port) : listen;
 }
 
 /**
- * Hosts files often give a machine's own name to loopback, Debian's as 127.0.1.1. Other machines
- * reach it under that name all the same.
+ * Whether `host` is this machine's own name and was resolved to loopback. Hosts files often have
+ * such an entry (Debian uses 127.0.1.1), although other machines reach this machine under the same
+ * name.
  */
 function isOwnNameOnLoopback(host: string, ip: string, { hostName = '' }: DatagramNetwork): boolean {
   const label = (name: string): string | undefined => name.toLowerCase().split('.')[0];
@@ -67,8 +68,8 @@ function isName(host: string): boolean {
 }
 
 /**
- * The address to advertise for a server that listens on `0.0.0.0` or `[::]`.
- * @throws RpcError `INVALID_ARGUMENT` when this machine has none.
+ * Returns the address to advertise for a server that listens on `0.0.0.0` or `[::]`.
+ * @throws RpcError `INVALID_ARGUMENT` if this machine has no suitable address.
  */
 export async function findOwnAddress(
   { host, port }: HostPort,
@@ -89,9 +90,9 @@ export async function findOwnAddress(
 const LOOPBACK = /^(?:127\.|::1$)/u;
 const MAX_ASKED = 16;
 /**
- * Reserved for documentation (RFC 5737), so no machine has it, and the way there is that to all
- * other networks.
+ * An address for finding the default route. It is reserved for documentation (RFC 5737), so no
+ * machine has it, and the route to it is the route to all other networks.
  */
 const OTHER_NETWORK = '192.0.2.1';
-/** The same for IPv6 (RFC 3849). */
+/** An IPv6 address for finding the default route, reserved for documentation by RFC 3849. */
 const OTHER_IPV6_NETWORK = '2001:db8::1';

@@ -5,7 +5,10 @@ import { MAX_SERVICE_LOADS, type ServiceLoads, serviceHash } from './swim/servic
 /** What a node reads from its server to report its load. */
 export type LoadedServer = Pick<HostServer, 'inFlight' | 'inFlightByMethod' | 'services'>;
 
-/** Undefined for a server with one service, whose load says it all. */
+/**
+ * Returns the calls in flight for each of the busiest services. Returns undefined for a server with
+ * at most one service, because its total load has the same information.
+ */
 export function serviceLoadsOf({ services, inFlightByMethod }: LoadedServer): ServiceLoads | undefined {
   if (services.length <= 1) return undefined;
   const loads = new Map<string, number>();

@@ -11,15 +11,16 @@ interface ReadOnlyModeOptions {
 }
 
 /**
- * Makes the server refuse unsafe methods while a partition is reported and this side has no quorum.
- * A node that has just started cannot know its side, so it also refuses them while it has other
- * seeds and has met no other node.
+ * Protects against split brain: makes the server refuse methods that are not marked safe while a
+ * partition is reported and this side has no quorum. A node that has just started cannot know which
+ * side it is on. So it also refuses those methods while it has seeds other than itself and has not
+ * met any other node.
  */
 export class ReadOnlyMode {
   readonly #options: ReadOnlyModeOptions;
   /**
-   * `joining` and `alone` last until this node meets another one. Only `alone` is logged, because
-   * every start passes `joining`.
+   * The phase of the node's start. In `joining` and `alone`, the node is read-only until it meets
+   * another node. Only `alone` logs a warning, because every normal start passes through `joining`.
    */
   #start: 'joining' | 'alone' | 'over' = 'over';
   #reason: string | undefined;
@@ -30,25 +31,27 @@ export class ReadOnlyMode {
     this.#options = options;
   }
 
-  /** This node starts with seeds. */
+  /** Records that this node is starting with seeds. */
   noteJoining(): void {
     this.#start = 'joining';
     this.update();
   }
 
-  /** A seed has accepted this node, or it has begun a cluster. */
+  /** Records that a seed has accepted this node, or that this node has started a new cluster. */
   noteJoined(): void {
     this.#start = 'alone';
     this.update();
   }
 
-  /** The nodes that this one does not reach were stopped for good. */
+  /** Stops waiting for other nodes, because the unreachable nodes were stopped permanently. */
   forgetOthers(): void {
     this.#start = 'over';
     this.update();
   }
 
-  /** Follows a change of the membership. Cheap without a partition. */
+  /**
+   * Recomputes the mode after a change of the membership. This is cheap if there is no partition.
+   */
   update(): void {
     const { server, swim, joiner, isWanted } = this.#options;
     if (!isWanted || this.#isFrozen) return;
@@ -60,12 +63,12 @@ export class ReadOnlyMode {
       );
   }
 
-  /** Keeps the present mode until `close`: a node that is leaving no longer judges its cluster. */
+  /** Keeps the current mode until `close`, because a leaving node no longer tracks the quorum. */
   freeze(): void {
     this.#isFrozen = true;
   }
 
-  /** Serves all methods again. */
+  /** Lets the server accept all methods again. */
   close(): void {
     this.#set(undefined);
   }

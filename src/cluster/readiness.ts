@@ -6,23 +6,23 @@ import type { EventHub } from './events/event-hub.ts';
 
 /** When a cluster counts as ready. */
 export interface ReadyOptions {
-  /** How many nodes must be alive, this one included. */
+  /** How many nodes must be alive, including this node. */
   readonly minNodes: number;
   /** Milliseconds to wait. Default 30,000. */
   readonly timeoutMs?: number;
 }
 
-/** What {@link Readiness} needs. */
+/** The dependencies of {@link Readiness}. */
 interface ReadinessOptions {
   readonly clock: Clock;
   readonly hub: Pick<EventHub, 'subscribe'>;
-  /** How many nodes are alive, this one included. */
+  /** Returns how many nodes are alive, including this node. */
   readonly countAlive: () => number;
-  /** Why seeds did not accept this node when it asked last. */
+  /** Returns why the latest attempts to join through the seeds failed. */
   readonly seedFailures: () => readonly string[];
 }
 
-/** Callers that wait until enough nodes are alive. */
+/** Implements `ClusterMembership.ready`, which waits until enough nodes are alive. */
 export class Readiness {
   readonly #options: ReadinessOptions;
   readonly #waiting = new Set<Deferred<void>>();
@@ -32,6 +32,7 @@ export class Readiness {
   }
 
   /**
+   * Resolves when at least `minNodes` nodes are alive.
    * @throws RpcError `DEADLINE_EXCEEDED` with the number of nodes that are alive,
    * `INVALID_ARGUMENT` for a wrong option.
    */

@@ -4,8 +4,8 @@ import { notServingTags } from './pool/routing/worker.ts';
 import type { Tags } from './swim/node-info.ts';
 
 /**
- * What a server tells its callers through tags: its capacities, so that they hold back what is
- * above them, and what is not ready.
+ * Returns the tags that a server publishes for its callers. They contain its capacities, so that
+ * callers queue the calls that exceed them, and the services that are not ready.
  */
 export function serverTags({ settings: { maxServerCalls }, capacities, health }: HostServer): Tags {
   return {
@@ -16,8 +16,8 @@ export function serverTags({ settings: { maxServerCalls }, capacities, health }:
 }
 
 /**
- * Returns the tags of a node with the changes between two results of {@link serverTags}. Those that
- * the program has set stay otherwise.
+ * Applies the difference between two results of {@link serverTags} to a node's tags. All other tags
+ * stay as they are, including values that the program has set.
  */
 export function withChanges(tags: Tags, before: Tags, after: Tags): Tags {
   const kept = Object.entries(tags).filter(([key]) => before[key] === after[key]);

@@ -1,9 +1,11 @@
 import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
 import type { Runtime } from '../../rpc/runtime.ts';
 
-/** What a drill is like, and how long it lasts, in milliseconds and at most 600,000. */
+/**
+ * The fault that a drill injects, and how long it lasts (`forMs`, at most 600,000 milliseconds).
+ */
 export type DrillOptions =
-  /** The process hangs: it neither answers nor does anything else. */
+  /** The process hangs: it neither responds nor does anything else. */
   | { readonly kind: 'dead'; readonly forMs: number }
   /**
    * The process hangs for `delayMs` again and again, so that everything takes at least that much
@@ -12,8 +14,8 @@ export type DrillOptions =
   | { readonly kind: 'slow'; readonly delayMs: number; readonly forMs: number };
 
 /**
- * Blocks the event loop of this process. Resolves when the drill is over. @throws RpcError
- * `INVALID_ARGUMENT`
+ * Injects a fault by blocking the event loop of this process. Resolves when the drill is over.
+ * @throws RpcError `INVALID_ARGUMENT`
  */
 export async function runDrill(
   options: DrillOptions,
@@ -30,7 +32,10 @@ export async function runDrill(
   logger.warn('DRILL: over');
 }
 
-/** @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Validates the options of a drill.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
 export function expectDrill(options: DrillOptions): void {
   const { kind, forMs } = options;
   if (kind !== 'dead' && kind !== 'slow') throw invalidArgument('kind', '"dead" or "slow"', kind);

@@ -6,21 +6,24 @@ import { type ModelServerStatus, modelServerOf, serverAddressOf, type TaggedNode
 
 /** What happened to the cluster, as one of its nodes saw it. */
 export interface LoggedEvent {
-  /** When, in milliseconds since 1970. */
+  /** When the event happened, in milliseconds since 1970. */
   readonly atMs: number;
   readonly kind: ClusterEvent['kind'];
   /** The event in a few words. */
   readonly text: string;
 }
 
-/** Remembers the last events of a node, for operators who come later. */
+/** Keeps the latest membership events, so that an operator can see what has happened earlier. */
 export class EventLog {
   readonly #clock: Clock;
   /** The model servers that are not ready or not responding, by node id. */
   readonly #conditions = new Map<string, ModelServerStatus['condition']>();
-  /** The address of the server of each sidecar that is alive, by node id. */
+  /** The address of the model server behind each live sidecar, by the sidecar's node id. */
   readonly #servers = new Map<string, string>();
-  /** The node id of each logged join of a node that had no server's address yet. */
+  /**
+   * The logged joins of nodes that had not announced a model server yet, with their node ids. The
+   * text of such an entry is updated when the server becomes known.
+   */
   readonly #joins = new WeakMap<LoggedEvent, string>();
   #events: readonly LoggedEvent[] = [];
 
@@ -28,7 +31,7 @@ export class EventLog {
     this.#clock = clock;
   }
 
-  /** The latest last. */
+  /** The logged events, oldest first. */
   get events(): readonly LoggedEvent[] {
     return this.#events;
   }
@@ -45,7 +48,10 @@ export class EventLog {
       this.#noteCondition(event.node);
   }
 
-  /** A sidecar names its server just after it has joined. */
+  /**
+   * Rewrites the logged join of a sidecar so that it names the sidecar's model server. A sidecar
+   * announces its server only just after it has joined.
+   */
   #renameJoin(node: TaggedNode): void {
     this.#events = this.#events.map((logged) =>
       this.#joins.get(logged) === node.nodeId ? { ...logged, text: eventText({ kind: 'nodeJoined', node }) } : logged,
@@ -59,8 +65,9 @@ export class EventLog {
   }
 
   /**
-   * A killed sidecar is often found to have failed after its successor has joined, and that must
-   * not read as a failure of the server.
+   * Returns the text of an event. The failure of a killed sidecar is often detected after its
+   * replacement has joined. The text then names only the sidecar, so that it does not read as a
+   * failure of the model server.
    */
   #textOf(event: ClusterEvent): string {
     if (!('node' in event) || event.node.state === 'alive') return eventText(event);

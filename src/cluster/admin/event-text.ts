@@ -2,14 +2,14 @@ import type { ClusterEvent } from '../events/net-events.ts';
 import type { NodeState, Tags } from '../swim/node-info.ts';
 import { labelOf, modelServerOf, type TaggedNode } from './model-server-status.ts';
 
-/** An event, whether it happened here or was told by another node. */
+/** A membership event, either from the local node or received as JSON from another node. */
 type SomeEvent = Readonly<Record<string, unknown>> & {
   readonly kind: ClusterEvent['kind'];
   readonly node?: TaggedNode & { readonly services?: readonly string[] };
   readonly nodes?: readonly { readonly state: NodeState }[];
 };
 
-/** An event in a few words: `gpu-5 suspect (phi 9.1)`. */
+/** Describes an event in a few words, for example `gpu-5 suspect (phi 9.1)`. */
 export function eventText(event: SomeEvent): string {
   const { kind, node, nodes, phi, reason, reachable, expected } = event;
   if (node !== undefined) {
@@ -19,7 +19,8 @@ export function eventText(event: SomeEvent): string {
       nodeTagsUpdated: `tags: ${tagsText(node.tags) || 'none'}${services}`,
       nodeRestarted: `restarted at ${node.address}`,
     };
-    // Without much phi, it was a probe that failed.
+    // Show phi only if it is at least 1. With a lower value, the suspicion came from a failed probe
+    // and not from missing heartbeats.
     const details = typeof phi === 'number' && phi >= 1 ? ` (phi ${phi.toFixed(1)})` : reason ? `: ${reason}` : '';
     return `${subjectOf(node)} ${(what as Readonly<Record<string, string>>)[kind] ?? kind}${details}`;
   }
@@ -32,7 +33,10 @@ export function eventText(event: SomeEvent): string {
   return [kind, ...details.map(([name, value]) => `${name}=${value}`)].join(' ');
 }
 
-/** A node as the subject of an event: `gpu-5`, or `10.0.0.5:8000 with llama` for a sidecar. */
+/**
+ * Names a node in the text of an event: `gpu-5`, or `10.0.0.5:8000 with llama` for the sidecar of a
+ * model server.
+ */
 export function subjectOf(node: TaggedNode): string {
   const { address, models } = modelServerOf(node) ?? {};
   return address === undefined || !models ? labelOf(node) : `${labelOf(node)} with ${models}`;

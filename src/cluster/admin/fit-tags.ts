@@ -2,11 +2,12 @@ import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
 import { tagBytes } from '../swim/tags.ts';
 
 /**
- * The nodes, with as many of their tags and services as fit into a response to an operator. They
- * may take 64 MB in all, and six times that as JSON.
+ * Returns the nodes with as many of their tags and services as fit into a response to an operator.
+ * Unshortened, these could take 64 MB in total, and six times as much as JSON.
  *
- * Active nodes come first, and of those the ones with the least. The others keep a short `role`,
- * and get a tag with the key `…` for the rest, and a service `…` in place of theirs.
+ * Active nodes have priority, and among them the nodes with the smallest tags. A node that does not
+ * fit keeps only a short `role` tag. Its other tags are replaced by a tag named `…`, and its
+ * services by a service named `…`.
  */
 export function fitTags(nodes: readonly NodeInfo[]): readonly NodeInfo[] {
   const sized = nodes.map((node) => ({ node, rank: (isActive(node.state) ? 0 : MAX_BYTES) + sizeOf(node) }));
@@ -34,9 +35,14 @@ function sizeOf({ tags, services = [] }: NodeInfo): number {
   return services.reduce((sum, name) => sum + name.length + 1, size);
 }
 
-/** Measuring all of them for each response would take long. */
+/**
+ * Caches the size of each set of tags, because measuring all tags for each response would be slow.
+ */
 const sizes = new WeakMap<Tags, number>();
 
-/** As JSON. Half of the largest message that clients accept by default. */
+/**
+ * The budget for the tags and services of all nodes, as JSON. It is half of the largest message
+ * that clients accept by default.
+ */
 const MAX_BYTES = 2 * 1024 * 1024;
 const ROLE_CHARACTERS = 32;

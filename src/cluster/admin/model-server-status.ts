@@ -10,10 +10,11 @@ import { FAULT_TAG, MODEL_SERVICE, MODEL_TAG, PATH_TAG, SERVER_TAG } from './mod
 /** A model server as operators see it. */
 export interface ModelServerStatus {
   /**
-   * `host:port`. Absent if the node runs its model itself, or is a sidecar of an earlier version.
+   * The server's `host:port`. Absent if the node runs its model itself, or is a sidecar of an
+   * earlier version.
    */
   readonly address?: string;
-  /** The names of its first few models, or its paths if it has no models. */
+  /** The names of the server's first few models, or its paths if it has no models. */
   readonly models: string;
   readonly condition: 'ready' | 'not ready' | 'not responding';
   /** Why the server is not ready, if its sidecar says so. */
@@ -26,7 +27,7 @@ export interface TaggedNode {
   readonly tags: Tags;
 }
 
-/** Returns undefined for a node that serves no models. */
+/** Describes the model server behind a node. Returns undefined for a node that serves no models. */
 export function modelServerOf(node: TaggedNode): ModelServerStatus | undefined {
   const { tags } = node;
   const address = serverAddressOf(node);
@@ -45,8 +46,8 @@ export function modelServerOf(node: TaggedNode): ModelServerStatus | undefined {
 }
 
 /**
- * What operators call a node. A sidecar has the address of its server, and its node id too if that
- * is a chosen name.
+ * Returns the name under which operators see a node. A sidecar is shown as the address of its model
+ * server, followed by its node id if the user has chosen one.
  */
 export function labelOf(node: TaggedNode): string {
   const address = serverAddressOf(node);

@@ -1,44 +1,47 @@
 /**
- * The names by which a node announces its model server. `src/gateways/models` sets and routes by
- * them, and operators' tools read them.
+ * The tags and the service by which a node announces its model server. `src/gateways/models` sets
+ * them and routes by them, and operators' tools read them.
  */
 
 /** The service by which gateways call model servers. */
 export const MODEL_SERVICE = 'ModelServer';
 /**
- * A worker has the tag `model:NAME` for each of its models. That is also the name of the model's
- * row for operators.
+ * A worker has the tag `model:NAME` for each of its models. The statistics of a model are reported
+ * under the same name.
  */
 export const MODEL_TAG = 'model:';
 /**
- * A worker has the tag `path:PATH` for each path that it was given by name, except the three of
- * chats, completions and embeddings.
+ * A worker has the tag `path:PATH` for each HTTP path that was configured for it, except the three
+ * standard paths for chats, completions and embeddings.
  */
 export const PATH_TAG = 'path:';
 /**
  * A worker has the tag `idempotent:PATH` for each of its paths whose requests are safe to repeat.
  */
 export const IDEMPOTENT_TAG = 'idempotent:';
-/** The tag with the `host:port` of a sidecar's server. */
+/** The tag with the `host:port` of the model server behind a sidecar. */
 export const SERVER_TAG = 'modelServer';
 /** The tag that says why a server is not ready. */
 export const FAULT_TAG = 'modelServerFault';
 /** The tag of a worker whose server cannot be reached, and has sent nothing for ten seconds. */
 export const GONE_TAG = 'modelServerGone';
-/** The tag of a worker that gets requests only while no other one has a free slot. */
+/** The tag of a worker that gets requests only while no other worker has a free slot. */
 export const FALLBACK_TAG = 'modelServerFallback';
-/** The tag of a worker that is known to continue a last assistant message. */
+/**
+ * The tag of a worker whose model server is known to continue a partial assistant message at the
+ * end of a chat.
+ */
 export const CONTINUES_TAG = 'continuesText';
 
 /**
- * Whether a row of the services is that of a model or a path. Its calls are in the row of
- * {@link MODEL_SERVICE} too.
+ * Whether an entry in the statistics of services is for a model or a path. The calls of such an
+ * entry are also counted under {@link MODEL_SERVICE}.
  */
 export function isModelRow(name: string): boolean {
   return name.startsWith(MODEL_TAG) || name.startsWith(PATH_TAG);
 }
 
-/** Whether the model server with these tags is no fallback. */
+/** Whether the model server with these tags is a regular server and not a fallback. */
 export function isMainServer(tags: Readonly<Record<string, string>>): boolean {
   return !(FALLBACK_TAG in tags);
 }

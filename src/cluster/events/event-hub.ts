@@ -12,10 +12,10 @@ import { type ClusterEvent, isAboutPresence, netEvents } from './net-events.ts';
 /** How a listener gets events. */
 export interface SubscribeOptions {
   /**
-   * Milliseconds for which changes are collected before the listener gets their net result: one
-   * event for several changes of a node, none when it is back where it was. At most 60,000; 0
-   * delivers each change at once. Higher means fewer calls during churn, and later ones. Default:
-   * `tuning.eventCoalesceMs` of the cluster.
+   * Milliseconds for which changes are collected before the listener gets their net result. Several
+   * changes of a node become one event, or no event if the node ends in its previous state. At most
+   * 60,000; 0 delivers each change at once. A higher value means fewer events during churn, but
+   * they arrive later. Default: `tuning.eventCoalesceMs` of the cluster.
    */
   readonly coalesceMs?: number;
 }
@@ -23,19 +23,19 @@ export interface SubscribeOptions {
 /** How an iterator gets events. */
 export interface EventsOptions extends SubscribeOptions {
   /**
-   * Most events that wait to be read, about 500 bytes each. Higher tolerates a slower reader.
-   * Default 1000.
+   * How many unread events are buffered, at about 500 bytes each. A higher value tolerates a slower
+   * reader. Default 1000.
    */
   readonly capacity?: number;
 }
 
-/** All nodes, and the version up to which that is current. */
+/** All known nodes, and the version of the member list from which they were read. */
 interface NodeSnapshot {
   readonly nodes: readonly NodeInfo[];
   readonly version: number;
 }
 
-/** Delivers membership events to listeners, which are called, and to iterators, which are read. */
+/** Delivers membership events to listeners and to async iterators. */
 export class EventHub {
   readonly #runtime: Pick<Runtime, 'clock' | 'logger'>;
   readonly #snapshot: () => NodeSnapshot;
@@ -46,7 +46,7 @@ export class EventHub {
   #hasEndedIterators = false;
   #isClosed = false;
 
-  /** `coalesceMs`: for subscriptions that do not name their own. */
+  /** `coalesceMs` is the default for subscriptions that do not set their own value. */
   constructor(runtime: Pick<Runtime, 'clock' | 'logger'>, snapshot: () => NodeSnapshot, coalesceMs = 0) {
     this.#runtime = runtime;
     this.#snapshot = snapshot;
@@ -54,8 +54,8 @@ export class EventHub {
   }
 
   /**
-   * Calls `listener` with every event from now on. Returns a function that unsubscribes it. @throws
-   * RpcError `INVALID_ARGUMENT`
+   * Calls `listener` with every event from now on. Returns a function that unsubscribes it.
+   * @throws RpcError `INVALID_ARGUMENT`
    */
   subscribe(listener: (event: ClusterEvent) => void, options: SubscribeOptions = {}): () => void {
     if (typeof listener !== 'function') throw invalidArgument('listener', 'a function that takes an event', listener);
@@ -66,7 +66,7 @@ export class EventHub {
     const { clock, logger } = this.#runtime;
     const listen = AsyncResource.bind(listener);
     const call = (event: ClusterEvent): void => {
-      // Another listener may have unsubscribed it a moment ago.
+      // An earlier listener of the same event may have unsubscribed this listener.
       if (this.#listeners.has(subscription)) callListener(logger, event.kind, () => listen(event));
     };
     const window = coalesceMs > 0 ? new EventWindow({ clock, forMs: coalesceMs, deliver: call }) : undefined;
@@ -104,7 +104,8 @@ export class EventHub {
   }
 
   /**
-   * `version` is that of the view after the event; omit it for events that do not change the view.
+   * Delivers an event. `version` is the version of the member list after the event. Omit it for
+   * events that do not change the member list.
    */
   emit(event: MembershipEvent, version: number = this.#version): void {
     this.#version = Math.max(this.#version, version);
@@ -122,7 +123,10 @@ export class EventHub {
     for (const iterator of [...this.#iterators]) iterator.close();
   }
 
-  /** Delivers what was collected, ends every iterator and drops all listeners. */
+  /**
+   * Delivers the events that are still being collected, ends every iterator and drops all
+   * listeners.
+   */
   close(): void {
     this.#isClosed = true;
     this.endIterators();
@@ -131,7 +135,10 @@ export class EventHub {
   }
 }
 
-/** @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Validates the time for which events are collected.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
 export function expectCoalesceMs(name: string, value: unknown): asserts value is number {
   expectNumber(name, value, 0);
   if (value > MAX_COALESCE_MS)
@@ -139,8 +146,8 @@ export function expectCoalesceMs(name: string, value: unknown): asserts value is
 }
 
 /**
- * Calls a listener of the application. An exception is logged, so that the other listeners and the
- * membership go on.
+ * Calls a listener of the application. An exception is only logged, so that it cannot disturb the
+ * other listeners or the membership protocol.
  */
 export function callListener(logger: Logger, event: string, listener: () => unknown): void {
   settleQuietly(listener, (error) => logger.error('a membership listener threw', { event, error: explain(error) }));
@@ -163,8 +170,8 @@ interface IteratorOptions {
 }
 
 /**
- * The events of one reader: a snapshot first, then what changed since. When too many wait, a new
- * snapshot replaces them.
+ * The events of one reader: first a snapshot of all nodes, and then the changes. If the reader
+ * falls too far behind, a new snapshot replaces its unread events.
  */
 class EventIterator implements AsyncIterableIterator<ClusterEvent> {
   readonly #options: IteratorOptions;
@@ -186,8 +193,8 @@ class EventIterator implements AsyncIterableIterator<ClusterEvent> {
   }
 
   /**
-   * Skips an event that the last snapshot already includes: the engine's view is ahead of its
-   * events.
+   * Adds an event, unless the reader's last snapshot already includes the change. That can happen
+   * because the member list is updated before its events are delivered.
    */
   push(event: ClusterEvent): void {
     const isKnown = event.version <= this.#knownVersion;
@@ -213,7 +220,7 @@ class EventIterator implements AsyncIterableIterator<ClusterEvent> {
     return Promise.resolve({ value: undefined, done: true });
   }
 
-  /** No more events come; those that wait can still be read. */
+  /** Accepts no more events. Events that are already queued can still be read. */
   close(): void {
     if (this.#isClosed) return;
     this.#window?.flush();
@@ -230,7 +237,8 @@ class EventIterator implements AsyncIterableIterator<ClusterEvent> {
     const waiting = this.#waiting.shift();
     if (waiting) return waiting({ value: event, done: false });
     if (this.#dropped === 0 && this.#queue.length < this.#options.capacity) return this.#queue.push(event);
-    // The new snapshot also replaces the events that wait: none of them may follow it.
+    // The reader will get a new snapshot. Drop the queued events too, because they are older than
+    // that snapshot and must not be delivered after it.
     this.#dropped += 1 + this.#queue.length;
     this.#queue.clear();
     this.#first = undefined;
@@ -244,7 +252,7 @@ class EventIterator implements AsyncIterableIterator<ClusterEvent> {
 
   #takeDropped(): ClusterEvent | undefined {
     if (this.#dropped === 0) return undefined;
-    // The snapshot includes what is being collected.
+    // Drop the events that are being coalesced too, because the snapshot includes their changes.
     const count = this.#dropped + (this.#window?.clear() ?? 0);
     this.#dropped = 0;
     const { nodes, version } = this.#options.snapshot();
@@ -260,8 +268,8 @@ interface WindowOptions {
 }
 
 /**
- * Collects the events of one subscriber for `forMs` after the first, then delivers their net
- * result.
+ * Coalesces the events of one subscriber: collects events for `forMs` after the first event, and
+ * then delivers their net result.
  */
 class EventWindow {
   readonly #options: WindowOptions;
@@ -295,5 +303,7 @@ class EventWindow {
   }
 }
 
-/** Some megabytes. A window that reaches it ends early. */
+/**
+ * Collected events are delivered early when they reach this number, which takes a few megabytes.
+ */
 const MAX_COLLECTED = 10_000;

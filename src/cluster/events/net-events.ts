@@ -3,17 +3,17 @@ import { isActive } from '../swim/node-info.ts';
 import { hasSameTags } from '../swim/tags.ts';
 
 /**
- * An event as subscribers get it. `version` counts the changes of this node's view: it never
- * decreases, differs between nodes, and restarts with the process. No event after a `snapshot` or
- * `eventsDropped` repeats what its `nodes` include.
+ * A membership event as subscribers get it. `version` counts the changes of this node's member
+ * list. It never decreases, differs between nodes, and restarts with the process. No event after a
+ * `snapshot` or `eventsDropped` repeats a change that is already in the `nodes` of that event.
  */
 export type ClusterEvent = MembershipEvent & { readonly version: number };
 
 /**
- * The net result of several events: for each node the few events that lead to the same end, in
- * their order. They still follow the rules for single events: `nodeJoined` comes first, and only a
- * return follows `nodeFailed` and `nodeLeft`. Of `localHealth` the last remains; expulsions and
- * events that are not about a node all remain.
+ * Coalesces a series of events. For each node, keeps only the few events that lead to the same
+ * final state, in their original order. The result follows the usual order of events: `nodeJoined`
+ * comes first, and `nodeFailed` or `nodeLeft` is followed only by the node's return. Only the last
+ * `localHealth` is kept. Expulsions and events that are not about a node are all kept.
  */
 export function netEvents(events: readonly ClusterEvent[]): readonly ClusterEvent[] {
   const byNode = new Map<string, NodeEvent[]>();
@@ -26,18 +26,22 @@ export function netEvents(events: readonly ClusterEvent[]): readonly ClusterEven
   }
   if (health !== undefined) kept.push(health);
   const aboutNodes = [...byNode.values()].flatMap(netOfNode);
-  // Stable: events that are not about a node may share the version of one, and follow it.
+  // The sort is stable, so an event that is not about a node stays behind a node's event with the
+  // same version.
   return [...aboutNodes, ...kept].sort((a, b) => a.version - b.version);
 }
 
 /**
- * Events that change the presence of a node. `nodeExpelled` does not, because `nodeLeft` precedes
- * it.
+ * The events that change a node's entry in the member list. `nodeExpelled` is not among them,
+ * because the `nodeLeft` before it has already made the change.
  */
 type NodeEvent = Exclude<Extract<ClusterEvent, { readonly node: unknown }>, { readonly kind: 'nodeExpelled' }>;
 type Presence = 'absent' | 'alive' | 'suspect' | 'failed' | 'left';
 
-/** Whether a snapshot of all nodes includes what the event says. */
+/**
+ * Whether the event changes a node's entry in the member list, so that a later snapshot of all
+ * nodes makes the event redundant.
+ */
 export function isAboutPresence(event: ClusterEvent): event is NodeEvent {
   return 'node' in event && event.kind !== 'nodeExpelled';
 }
@@ -49,8 +53,8 @@ function addTo(byNode: Map<string, NodeEvent[]>, event: NodeEvent): void {
 }
 
 /**
- * Keeps the end of the life that the subscriber knew, and drops lives that began and ended in the
- * meantime.
+ * Coalesces the events of one node, which may have left and joined several times. Keeps the end of
+ * the membership that the subscriber knew and the latest membership, and drops those in between.
  */
 function netOfNode(events: readonly NodeEvent[]): readonly NodeEvent[] {
   const lives = splitIntoLives(events);
@@ -59,7 +63,10 @@ function netOfNode(events: readonly NodeEvent[]): readonly NodeEvent[] {
   return lives.length === 1 || before(first) === 'absent' ? netOfLife(last) : [...netOfLife(first), ...netOfLife(last)];
 }
 
-/** Each ends with a goodbye, or when the node is forgotten. */
+/**
+ * Splits the events of a node into its periods of membership. A period ends when the node leaves,
+ * or when it is removed from the member list.
+ */
 function splitIntoLives(events: readonly NodeEvent[]): readonly (readonly NodeEvent[])[] {
   const lives: NodeEvent[][] = [];
   let life: NodeEvent[] = [];
@@ -87,15 +94,17 @@ function netOfLife(events: readonly NodeEvent[]): readonly NodeEvent[] {
   const net = kept.filter((event) => event !== undefined);
   const { node } = events.at(-1) as NodeEvent;
   if (is === 'alive') return net.map((event) => ({ ...event, node }));
-  // A suspect joined or recovered as an alive node, so only the last event shows it as it is now.
+  // If the node ends up suspect or gone, it was still alive when it joined or recovered. So only
+  // the last event gets the node's current state.
   const lastVersion = Math.max(...net.map((event) => event.version));
   return net.map((event) => (event.version === lastVersion ? { ...event, node } : event));
 }
 
 /**
- * The node is forgotten in the end: how it went counts only for those who did not know it as gone.
- * One that joined may have been known as one that left before, and then this is the end of that
- * too.
+ * Coalesces the events of a node that is finally removed from the member list. The event that says
+ * how the node went is kept only if the subscriber did not already know it as gone. A join is kept
+ * with its removal, because the subscriber may still list an earlier process of that node as
+ * departed, and must remove that entry too.
  */
 function netOfEnd(events: readonly NodeEvent[], was: Presence): readonly NodeEvent[] {
   const end = events.slice(-1);
@@ -105,7 +114,10 @@ function netOfEnd(events: readonly NodeEvent[], was: Presence): readonly NodeEve
   );
 }
 
-/** How it came to be there: it joined, began a new life, or came back from failure to stay. */
+/**
+ * Returns the event by which the node appeared: it joined, restarted, or recovered from a failure
+ * without failing again.
+ */
 function beginning(events: readonly NodeEvent[], was: Presence, is: Presence): NodeEvent | undefined {
   if (was === 'absent') return lastOf(events, 'nodeJoined');
   const restarted = lastOf(events, 'nodeRestarted');
@@ -115,7 +127,7 @@ function beginning(events: readonly NodeEvent[], was: Presence, is: Presence): N
   return recovered;
 }
 
-/** The event that leads from one state to the other. */
+/** Returns the event that takes a node from the state `from` to the state `to`. */
 function changeOf(events: readonly NodeEvent[], from: Presence, to: Presence): NodeEvent | undefined {
   if (from === to) return undefined;
   switch (to) {
@@ -138,14 +150,14 @@ function tagsOf(events: readonly NodeEvent[], is: Presence): NodeEvent | undefin
   const last = lastOf(events, 'nodeTagsUpdated');
   if (last === undefined || is === 'absent' || !isActive(is)) return undefined;
   const previousTags = firstOf(events, 'nodeTagsUpdated')?.previousTags ?? last.previousTags;
-  // An update that leaves the tags as they were has added a service.
+  // An update whose tags are unchanged means that the node has added a service.
   const hasNewService = events.some(
     (event) => event.kind === 'nodeTagsUpdated' && hasSameTags(event.previousTags, event.node.tags),
   );
   return hasSameTags(previousTags, last.node.tags) && !hasNewService ? undefined : { ...last, previousTags };
 }
 
-/** How the subscriber knew the node before its first event. */
+/** Returns the state in which the subscriber knew the node before the first of these events. */
 function before(events: readonly NodeEvent[]): Presence {
   const event = events[0] as NodeEvent;
   switch (event.kind) {

@@ -1,44 +1,51 @@
-/** What the handoff engine takes from its shell, and asks of it. */
+/** The inputs and outputs of the state machine that moves keys between workers. */
 import type { Tags } from '../swim/node-info.ts';
 import type { Sight } from './key-peer.ts';
 import type { Rival, Share } from './share.ts';
 import type { Life, Standing } from './standing.ts';
 
-/** The cluster as one service of one worker sees it. */
+/** The cluster's membership, as one service of the local worker sees it. */
 export interface HandoffView {
   readonly self: Rival;
-  /** Whether this worker has joined, is ready, and matches the service's filter. */
+  /** Whether the local worker has joined, is ready, and matches the service's tag filter. */
   readonly isReady: boolean;
-  /** All other nodes, by id. */
+  /** All other nodes, by node id. */
   readonly nodes: ReadonlyMap<string, Life & { readonly sight: Sight; readonly tags: Tags }>;
   readonly reach: Reach;
   /** How many nodes are silent, suspect, or failed and still counted for the quorum. */
   readonly lostCount: number;
-  /** How many nodes respond, this one included. */
+  /** How many nodes respond, including the local node. */
   readonly heardCount: number;
-  /** Whether a worker with these tags shares its keys with this one. */
+  /** Whether a worker with these tags shares the service's keys with the local worker. */
   matches(tags: Tags): boolean;
 }
 
 /**
- * `silent`: half of the nodes or more do not respond. `minority`: they were declared failed, and
- * the rest has no quorum.
+ * Whether the local worker can reach most of the cluster.
+ *
+ * - `majority`: the worker reaches most nodes.
+ * - `uncertain`: half of the nodes or more do not respond, but have not been declared failed yet.
+ * - `minority`: so many nodes have been declared failed that the remaining nodes have no quorum.
  */
 export type Reach = 'majority' | 'silent' | 'minority';
 
-/** One silent node is never enough, so that the survivor of two goes on. */
+/**
+ * Whether at least as many nodes are silent as respond. A single silent node never counts as half,
+ * so that the survivor of a two-node cluster keeps serving.
+ */
 export function isHalf(silent: number, heard: number): boolean {
   return silent >= Math.max(2, heard);
 }
 
+/** An action that the state machine asks its caller to carry out. */
 export type HandoffEffect =
-  /** Send a request, and report its end to `handleResponse`. */
+  /** Send the status as a request, and pass the result to `handleResponse`. */
   | { readonly kind: 'sendStanding'; readonly to: Life; readonly standing: Standing }
-  /** Exchange views of the cluster with a peer, because gossip has missed its news. */
+  /** Exchange membership lists with the peer, because gossip has missed a change of that peer. */
   | { readonly kind: 'syncView'; readonly peer: Life }
   /**
-   * End the calls for keys that `share` does not hold, run the listeners, and then call
-   * `handleReleased`.
+   * End the calls for keys outside the assignment, run the application's `onOwnersChange`
+   * listeners, and then call `handleReleased`.
    */
   | { readonly kind: 'release'; readonly share: Share; readonly isStale: boolean }
   | { readonly kind: 'warn'; readonly about: HandoffWarning; readonly nodeId?: string };
@@ -46,7 +53,10 @@ export type HandoffEffect =
 export type HandoffWarning = 'silentPeer' | 'unreachablePeer' | 'fenced' | 'fenceExpired' | 'replaced';
 
 /**
- * How long keys wait for silent nodes. Silent connections close before it, with their delayed
- * calls, and a default timeout ends after it.
+ * How long calls wait for nodes that do not respond.
+ *
+ * A silent connection closes after 20 s, and the calls that were delayed in it fail. This limit is
+ * longer, so that no delayed call can arrive afterwards. It is shorter than the default call
+ * timeout, so that a waiting call can still succeed.
  */
 export const MAX_WAIT_MS = 25_000;

@@ -1,10 +1,10 @@
 /**
- * This folder keeps each key of a service with `@ownerOf` at one worker, by the five rules of
- * `docs/internals/handoff.md`. It is pure: `cluster/ownership` sends its messages, holds its calls
- * and runs its listeners.
+ * Key handoff: keeps each key of a service with `@ownerOf` on exactly one worker while workers
+ * join, leave and fail. This folder is a state machine without I/O. `cluster/ownership` sends its
+ * messages, holds its calls and runs the application's listeners.
  *
- * Rendezvous hashing ranks two workers alike, whatever the others are. So it is enough that each
- * pair of workers agrees.
+ * There is no coordinator. Rendezvous hashing ranks any two workers for a key in the same order,
+ * regardless of which other workers exist, so it is enough that each pair of workers agrees.
  */
 import { type HandoffEffect, type HandoffView, isHalf, MAX_WAIT_MS } from './effects.ts';
 import type { KeyPeer } from './key-peer.ts';
@@ -14,26 +14,31 @@ import { outranks, Share } from './share.ts';
 import { type Life, type Phase, type Standing, wantsKeys } from './standing.ts';
 
 interface HandoffOptions {
-  /** How long gossip needs to introduce two workers that start at the same time. */
+  /** How long gossip takes to introduce two workers that start at the same time. */
   readonly gossipMs: number;
-  /** Returns the hashes of the keys whose unary handlers run. */
+  /** Returns the hashes of the keys whose unary handlers are running. */
   readonly running: () => readonly number[];
 }
 
 /**
- * The keys of one service at one worker. Call {@link poll} after every input, and at {@link dueAt}.
- * Times are monotonic milliseconds.
+ * Decides which keys of one service the local worker may serve. The README of this folder defines
+ * the terms, and `docs/internals/handoff.md` describes the five rules of the protocol.
+ *
+ * Call {@link poll} after every input, and at {@link dueAt}. Times are monotonic milliseconds.
+ *
  * ```
  * idle      -> claiming   the worker is ready
- * claiming  -> serving    all peers have released its keys
- *           -> retiring   it is not ready
- * serving   -> claiming   its state is stale
- *           -> retiring   it is not ready
- * retiring  -> idle       its handlers and listeners have ended
- *           -> claiming   it is ready again
+ * claiming  -> serving    all peers have released the worker's keys
+ *           -> retiring   the worker is no longer ready
+ * serving   -> claiming   the worker's state is stale
+ *           -> retiring   the worker is no longer ready
+ * retiring  -> idle       all handlers and listeners have ended
+ *           -> claiming   the worker is ready again
  * ```
- * In any phase, it is *in doubt* while it is fenced, or a peer has yet to say whether it has served
- * its keys. No call and no listener begins then.
+ *
+ * In any phase, ownership is *in doubt* while the worker may be cut off from the cluster, or while
+ * a peer has yet to say whether it has taken over the worker's keys. No call starts then, and
+ * listeners run only to drop stale state.
  */
 export class Handoff {
   readonly #options: HandoffOptions;
@@ -42,10 +47,12 @@ export class Handoff {
   readonly #effects: HandoffEffect[] = [];
   #view: HandoffView;
   #state: { readonly phase: Phase; readonly since: number } = { phase: 'idle', since: 0 };
-  /** Since when it has had keys without a break, and the tags with which it claimed them. */
+  /**
+   * Since when the worker has owned keys without interruption, and its tags when it claimed them.
+   */
   #tenure: { since: number | undefined; tags: Standing['tags'] } = { since: undefined, tags: {} };
   #fence: Fence = { kind: 'open' };
-  /** The keys whose calls may begin. Undefined in doubt. */
+  /** The keys for which calls may start. Undefined while the worker is unsure what it owns. */
   #served: Share | undefined;
   #sequence = 0;
   #dueAt = Number.POSITIVE_INFINITY;
@@ -65,8 +72,8 @@ export class Handoff {
   }
 
   /**
-   * Rule 1, check: a call runs if its key is here, waits if the key is on its way here, and is
-   * refused otherwise.
+   * Decides what to do with an incoming call. The call runs if the worker owns its key, is held if
+   * the key is moving to the worker, and is refused otherwise (rule 1).
    */
   check(hash: number): 'run' | 'hold' | 'refuse' {
     const { latest } = this.#releases;
@@ -78,16 +85,22 @@ export class Handoff {
   }
 
   /**
-   * A handler or job begins. The reads of a worker that is cut off must not cost the majority its
-   * state. Needs no {@link poll}.
+   * Records that a handler or a background job has started for a key. Needs no {@link poll}.
+   *
+   * A worker that serves a peer's key later reports that to the peer, which then discards its
+   * state. A read-only call (`isSafe`) on a worker without a majority is not reported. Otherwise
+   * the majority would have to discard its valid state when the partition heals.
    */
   noteServed(hash: number, isSafe: boolean, now: number): void {
     if (!isSafe || this.#fence.kind === 'open') this.#peers.noteServed(this.#view.self, hash, now);
   }
 
+  /** Applies a change of the cluster's membership. */
   handleView(view: HandoffView, now: number): void {
     const wasAsking = this.#isAsking;
-    // The view that takes the majority away may declare a peer failed too. That peer still counts.
+    // List the peers before applying the view. A view that loses the majority may also declare a
+    // peer failed, and that peer must still be contacted, because it may be running on the other
+    // side of a partition.
     const workers = this.#peers.all.filter(({ takesPart }) => takesPart);
     this.#view = view;
     const { added, returned } = this.#peers.follow(view, now);
@@ -101,8 +114,9 @@ export class Handoff {
   }
 
   /**
-   * Rule 2, ask: others may have declared this worker failed, because it was suspected, or did not
-   * run for `pausedMs`.
+   * Handles the fact that the local worker was suspected, or that its process was paused for
+   * `pausedMs`. Peers may have declared the worker failed and taken over its keys, so it queries
+   * all of them (rule 2).
    */
   handleAbsence(pausedMs: number): void {
     for (const peer of this.#peers.all) peer.discountPause(pausedMs);
@@ -110,8 +124,8 @@ export class Handoff {
   }
 
   /**
-   * Takes a peer's standing. Call {@link respondTo} before the next {@link poll}, which would send
-   * the same news in a request.
+   * Applies a status from a peer. Call {@link respondTo} before the next {@link poll}, or the local
+   * status is sent twice: in the response, and in a request of its own.
    */
   handleRequest(standing: Standing, now: number): void {
     const wasAsking = this.#isAsking;
@@ -129,7 +143,7 @@ export class Handoff {
     if (wasAsked) this.#meetHolders(standing.holders, now);
   }
 
-  /** Returns undefined if the two workers share no keys. */
+  /** Returns the local status for a response, or undefined if the two workers share no keys. */
   respondTo(life: Life, now: number): Standing | undefined {
     const peer = this.#peers.find(life);
     if (peer === undefined || peer.state === 'untagged') return undefined;
@@ -138,39 +152,42 @@ export class Handoff {
     return standing;
   }
 
-  /** The end of a `sendStanding`. */
+  /** Applies the result of a `sendStatus` effect. */
   handleResponse(to: Life, response: Standing | 'untagged' | 'failed', now: number): void {
     const peer = this.#peers.find(to);
     const request = peer?.outbox.noteEnd(response === 'failed', now);
     if (typeof response === 'object') return this.handleRequest(response, now);
-    // A request from before the present question tells nothing about the peer now.
+    // Ignore the result of a request that was sent before the pending query, because the peer may
+    // have changed since then.
     if (peer === undefined || (peer.question && peer.question.id !== request?.question)) return;
     if (response === 'untagged') return peer.markUntagged();
     peer.recordFailedRequest(this.#view.reach === 'majority');
-    // Gossip never reports the end of a worker that it has not introduced.
+    // Gossip will never report the failure of a peer that it does not know. So remove such a peer
+    // here, once gossip has had enough time to introduce it.
     if (peer.sight === 'unknown' && now >= (peer.silentSince ?? Number.NEGATIVE_INFINITY) + 2 * this.#options.gossipMs)
       this.#peers.forget(peer);
   }
 
-  /** The listeners of the last `release` have ended. */
+  /** Records that the listeners of the last `release` effect have finished. */
   handleReleased(): void {
     this.#releases.end();
   }
 
-  /** Has the listeners run even without a change, because one of them is new. */
+  /** Schedules a run of the listeners, so that a new listener gets the current assignment. */
   handleNewListener(): void {
     this.#releases.repeat();
   }
 
   /**
-   * A retiring worker cannot wait for answers any longer. Its state counts as stale if it is in
-   * doubt, or `mayBeReplaced`.
+   * Stops waiting for peers, because the worker must shut down now. If a peer may have taken over
+   * the worker's keys, the local state is marked stale, so that the application's listeners do not
+   * save it over newer state.
    */
   handleDeadline(mayBeReplaced: boolean, now: number): void {
     if (mayBeReplaced || this.#isInDoubt) this.#dropStale(now);
   }
 
-  /** Acts on the inputs so far, and on the time. */
+  /** Advances the state machine, and returns the effects that the caller must carry out. */
   poll(now: number): readonly HandoffEffect[] {
     this.#checkFence(now);
     this.#dueAt = this.#peers.limitWaits(wantsKeys(this.phase), now, this.#effects);
@@ -201,8 +218,9 @@ export class Handoff {
   }
 
   /**
-   * Asks the holders that a peer has named. So of two workers that start at the same time, at least
-   * one learns of the other.
+   * Queries the workers that hold keys according to a peer, but that the local worker is not in
+   * contact with yet. If two workers start at the same time, at least one of them learns of the
+   * other in this way, even before gossip has introduced them.
    */
   #meetHolders(holders: readonly Life[], now: number): void {
     for (const life of holders) {
@@ -215,8 +233,13 @@ export class Handoff {
   }
 
   /**
-   * Rule 4, confess. Each confession counts once, because the delay of a later message would make
-   * it look more recent.
+   * Whether the peer reports that it served one of the local worker's keys after the local worker
+   * began to own keys (rule 4).
+   *
+   * The peer's clock is different, so the time of the takeover is converted by its age,
+   * `sentAt - stoodInAt`. Network delay makes a takeover seem more recent than it was. So each
+   * takeover is evaluated only once, or a delayed repetition of the report could invalidate state
+   * that was loaded in the meantime.
    */
   #isConfession({ stoodInAt, sentAt, toEpoch }: Standing, peer: KeyPeer, now: number): boolean {
     if (stoodInAt === undefined || stoodInAt === peer.standing?.stoodInAt || toEpoch !== this.#view.self.epoch)
@@ -232,19 +255,22 @@ export class Handoff {
   }
 
   /**
-   * Rule 5, fence: a worker that loses the majority holds its calls, and contacts the other
-   * `workers`.
+   * Closes the fence when the majority is lost, and opens it when the majority is back (rule 5).
+   * Behind a closed fence, the worker holds its calls and checks whether the other `workers` still
+   * respond.
    */
   #followReach(workers: readonly KeyPeer[], now: number): void {
     const fence = this.#fence;
     const { reach, lostCount, heardCount } = this.#view;
     if (reach === 'majority') {
       this.#fence = { kind: 'open' };
-      // A worker that has stayed in contact with all other workers cannot have been replaced.
+      // If all other workers kept responding while the majority was lost, none of them has taken
+      // over the local keys, so there is no need to query them.
       const wasInContact =
         fence.kind === 'open' || (fence.kind === 'lifted' && fence.harmlessCount === fence.lostCount);
       if (!wasInContact) this.#ask(this.#peers.all);
-      // The wait for the answers continues that of the fence.
+      // Calls have already waited behind the fence, so that time counts towards the peers' timeout.
+      // The peers still get at least MIN_ANSWER_MS.
       const since =
         fence.kind === 'closed' && fence.isCutOff
           ? Math.max(fence.since, now + MIN_ANSWER_MS - MAX_WAIT_MS)
@@ -255,8 +281,9 @@ export class Handoff {
       (fence.kind === 'lifted' && isHalf(lostCount - fence.harmlessCount, heardCount))
     )
       this.#fence = { kind: 'closed', ...this.#contact(workers, now), isCutOff: false };
-    // The death of many callers is noticed bit by bit, and must not add up to a reason to close
-    // again.
+    // When many nodes that are not workers die, the losses are noticed one after another. Repeat
+    // the check of the workers after each change, so that the losses do not add up to half of the
+    // cluster and close the fence again.
     else if (fence.kind === 'lifted' && lostCount !== fence.lostCount)
       this.#fence = { ...fence, ...this.#contact(workers, now) };
   }
@@ -270,7 +297,8 @@ export class Handoff {
     const fence = this.#fence;
     if (fence.kind !== 'closed' && fence.kind !== 'lifted') return;
     const { since, workers, lostCount } = fence;
-    // If every other worker responds, none of them is on the other side of a partition.
+    // If every other worker responds, no worker is on the other side of a partition, so it is safe
+    // to serve again.
     if (workers.every((peer) => peer.hasRespondedSince(since) || this.#peers.find(peer) === undefined))
       this.#fence = { kind: 'lifted', since, workers, lostCount, harmlessCount: lostCount };
     else if (fence.kind === 'lifted') return;
@@ -294,14 +322,16 @@ export class Handoff {
       this.#state = { phase: 'idle', since: now };
       this.#peers.noteIdle();
     }
-    // A claim replaces the open questions, so a doubt about the present state has to end first.
+    // Claiming replaces all pending queries. So first wait until every peer has said whether it
+    // took over the local keys.
     if (this.#view.isReady && !wantsKeys(this.phase) && !this.#peers.owes('confession')) {
       for (const peer of this.#peers.all) if (peer.state === 'unreachable') peer.presumeClaim();
       this.#claim(now);
       this.#wakeAt(now);
     }
     if (this.phase !== 'claiming' || this.#isInDoubt || this.#releases.isStale || this.#peers.owes('release')) return;
-    // A serving peer has named all other holders. Without one, only gossip can.
+    // The response of a serving peer lists all workers that hold keys. If no peer is serving, wait
+    // for gossip to introduce any workers that are starting at the same time.
     const knowsAll =
       this.#view.nodes.size === 0 ||
       this.#peers.all.some(({ state, standing }) => state === 'open' && standing?.phase === 'serving');
@@ -311,13 +341,14 @@ export class Handoff {
     this.#tenure.since ??= now;
   }
 
-  /** Rule 3, release. */
+  /** Recomputes which keys the worker owns, and starts the release of lost keys (rule 3). */
   #release(): void {
     const releases = this.#releases;
     const { isStale } = releases;
     this.#served = undefined;
-    // Listeners must not save what may be stale, and those of a newcomer wait until it has its
-    // keys.
+    // While a peer may have taken over the local keys, the application's listeners must not run,
+    // because they might save stale state. The listeners of a new worker first run when the worker
+    // has its keys.
     if (!isStale && (this.#isInDoubt || (this.phase === 'claiming' && releases.isEmpty))) return;
     const peers = this.#peers.all;
     const share = new Share(this.#view.self, {
@@ -349,8 +380,9 @@ export class Handoff {
   }
 
   /**
-   * Gossip misses a node now and then. Callers rely on the view of a worker that refuses them, so
-   * it must not stay behind.
+   * Exchanges membership lists with a peer whose status keeps contradicting gossip, which misses a
+   * change now and then. A caller that this worker refuses copies the worker's list to find the
+   * key's owner, so that list must be up to date.
    */
   #repairView(now: number): void {
     for (const peer of this.#peers.all) {
@@ -390,33 +422,37 @@ export class Handoff {
 }
 
 /**
- * Keeps a worker that may be cut off from serving keys that other workers are about to take.
+ * The fence keeps a worker that may be cut off from serving keys that other workers are about to
+ * take over. Calls are held only while the fence is `closed`. If the fence expires during a
+ * partition, a key has two owners until the partition heals.
  * ```
  * open   -> closed    the worker reaches no majority of the nodes
  * closed -> lifted    all other workers have responded
- *        -> expired   MAX_WAIT_MS is over
- * lifted -> closed    half of the nodes that were left fall silent too
+ *        -> expired   MAX_WAIT_MS has passed
+ * lifted -> closed    half of the remaining nodes fall silent too
  * any    -> open      the worker reaches a majority again
  * ```
  */
 type Fence =
   | { readonly kind: 'open' | 'expired' }
-  /** `isCutOff`: a worker has not responded within {@link RESPONSE_MS}. */
+  /** `isCutOff` is set if another worker has not responded within {@link CONTACT_TIMEOUT_MS}. */
   | (Contact & { readonly kind: 'closed'; readonly isCutOff: boolean })
-  /** `harmlessCount`: how many nodes were lost when all workers last responded. */
+  /** `toleratedLostCount` is how many nodes were lost when all workers last responded. */
   | (Contact & { readonly kind: 'lifted'; readonly harmlessCount: number });
 
 /** A check whether the other workers of the service respond. */
 interface Contact {
   readonly since: number;
-  /** Without the workers that had failed before the check began. */
+  /** The workers that must respond. Workers that failed before the check began are left out. */
   readonly workers: readonly KeyPeer[];
-  /** How many nodes were lost when the check began. */
+  /** How many nodes were silent, suspect or failed when the check began. */
   readonly lostCount: number;
 }
 
 /**
- * How long the other workers have to respond before a fenced worker concludes that it is cut off.
+ * How long the other workers have to respond before a worker that has lost the majority concludes
+ * that it is cut off.
  */
 const RESPONSE_MS = 2_000;
+/** The minimum time that peers get to answer a query after the worker has regained a majority. */
 const MIN_ANSWER_MS = 4_000;

@@ -6,14 +6,16 @@ import type { Rival } from './share.ts';
 import { type Life, type Standing, wantsKeys } from './standing.ts';
 
 /**
- * What gossip says of a node. One that is `ready` or `unready` has the service and matches its
- * filter; an `other` one does not.
+ * What gossip reports about a node. A node that is `ready` or `unready` has the service and matches
+ * its tag filter. An `unrelated` node is alive, but lacks the service or does not match.
  */
 export type Sight = 'ready' | 'unready' | 'other' | 'failed' | 'left' | 'unknown';
 
 /**
- * A `confession` says whether the peer has served keys of this worker. A `release` also says that
- * it has given them up.
+ * A query to a peer. The local worker holds its calls until the peer has answered.
+ *
+ * - `takeover` asks whether the peer has served any of the local worker's keys.
+ * - `release` asks the same, and counts as answered only once the peer has released those keys.
  */
 export interface Question {
   readonly id: number;
@@ -21,22 +23,25 @@ export interface Question {
 }
 
 /**
- * What a worker knows of one process of another worker, which is its peer.
+ * What the local worker knows about one instance of another worker of the service. There are two
+ * sources, which can disagree for a while: gossip, and the peer's own status messages.
  *
- * | state | entered when | the peer has keys |
+ * | state | entered when | the peer keeps its keys |
  * |---|---|---|
- * | `open` | the peer is new or back, or has sent a standing | if it claims them |
- * | `unreachable` | the peer was awaited, and silent for too long | if gossip calls it ready |
- * | `untagged` | the peer has no `@ownerOf`, or another filter | if gossip calls it ready |
- * | `failed` | gossip says so | no |
+ * | `active` | the peer is new, has recovered, or has sent a status | if it claims them |
+ * | `unreachable` | the peer has not responded for `MAX_WAIT_MS` | if gossip reports it ready |
+ * | `notSharing` | the peer has no `@ownerOf`, or a different filter | if gossip reports it ready |
+ * | `failed` | gossip reports the peer's failure | no |
  *
  * Only the methods of this class change its fields. They keep these invariants:
- * - Only an `open` peer claims keys or has an open question. `#giveUp` clears both, so the worker
- *   never waits for the answer of a peer that it has given up.
- * - An `open` peer is never dead, and a dead peer is asked nothing until it returns.
- * - A standing replaces only an older standing, because messages can overtake each other.
- * - `stoodInAt` never decreases and is never cleared, because the peer may not have learned of it.
- * - Each standing of the peer ends its silence, so the wait for a peer that responds has no limit.
+ * - Only an `active` peer claims keys or has a pending query. `#giveUp` clears both, so the worker
+ *   never waits for a peer that it has given up on.
+ * - An `active` peer is never confirmed dead, and a dead peer gets no query until it returns.
+ * - A status replaces only an older status, because messages can overtake each other.
+ * - `takenOverAt` never decreases and is never cleared, because the peer may not have learned of
+ *   the takeover yet.
+ * - Each status from the peer restarts the timeout, so the wait for a peer that responds has no
+ *   limit.
  */
 export class KeyPeer implements Rival {
   readonly nodeId: string;
@@ -51,17 +56,21 @@ export class KeyPeer implements Rival {
   #question: Question | undefined;
   #stoodInAt: number | undefined;
   #silence: { readonly since: number; readonly isLogged: boolean } | undefined;
-  /** When to stop waiting for gossip to confirm the peer's standing. */
+  /** When to exchange membership lists with the peer, if gossip still contradicts its status. */
   #syncAt: number | undefined;
   /**
-   * The peer has failed, and did not respond while most other nodes did. It is asked nothing more.
+   * Set when gossip reports the peer as failed, and a direct request also failed while most nodes
+   * were reachable. The peer then gets no further queries.
    */
   #isDead = false;
-  /** From the peer's standing, or presumed until the next one. */
+  /** Whether the peer claims keys, according to its latest status or to {@link assumeClaim}. */
   #claims = false;
   #heardAt = Number.NEGATIVE_INFINITY;
 
-  /** `servedAt` is when this worker last served any key. An unknown peer may have held that key. */
+  /**
+   * `servedAt` is when the local worker last served any key. The peer may have held that key while
+   * it was still unknown here, so that time is reported to it as a takeover.
+   */
   constructor({ nodeId, epoch, address }: Life, servedAt: number | undefined) {
     this.nodeId = nodeId;
     this.epoch = epoch;
@@ -82,27 +91,30 @@ export class KeyPeer implements Rival {
     return this.#sight;
   }
 
-  /** The latest standing that the peer has sent. */
+  /** The latest status that the peer has sent. */
   get standing(): Standing | undefined {
     return this.#standing;
   }
 
-  /** The question that the peer has yet to answer. */
+  /** The query that the peer has yet to answer. */
   get question(): Question | undefined {
     return this.#question;
   }
 
-  /** When this worker last served a key that the peer may have held. */
+  /** When the local worker last served a key that the peer may have held at that time. */
   get stoodInAt(): number | undefined {
     return this.#stoodInAt;
   }
 
-  /** Since when the worker has waited for the peer without hearing from it, if it waits at all. */
+  /**
+   * Since when the local worker has been waiting for the peer without hearing from it. Undefined if
+   * the worker is not waiting for the peer.
+   */
   get silentSince(): number | undefined {
     return this.#silence?.since;
   }
 
-  /** When to call {@link followSilence} again. */
+  /** When to call {@link checkTimeout} again. */
   get silenceDueAt(): number {
     return this.#silence
       ? this.#silence.since + (this.#silence.isLogged ? MAX_WAIT_MS : WARN_AFTER_MS)
@@ -114,12 +126,12 @@ export class KeyPeer implements Rival {
     return this.#syncAt ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Whether this worker must leave it the keys for which it ranks higher. */
+  /** Whether the local worker must not serve the keys for which the peer ranks higher. */
   get isRival(): boolean {
     return this.#state === 'open' ? this.#claims : this.#sight === 'ready';
   }
 
-  /** Whether it is a rival that will keep its keys. */
+  /** Whether the peer competes for keys, and nothing indicates that it is about to release them. */
   get isLastingRival(): boolean {
     return (
       this.isRival &&
@@ -128,11 +140,12 @@ export class KeyPeer implements Rival {
     );
   }
 
-  /** Whether this worker serves its keys without its consent. */
+  /** Whether the local worker serves the peer's keys although the peer has not released them. */
   get isReplaced(): boolean {
     return (this.#state === 'failed' || this.#state === 'unreachable') && !this.isRival;
   }
 
+  /** The keys that the peer has lost, but whose handlers or listeners still run there. */
   get busy(): readonly number[] {
     return (this.#state === 'open' && this.#standing?.busy) || [];
   }
@@ -141,13 +154,13 @@ export class KeyPeer implements Rival {
     return this.isRival || this.busy.length > 0;
   }
 
-  /** Whether it is sent this worker's standings. */
+  /** Whether the local worker sends its status to the peer. */
   get takesPart(): boolean {
     if (this.#state === 'failed' || this.#state === 'untagged') return false;
     return this.#sight !== 'other' || this.mayHold || this.#question !== undefined;
   }
 
-  /** Whether it has keys that callers may already send elsewhere. */
+  /** Whether the peer still holds keys whose calls may already be routed to other workers. */
   get isReleasing(): boolean {
     return (
       this.#state === 'open' &&
@@ -155,7 +168,7 @@ export class KeyPeer implements Rival {
     );
   }
 
-  /** Whether gossip and its own standing disagree on whether it is ready. */
+  /** Whether gossip and the peer's own status disagree on whether the peer is ready. */
   get isAheadOfGossip(): boolean {
     return (
       this.#state === 'open' &&
@@ -164,18 +177,22 @@ export class KeyPeer implements Rival {
     );
   }
 
-  /** Whether the peer has been heard at or after `time`. An untagged peer is never waited for. */
+  /**
+   * Whether the peer has sent a status at or after `time`. Always true for a peer that shares no
+   * keys with the local worker, because such a peer sends no status.
+   */
   hasRespondedSince(time: number): boolean {
     return this.#heardAt >= time || this.#state === 'untagged';
   }
 
-  /** Takes what gossip says. Returns true if the peer is back from a failure. */
+  /** Applies what gossip reports. Returns true if the peer has recovered from a failure. */
   see(sight: Sight, now: number): boolean {
     const [before, state] = [this.#sight, this.#state];
     if (sight === before) return false;
     this.#sight = sight;
-    // A peer that has just been answered relies on that, and gossip may only be late with its
-    // refutation. So it is asked once more.
+    // If gossip reports the failure of a peer that has just sent a status, the peer is probably
+    // alive and its refutation is still spreading. It also relies on the response that it got. So
+    // contact the peer once more before taking over its keys.
     if (sight === 'failed' && state === 'open' && now - this.#heardAt < LATE_GOSSIP_MS) this.outbox.refresh();
     else if (sight === 'failed') this.#giveUp('failed');
     else if (sight === 'ready' || state === 'failed' || (state === 'unreachable' && before === 'ready'))
@@ -183,12 +200,12 @@ export class KeyPeer implements Rival {
     return state === 'failed' && this.#state === 'open';
   }
 
-  /** Takes the tags that gossip reports for the peer. */
+  /** Stores the tags that gossip reports for the peer. */
   seeTags(tags: Tags): void {
     this.#tags = tags;
   }
 
-  /** Leaves the peer its keys until it says otherwise. */
+  /** Assumes that the peer wants its keys, until its next status says otherwise. */
   presumeClaim(): void {
     if (!this.#claims) this.outbox.refresh();
     this.#claims = true;
@@ -196,12 +213,12 @@ export class KeyPeer implements Rival {
     this.#isDead = false;
   }
 
-  /** Whether a standing is newer than the last one that the peer was heard with. */
+  /** Whether a status is newer than the last status received from the peer. */
   isNewer({ sequence }: Standing): boolean {
     return sequence > (this.#standing?.sequence ?? 0);
   }
 
-  /** Takes a standing for which {@link isNewer} holds. `ownEpoch` is that of this worker. */
+  /** Applies a status of the peer. The caller has checked it with {@link isNewer}. */
   hear(standing: Standing, ownEpoch: number, now: number): void {
     this.#heardAt = now;
     this.#standing = standing;
@@ -215,53 +232,62 @@ export class KeyPeer implements Rival {
   }
 
   /**
-   * Puts a question to the peer if it takes part. A failed peer gets one request too, because it
-   * may be this worker that was cut off.
+   * Starts a new query to the peer, if the peer takes part in the handoff. A peer that is reported
+   * as failed gets a query too, because the local worker may be the node that was cut off.
    */
   ask(kind: Question['kind'], nextId: () => number): void {
     if (this.#state === 'failed' && !this.#isDead) this.#state = 'open';
     if (this.#state === 'open' && this.takesPart) this.#question = { id: nextId(), kind };
   }
 
-  /** This worker does not want its keys any more, so the peer need not release them. */
+  /** Stops waiting for the peer to release keys, because the local worker no longer wants them. */
   withdrawClaim(): void {
     if (this.#question?.kind === 'release') this.#question = undefined;
   }
 
-  /** This worker has served a key that the peer may have held. */
+  /** Records that the local worker has served a key that the peer may have held. */
   recordTakeover(now: number): void {
     this.#stoodInAt = now;
   }
 
-  /** The peer has shown that it does not share its keys with this worker. */
+  /** Records that the peer does not share its keys with the local worker. */
   markUntagged(): void {
     this.#giveUp('untagged');
   }
 
-  /** A request to the peer has failed. That confirms the failure, if gossip has reported one. */
+  /**
+   * Records that a request to the peer has failed. If gossip has reported the peer's failure too,
+   * the local worker stops waiting for the peer.
+   */
   recordFailedRequest(hasMajority: boolean): void {
     if (this.#sight !== 'failed') return;
     this.#giveUp('failed');
     this.#isDead = hasMajority;
   }
 
-  /** Gives the peer up if it has not responded to the open question. */
+  /** Stops waiting for the peer if it has not responded to the pending query at all. */
   giveUpIfUnanswered(): void {
     if (this.#question && this.#standing?.answers !== this.#question.id)
       this.#giveUp(this.#sight === 'failed' ? 'failed' : 'unreachable');
   }
 
-  /** This worker did not run for `pausedMs`, so that time does not count as the peer's silence. */
+  /**
+   * Extends the peer's timeout by `pausedMs`, because the local process was paused for that long
+   * and could not have received a response.
+   */
   discountPause(pausedMs: number): void {
     if (this.#silence) this.#silence = { ...this.#silence, since: this.#silence.since + pausedMs };
   }
 
-  /** Counts the peer's silence from `since`, as the rest of a wait that has been logged already. */
+  /** Counts the peer's timeout from `since`, and marks the warning about its silence as logged. */
   continueWait(since: number): void {
     this.#silence = { since, isLogged: true };
   }
 
-  /** Limits the wait for a silent peer, and in the end gives the peer up. Returns what to log. */
+  /**
+   * Checks how long the local worker has been waiting for the peer, and gives up on the peer after
+   * `MAX_WAIT_MS`. Returns the warning to log, if one is due.
+   */
   followSilence(wantsKeys: boolean, now: number): 'silentPeer' | 'unreachablePeer' | undefined {
     const isAwaited = this.#question !== undefined || (wantsKeys && this.isReleasing);
     this.#silence = isAwaited ? (this.#silence ?? { since: now, isLogged: false }) : undefined;
@@ -274,7 +300,10 @@ export class KeyPeer implements Rival {
     return 'silentPeer';
   }
 
-  /** Returns true once when gossip has contradicted the peer's own standing for `waitMs`. */
+  /**
+   * Returns true when gossip has contradicted the peer's own status for `waitMs`, but only once for
+   * each such disagreement.
+   */
   needsViewSync(waitMs: number, now: number): boolean {
     this.#syncAt = this.isAheadOfGossip ? (this.#syncAt ?? now + waitMs) : undefined;
     if (now < this.syncDueAt) return false;
@@ -293,5 +322,6 @@ export class KeyPeer implements Rival {
 
 type PeerState = 'open' | 'unreachable' | 'untagged' | 'failed';
 
+/** A report of a failure may be out of date if the peer has sent a status within this time. */
 const LATE_GOSSIP_MS = 3_000;
 const WARN_AFTER_MS = 5_000;

@@ -4,13 +4,13 @@ import { KeyPeer, type Question } from './key-peer.ts';
 import { outranks, type Rival } from './share.ts';
 import type { Life } from './standing.ts';
 
-/**
- * The peers of a worker: who they are, which of them owe it an answer, and whose keys it has
- * served.
- */
+/** The other workers of a service, with the queries to them and the takeovers of their keys. */
 export class KeyPeers {
   readonly #byId = new Map<string, KeyPeer>();
-  /** A copy for the path of a call. */
+  /**
+   * The peers whose keys the local worker has taken over. The list is cached, because
+   * {@link recordServed} runs for every call.
+   */
   #replaced: readonly KeyPeer[] = [];
   #servedAt: number | undefined;
   #questions = 0;
@@ -19,7 +19,7 @@ export class KeyPeers {
     return [...this.#byId.values()];
   }
 
-  /** Whether the answer to a question of this kind is missing. */
+  /** Whether any peer has yet to answer a query of this kind. */
   owes(kind: Question['kind']): boolean {
     for (const { question } of this.#byId.values()) if (question?.kind === kind) return true;
     return false;
@@ -31,8 +31,8 @@ export class KeyPeers {
   }
 
   /**
-   * Returns the peer, which may be new. Undefined for this worker itself, and for a life that is
-   * over.
+   * Returns the peer for a node instance, and adds it if it is new. Returns undefined for the local
+   * worker, and for an instance that has left or was replaced by a restart.
    */
   meet(life: Life, view: HandoffView, now: number): KeyPeer | undefined {
     const known = this.#byId.get(life.nodeId);
@@ -50,8 +50,8 @@ export class KeyPeers {
   }
 
   /**
-   * Applies a view. Returns the peers that have begun to take part, and those of them that are back
-   * from a failure.
+   * Applies a change of the cluster's membership. Returns the peers that have begun to take part in
+   * the handoff, and the peers that have recovered from a failure.
    */
   follow(
     view: HandoffView,
@@ -74,23 +74,23 @@ export class KeyPeers {
     for (const peer of peers) peer.ask(kind, () => ++this.#questions);
   }
 
-  /** A handler or job begins. */
+  /** Records that a handler or a background job has started for a key. */
   noteServed(self: Rival, hash: number, now: number): void {
     this.#servedAt = now;
     for (const peer of this.#replaced) if (outranks(peer, self, hash)) peer.recordTakeover(now);
   }
 
   /**
-   * This worker has released all keys, so workers that it meets from now on have had none of them
-   * at the same time.
+   * Records that the local worker has released all its keys. Peers that appear later cannot have
+   * held a key at the same time, so no takeover is reported to them.
    */
   noteIdle(): void {
     this.#servedAt = undefined;
   }
 
   /**
-   * Warns of awaited peers that are silent, and in the end gives them up. Returns when to call it
-   * again.
+   * Warns about peers that keep the local worker waiting without responding, and gives up on them
+   * after `MAX_WAIT_MS`. Returns the time of the next check.
    */
   limitWaits(wantsKeys: boolean, now: number, effects: HandoffEffect[]): number {
     let dueAt = Number.POSITIVE_INFINITY;
@@ -103,7 +103,7 @@ export class KeyPeers {
     return dueAt;
   }
 
-  /** The peers that may hold keys, and a checksum of them and this worker. */
+  /** Returns the peers that may hold keys, and a checksum of those peers and the local worker. */
   holders(self: Rival): { readonly digest: number; readonly lives: readonly Life[] } {
     const holders = this.all.filter(({ mayHold }) => mayHold);
     return {

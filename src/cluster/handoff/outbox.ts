@@ -1,8 +1,9 @@
 import { type Standing, wantsKeys } from './standing.ts';
 
 /**
- * Decides when a peer is sent a standing: one at a time, when it has news, and again after a
- * failure.
+ * Decides when to send the local ownership status to one peer: when the status has changed in a way
+ * that matters to the peer, and again with backoff after a failure. At most one request is in
+ * flight.
  */
 export class Outbox {
   #last: Standing | undefined;
@@ -11,14 +12,17 @@ export class Outbox {
   #failures = 0;
   #retryAt = Number.NEGATIVE_INFINITY;
 
-  /** Has the next standing sent even without news, for the sake of its response. */
+  /** Forces a request even if nothing has changed, to get the peer's status in the response. */
   refresh(): void {
     this.#isOutdated = true;
   }
 
   /**
-   * Returns when to send `next`. A peer that `isAwaited` sends its news by itself, and is reminded
-   * only to learn that it is still there. `isItsKey` tells the keys that it waits for.
+   * Returns the time at which to send `next`, or Infinity if there is no need to send it.
+   *
+   * @param isAwaited whether the local worker is waiting for the peer. The peer reports its changes
+   * unasked, so the periodic request in this case only checks that it is still alive.
+   * @param isPeersKey whether a key is moving to the peer, which therefore waits for its release
    */
   dueAt(next: Standing, isAwaited: boolean, isItsKey: (hash: number) => boolean): number {
     const last = this.#last;
@@ -34,13 +38,16 @@ export class Outbox {
     this.#isOutdated = false;
   }
 
-  /** If a response is lost, the peer repeats its request. */
+  /**
+   * Records a status that was sent in a response. It counts as delivered, because the peer repeats
+   * its request if the response is lost.
+   */
   noteResponse(standing: Standing): void {
     this.#last = standing;
     this.#retryAt = Number.NEGATIVE_INFINITY;
   }
 
-  /** Returns the request that has ended. */
+  /** Ends the request in flight, and returns the status that it carried. */
   noteEnd(hasFailed: boolean, now: number): Standing | undefined {
     const request = this.#inFlight;
     this.#inFlight = undefined;
@@ -58,8 +65,12 @@ function isNews(next: Standing, last: Standing, isItsKey: (hash: number) => bool
     next.stoodInAt !== last.stoodInAt
   )
     return true;
+  // The local worker has a new query for the peer.
   if (next.question !== 0 && next.question !== last.question) return true;
+  // The local worker has a new or more complete answer to the peer's query.
   if (next.answers !== 0 && (next.answers !== last.answers || (next.hasReleased && !last.hasReleased))) return true;
+  // What remains is the release of keys whose handlers were still running. That matters if it was
+  // the last such key, or if the key moves to this peer.
   if (last.busy.length === 0) return false;
   const busy = new Set(next.busy);
   return busy.size === 0 || last.busy.some((hash) => !busy.has(hash) && isItsKey(hash));

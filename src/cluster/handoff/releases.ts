@@ -1,18 +1,21 @@
 import type { Share } from './share.ts';
 
 /**
- * What the listeners have been told. They get one share at a time, and skip those that are replaced
- * meanwhile.
+ * Tracks which key assignment the application's `onOwnersChange` listeners have processed.
+ *
+ * The listeners process one assignment at a time. If the assignment changes several times while
+ * they run, they get only the newest assignment next.
  */
 export class Releases {
   /**
-   * The last share whose listeners have ended. The worker has no state outside of this one and
-   * {@link latest}.
+   * The last assignment whose listeners have finished. The application has state only for keys in
+   * this assignment or in {@link started}.
    */
   finished: Share;
-  /** The last share whose listeners have begun. */
+  /** The last assignment whose listeners have started. */
   latest: Share;
   #isRunning = false;
+  /** Why the listeners will run next. */
   #due: 'atChange' | 'repeat' | 'stale' = 'atChange';
 
   constructor(empty: Share) {
@@ -20,12 +23,12 @@ export class Releases {
     this.latest = empty;
   }
 
-  /** Whether the listeners have yet to hear that their state is stale. */
+  /** Whether the application's state is stale, and the listeners have not been told yet. */
   get isStale(): boolean {
     return this.#due === 'stale';
   }
 
-  /** Whether the worker has no state. */
+  /** Whether the application has no state for any key. */
   get isEmpty(): boolean {
     return this.finished.isEmpty && this.latest.isEmpty;
   }
@@ -34,14 +37,16 @@ export class Releases {
     this.#due = 'stale';
   }
 
-  /** Has the next share begin even if it is the same. */
+  /** Makes the listeners run once more, even if the assignment has not changed. */
   repeat(): void {
     if (this.#due === 'atChange') this.#due = 'repeat';
   }
 
   /**
-   * Returns whether the listeners are to get {@link latest} now. That stays the same object for a
-   * mere repeat.
+   * Returns true if the caller must now run the listeners with {@link started}.
+   *
+   * If the listeners run only because of {@link repeat}, `started` remains the same object. That
+   * lets the caller skip the listeners that have already seen it.
    */
   begin(share: Share): boolean {
     const isSame = !this.isStale && share.equals(this.latest);

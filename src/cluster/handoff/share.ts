@@ -9,27 +9,28 @@ export interface Rival extends Life {
 }
 
 /**
- * Whether `one` gets a key before `other` does. Agrees with `chooseByHash`, whatever the other
- * workers are.
+ * Whether `one` ranks higher than `other` for a key, by rendezvous hashing. This must agree with
+ * `chooseByHash`, which callers use to find the key's owner.
  */
 export function outranks(one: Rival, other: Rival, hash: number): boolean {
   return one.idHash === other.idHash ? one.nodeId < other.nodeId : mix(hash ^ one.idHash) > mix(hash ^ other.idHash);
 }
 
 interface ShareParts {
-  /** False if the worker takes no keys. */
+  /** False if the local worker takes no keys at all. */
   readonly isOwner: boolean;
+  /** The other workers that compete for keys. */
   readonly rivals: readonly Rival[];
-  /** The keys that other workers have yet to release. */
+  /** The keys that their previous owners have not released yet. */
   readonly withheld: readonly number[];
-  /** The keys whose handlers run here. */
+  /** The keys whose handlers are running on the local worker. */
   readonly running: readonly number[];
 }
 
-/** The keys of one worker at one moment, by their hashes. Immutable. */
+/** An immutable snapshot of the keys that the local worker owns. A key is given by its hash. */
 export class Share {
   readonly isOwner: boolean;
-  /** The keys that the worker has lost, and keeps until their handlers have ended. */
+  /** The keys that the local worker has lost, but keeps until their handlers have ended. */
   readonly busy: ReadonlySet<number>;
   readonly #self: Rival;
   readonly #rivals: ReadonlySet<Rival>;
@@ -43,12 +44,15 @@ export class Share {
     this.busy = new Set(running.filter((hash) => !this.owns(hash)));
   }
 
-  /** Whether new calls for the key may run. */
+  /** Whether new calls for the key may start on the local worker. */
   owns(hash: number): boolean {
     return this.#wins(hash) && (this.#withheld.size === 0 || !this.#withheld.has(hash));
   }
 
-  /** Whether the worker may have the key's state. */
+  /**
+   * Whether the local worker may have the key's state, either because it owns the key or because a
+   * handler for the key is still running.
+   */
   holds(hash: number): boolean {
     return this.owns(hash) || this.busy.has(hash);
   }
@@ -57,12 +61,15 @@ export class Share {
     return !this.isOwner && this.busy.size === 0;
   }
 
-  /** Whether it owns no key for which this worker is outranked by `rival`. */
+  /** Whether this assignment leaves out every key for which `claimant` ranks higher. */
   yieldsTo(rival: Rival): boolean {
     return !this.isOwner || this.#rivals.has(rival);
   }
 
-  /** Undefined if there is no worker, or the key is still on its way here. */
+  /**
+   * Returns the owner of a key. Returns undefined if there is no worker, or while the key is moving
+   * to the local worker.
+   */
   ownerOf(hash: number): Rival | undefined {
     if (this.holds(hash)) return this.#self;
     if (this.#withheld.has(hash)) return undefined;

@@ -1,10 +1,13 @@
-/** The one message of the handoff: `docs/internals/protocol.md` has its form. */
+/**
+ * The only message of the protocol by which workers hand keys over. Its property names are on the
+ * wire and must not change. `docs/internals/protocol.md` describes the format.
+ */
 
 import { jsonList, jsonProperty, jsonText } from '../../rpc/wire/values/json.ts';
 import type { Tags } from '../swim/node-info.ts';
 import { expectTags } from '../swim/tags.ts';
 
-/** One process of a node. */
+/** One run of a node. After a restart, the node has the same id and a higher epoch. */
 export interface Life {
   readonly nodeId: string;
   readonly epoch: number;
@@ -12,48 +15,50 @@ export interface Life {
 }
 
 /**
- * All that one worker has to tell another about the keys of a service. A later standing replaces an
- * earlier one.
+ * What one worker tells a peer about the keys of a service. Each message contains the sender's
+ * whole status and replaces the previous message, so messages may be lost or arrive out of order.
  */
 export interface Standing extends Life {
-  /** Rises with each standing of the sender. */
+  /** Increases with each status of the sender. The receiver ignores a status that is not newer. */
   readonly sequence: number;
   /**
-   * The tags with which the sender last claimed keys. They tell whether both workers share their
-   * keys.
+   * The sender's tags when it last claimed keys. The receiver applies its own tag filter to them,
+   * to find out whether the two workers share their keys.
    */
   readonly tags: Tags;
   readonly phase: Phase;
-  /** Whether the sender wants its keys, or has yet to release them. */
+  /** Whether the sender wants its keys, or has not finished releasing them. */
   readonly claims: boolean;
-  /**
-   * The hashes of keys that it has lost, and keeps until their handlers and listeners have ended.
-   */
+  /** The hashes of keys that the sender has lost, but whose handlers or listeners still run. */
   readonly busy: readonly number[];
-  /** The number of its open question, or 0. */
+  /** The id of the sender's unanswered query to the receiver, or 0 if there is none. */
   readonly question: number;
-  /** The epoch of the receiver, and the last question of that life that the sender has heard. */
+  /** The receiver's epoch. `answers` and `stoodInAt` apply only to that run of the receiver. */
   readonly toEpoch: number;
+  /** The id of the receiver's query that this status answers, or 0 if there is none. */
   readonly answers: number;
   /**
-   * Whether it has released the keys for which the receiver outranks it, apart from the `busy`
-   * ones.
+   * Whether the sender has released all keys for which the receiver ranks higher, except the keys
+   * in `busy`.
    */
   readonly hasReleased: boolean;
   /**
-   * When it last served a key that the receiver may have held, and the present, on its own clock.
+   * When the sender last served a key that it had taken over from the receiver, on the sender's
+   * clock.
    */
   readonly stoodInAt: number | undefined;
+  /** The sender's clock at sending. Clocks differ, so only `sentAt - stoodInAt` has a meaning. */
   readonly sentAt: number;
-  /**
-   * A checksum of the workers that may hold keys. `holders` lists them for a receiver that asks
-   * with another checksum.
-   */
+  /** A checksum of all workers that may hold keys, as far as the sender knows. */
   readonly digest: number;
+  /**
+   * The other workers that may hold keys. The list is empty unless the receiver has sent a query
+   * with a different `digest`.
+   */
   readonly holders: readonly Life[];
 }
 
-/** See `Handoff` for what leads from one to the next. */
+/** The state of a worker in the key handoff. `Handoff` lists the transitions. */
 export type Phase = (typeof PHASES)[number];
 
 const PHASES = ['idle', 'claiming', 'serving', 'retiring'] as const;
@@ -63,7 +68,11 @@ export function wantsKeys(phase: Phase): boolean {
   return phase === 'claiming' || phase === 'serving';
 }
 
-/** Ignores unknown properties. @throws Error that names a wrong one */
+/**
+ * Validates a received status. Ignores unknown properties, so that later versions can add some.
+ *
+ * @throws Error with the name of the first invalid property
+ */
 export function parseStanding(json: unknown): Standing {
   const tags = jsonProperty(json, 'tags') as Tags;
   expectTags(tags);

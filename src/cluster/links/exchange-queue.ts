@@ -3,28 +3,32 @@ import { destinationKey, type NodeDestination } from '../../rpc/client/connectio
 import { shuffled } from '../swim/member.ts';
 import { isActive, type NodeInfo } from '../swim/node-info.ts';
 
-/** What an {@link ExchangeQueue} needs. */
+/** The dependencies and limits of an {@link ExchangeQueue}. */
 interface ExchangeQueueOptions {
   readonly clock: Clock;
   readonly random: Random;
   /**
-   * Exchanges views with a node. Returns the milliseconds after which a busy node may be asked
-   * again, else undefined. Never rejects.
+   * Exchanges membership lists with a node. If the node is busy, resolves to the milliseconds after
+   * which it may be called again, and otherwise to undefined. Never rejects.
    */
   readonly exchange: (to: NodeDestination) => Promise<number | undefined>;
-  /** Exchanges at a time. Default 4, so that a few silent nodes do not block the rest. */
+  /**
+   * How many exchanges run at a time. Default 4, so that a few unresponsive nodes do not block the
+   * rest.
+   */
   readonly maxRunning?: number;
 }
 
 /**
- * Exchanges views with a few nodes at a time, in the order of the requests.
+ * Queues exchanges of membership lists (anti-entropy), and runs a few at a time in the order of the
+ * requests.
  *
- * A node is waiting for its turn, running, or pausing because it was busy. A request for a running
- * one runs it once more afterwards, because its message was created before; a request for a waiting
- * or pausing one changes nothing.
+ * An exchange is waiting, running, or pausing because the other node was busy. If an exchange is
+ * requested while it is running, it runs once more afterwards, because the running exchange may
+ * have sent an outdated list. A request for a waiting or pausing exchange changes nothing.
  *
- * A bad member can make up addresses and names without end. So a node waits only with its latest
- * address, and above a limit the oldest requests are dropped.
+ * A malicious member can invent any number of addresses and names. So only the latest address of
+ * each node is queued, and the oldest requests are dropped when the queue is full.
  */
 export class ExchangeQueue {
   readonly #options: ExchangeQueueOptions;
@@ -40,7 +44,9 @@ export class ExchangeQueue {
   }
 
   /**
-   * Requests an exchange with a node. An address that it `hasProved` waits beside its latest one.
+   * Requests an exchange with a node. `isVerified` means that the node has responded at this
+   * address before. Such an address is queued separately, so that an address from gossip cannot
+   * replace it.
    */
   add(to: NodeDestination, hasProved = false): void {
     const place = `${hasProved} ${to.nodeId}`;
@@ -49,10 +55,11 @@ export class ExchangeQueue {
   }
 
   /**
-   * Requests exchanges with all other active nodes of a small cluster, or with `ln n + 6` random
-   * ones of a larger one. When every node that learns something new does the same, a node is missed
-   * in one case of 400 (each with probability `e ^ -(ln n + 6)`), and learns of it in its own next
-   * exchange. Exchanging with all would cost a thousand nodes a million connections.
+   * Spreads a change by requesting exchanges with all other active nodes of a small cluster, or
+   * with `ln n + 6` random nodes of a larger cluster. Every node that learns of the change does the
+   * same. Each node is then missed with probability `e ^ -(ln n + 6)`, so some node is missed in
+   * one case of 400, and learns of the change in its own next exchange. Exchanging with all nodes
+   * would take a million connections in a cluster of a thousand.
    */
   addActive(nodes: readonly NodeInfo[]): void {
     const others = nodes.filter(({ isLocal, state }) => !isLocal && isActive(state));
@@ -61,7 +68,7 @@ export class ExchangeQueue {
     for (const { nodeId, address } of told) this.add({ nodeId, address });
   }
 
-  /** Starts no more exchanges. Idempotent. */
+  /** Drops the queued exchanges, and starts no new ones. Idempotent. */
   close(): void {
     this.#isClosed = true;
     this.#waiting.clear();
@@ -69,7 +76,10 @@ export class ExchangeQueue {
     this.#pausing.clear();
   }
 
-  /** False if no exchange with this destination is running or pausing. */
+  /**
+   * Merges a request into an exchange with the same destination that is running or pausing. Returns
+   * false if there is no such exchange.
+   */
   #joinUnderWay(to: NodeDestination): boolean {
     const key = destinationKey(to);
     const running = this.#running.get(key);
@@ -85,7 +95,7 @@ export class ExchangeQueue {
     this.#startWaiting();
   }
 
-  /** Unless a newer request for the node waits. */
+  /** Queues an exchange again, unless a newer request for the same node is already waiting. */
   #enqueueAgain(turn: Omit<Turn, 'isAskedAgain'>): void {
     if (!this.#waiting.has(turn.place)) this.#enqueue(turn);
   }
@@ -123,25 +133,29 @@ export class ExchangeQueue {
 
 interface Turn {
   readonly to: NodeDestination;
-  /** Its key while it waits. */
+  /** The key of this exchange in the map of waiting exchanges. */
   readonly place: string;
-  /** Exchanges with this node right before this one. */
+  /** How many exchanges with the same node have run directly before this exchange. */
   readonly repeats: number;
-  /** How often in a row it was busy. */
+  /** How many times in a row the other node has refused the exchange as busy. */
   readonly refusals: number;
   isAskedAgain: boolean;
 }
 
 const MAX_RUNNING = 4;
 /**
- * If all are silent, they take three minutes. Regular exchanges make up for those that are dropped.
+ * The maximum length of the queue. A full queue of unresponsive nodes takes three minutes to work
+ * off. The periodic exchanges make up for requests that are dropped.
  */
 const MAX_WAITING = 256;
-/** Makes it unlikely that a node is missed. */
+/** A change is sent to this many nodes in addition to `ln n`, so that a node is rarely missed. */
 const SPARE_EXCHANGES = 6;
 /**
- * A view of 10,000 members with the longest tags needs fewer. Above it, the other side never ends.
+ * The maximum number of consecutive exchanges with one node. Even a list of 10,000 members with the
+ * longest tags needs fewer, so a node that needs more would never finish.
  */
 const MAX_REPEATS = 100;
-/** After that, the next regular exchange must do. */
+/**
+ * How often an exchange is retried with a busy node before it is left to the periodic exchanges.
+ */
 const MAX_REFUSALS = 5;

@@ -17,25 +17,25 @@ interface GossipFallbackOptions {
   readonly swim: Pick<Swim, 'node' | 'nodes'>;
   readonly driver: Pick<SwimDriver, 'sendOverUdp'>;
   readonly calls: Pick<InternalCalls, 'call' | 'retire'>;
-  /** Exchanges views with a node. */
+  /** Exchanges membership lists with a node. */
   readonly sync: (node: NodeInfo) => void;
 }
 
 /**
- * Carries gossip over the link between two nodes while UDP does not pass between them, in either
- * direction.
+ * Tunnels gossip through the RPC connection (the link) between two nodes while UDP is blocked
+ * between them in either direction. A node tests the UDP path to a peer with echo datagrams.
  *
  * ```
- * unknown, open -> blocked   the peer answers calls, but none of a series of echoes; or the peer says so
- * blocked       -> open      it answers an echo, of which it gets one every few seconds; or the peer says so
+ * unknown, open -> blocked   the peer responds to calls but to no echo, or reports `blocked`
+ * blocked       -> open      the peer replies to one of the periodic echoes, or reports `open`
  * ```
- * A path is tested when a connection is there anyway: after a join, and after an unanswered probe.
+ * A path is tested when a connection exists anyway: after a join, and after an unanswered probe.
  * Only a blocked path leads to tests of further members, so a cluster with working UDP opens no
- * connection for this.
+ * connection for these tests.
  */
 export class GossipFallback {
   readonly #options: GossipFallbackOptions;
-  /** By node id. */
+  /** The UDP path to each tested member, by node id. */
   readonly #paths = new Map<string, Path>();
   readonly #blocked = new Set<Path>();
   readonly #sending = new Set<Promise<void>>();
@@ -46,20 +46,20 @@ export class GossipFallback {
     this.#options = options;
   }
 
-  /** Whether the gossip with any member travels over a link. */
+  /** Whether the gossip with any member travels over an RPC connection. */
   get isInUse(): boolean {
     return this.#blocked.size > 0;
   }
 
   /**
-   * Called for each packet sent over UDP. Sends it over the link too if its path is blocked; the
-   * receiver drops a second copy.
+   * Called for each packet sent over UDP. If UDP to that address is blocked, sends the packet over
+   * the RPC connection too. If both copies arrive, the receiver drops the second.
    */
   send(packet: Uint8Array, gossipAddress: string): void {
     for (const path of this.#blocked) {
       if (path.node.gossipAddress !== gossipAddress || path.packets >= MAX_PACKETS_IN_FLIGHT) continue;
       path.packets++;
-      // A packet may be lost, like a datagram.
+      // Ignore errors, because gossip tolerates lost packets.
       const onEnd = (): void => {
         path.packets--;
         this.#sending.delete(sending);
@@ -71,15 +71,15 @@ export class GossipFallback {
     }
   }
 
-  /** Tests the path to a member, unless a test is running. */
+  /** Tests whether UDP reaches a member, unless a test is already running. */
   test(nodeId: string): void {
     const path = this.#pathOf(nodeId);
     if (path !== undefined && !path.isTesting && !path.isUnsupported) void this.#runTest(path);
   }
 
   /**
-   * Forgets the path of a member that is gone or has restarted. If most paths are blocked, tests
-   * that of a new or returning member too.
+   * Handles a change of a member. Forgets the UDP path to a member that is gone or has restarted.
+   * If most known paths are blocked, also tests the path to a new or returning member.
    */
   noteMember({ nodeId, epoch, state }: Pick<NodeInfo, 'nodeId' | 'epoch' | 'state'>): void {
     const isMostlyBlocked = 2 * this.#blocked.size > this.#paths.size;
@@ -97,7 +97,10 @@ export class GossipFallback {
     this.#paths.delete(nodeId);
   }
 
-  /** Serves `udpMethod`. @throws RpcError `FAILED_PRECONDITION` */
+  /**
+   * Handles a peer's report on whether UDP works between the two nodes.
+   * @throws RpcError `FAILED_PRECONDITION` if the peer is unknown or the fallback is off
+   */
   handleState(nodeId: string, state: UdpState): void {
     const path = this.#pathOf(nodeId);
     if (path === undefined)
@@ -111,14 +114,14 @@ export class GossipFallback {
     if (node !== undefined) this.#sendEcho(node, true);
   }
 
-  /** Waits for the packets that are under way, such as a goodbye. */
+  /** Waits for the packets in flight, such as a leave message. */
   async flush(): Promise<void> {
     const { runtime, settings } = this.#options;
     if (this.#sending.size > 0)
       await waitFor(Promise.all(this.#sending), { clock: runtime.clock, ms: settings.leaveLingerMs });
   }
 
-  /** Idempotent. */
+  /** Stops all tests and forgets all paths. Idempotent. */
   close(): void {
     this.#isClosed = true;
     this.#catchUp?.cancel();
@@ -135,7 +138,7 @@ export class GossipFallback {
     return Object.assign(path, { node });
   }
 
-  /** Never rejects. */
+  /** Tests one UDP path, and schedules the next test if the path is blocked. Never rejects. */
   async #runTest(path: Path): Promise<void> {
     const { runtime, swim } = this.#options;
     const { nodeId } = path.node;
@@ -155,8 +158,8 @@ export class GossipFallback {
   }
 
   async #testOpen(path: Path): Promise<void> {
-    // A peer of a release without this fallback rejects this call. It would ignore echoes, and so
-    // look blocked.
+    // First check that the peer supports the fallback. An older release rejects this call. It would
+    // ignore the echoes, so its UDP path would wrongly look blocked.
     await this.#tell(path, 'unknown');
     if (await this.#isEchoed(path, ECHOES)) return;
     await this.#tell(path, 'blocked');
@@ -176,8 +179,8 @@ export class GossipFallback {
   }
 
   /**
-   * Tests whether UDP works again. A failed test makes a call, which keeps the link open, so that
-   * gossip need not wait for a handshake.
+   * Tests whether a blocked UDP path works again. A failed test includes an RPC call. That keeps
+   * the connection open, so that tunneled gossip need not wait for a handshake.
    */
   async #testBlocked(path: Path): Promise<void> {
     if (!(await this.#isEchoed(path, 1))) return;
@@ -185,7 +188,10 @@ export class GossipFallback {
     await this.#tell(path, 'open');
   }
 
-  /** @throws RpcError if the peer answers no call either */
+  /**
+   * Sends up to `count` echo datagrams, and returns whether the peer has replied to any of them.
+   * @throws RpcError if the peer does not respond to an RPC call either
+   */
   async #isEchoed(path: Path, count: number): Promise<boolean> {
     const echoed = new Deferred<void>();
     const pause = { clock: this.#options.runtime.clock, ms: ECHO_SPACING_MS };
@@ -194,7 +200,8 @@ export class GossipFallback {
       this.#sendEcho(path.node, false);
       if ((await waitFor(echoed.promise, pause)) === 'done') return true;
     }
-    // Waiting for a call's round trip gives a distant or busy peer time to answer the echoes.
+    // Waiting for the round trip of a call gives a distant or busy peer time to reply to the
+    // echoes.
     await this.#tell(path, this.#blocked.has(path) ? 'blocked' : 'unknown');
     return (await waitFor(echoed.promise, pause)) === 'done';
   }
@@ -205,8 +212,8 @@ export class GossipFallback {
     try {
       await calls.call(this.#calleeOf(path), udpMethod, state);
     } catch (error) {
-      // The link itself may be a QUIC connection that has lost its UDP. A new one falls back to
-      // TLS.
+      // The call may have timed out because its connection uses QUIC, which needs UDP too. Retry on
+      // a new connection, which falls back to TLS.
       if (RpcError.from(error).code !== 'DEADLINE_EXCEEDED' || !this.#isCurrent(path) || !calls.retire(path.node))
         throw error;
       await calls.call(this.#calleeOf(path), udpMethod, state);
@@ -229,7 +236,8 @@ export class GossipFallback {
     });
     this.#scheduleTest(path);
     if (!isBlocked || this.#blocked.size > 1) return;
-    // News was lost until now, and more may be until the other paths are tested.
+    // Membership updates were lost while UDP was blocked, so exchange membership lists now. Repeat
+    // that a little later, because more updates may be lost until the other paths have been tested.
     sync(path.node);
     this.#catchUp?.cancel();
     this.#catchUp = runtime.clock.schedule(CATCH_UP_MS, () => this.#blocked.has(path) && sync(path.node), {
@@ -261,36 +269,36 @@ export class GossipFallback {
 /** The UDP path to a member in one epoch. A member that restarts gets a new path. */
 interface Path {
   node: NodeInfo;
-  /** Packets that are under way over the link. */
+  /** The number of gossip packets in flight over the RPC connection. */
   packets: number;
   testedAt: number;
   isTesting?: boolean;
-  /** The member is of a release without this fallback. */
+  /** Whether the member runs an older release that cannot tunnel gossip. */
   isUnsupported?: boolean;
   echoed?: Deferred<void>;
   nextTest?: ScheduledTask;
 }
 
 /**
- * How many echoes a test sends before it calls a path blocked. With 30 % loss each way, a working
- * path fails one in 50,000 tests.
+ * How many echo datagrams a test sends before it considers a UDP path blocked. With 30 % loss each
+ * way, a working path fails one in 50,000 tests.
  */
 const ECHOES = 16;
 const ECHO_SPACING_MS = 10;
 /**
- * How many other members are tested when a path turns out blocked. If over a third of all paths are
- * blocked, each one found leads to more than one other on average, so the tests spread through the
- * cluster.
+ * How many other members are tested when a UDP path turns out to be blocked. If over a third of all
+ * paths are blocked, each blocked path reveals more than one other on average, so the tests spread
+ * through the cluster.
  */
 const FURTHER_TESTS = 3;
 /**
- * How often a blocked path is tested again. Shorter than the idle timeout of a link, so that the
- * tests keep the link open.
+ * How often a blocked UDP path is tested again. This is shorter than the idle timeout of a
+ * connection between nodes, so that the tests keep the connection open.
  */
 const RETEST_MS = 5_000;
 const CATCH_UP_MS = 1_500;
-/** Long enough for a connection that tries QUIC first. */
+/** The minimum timeout of a call. It leaves time to try QUIC first and then fall back to TLS. */
 const MIN_TIMEOUT_MS = 1_000;
 const MAX_PACKETS_IN_FLIGHT = 32;
-/** The most paths that may gossip over a link. Each takes two sockets. */
+/** The maximum number of peers with which gossip is tunneled. Each peer takes two sockets. */
 const MAX_LINKS = 256;

@@ -3,23 +3,24 @@ import { keepRecent } from '../../base/util/lists.ts';
 import type { NodeDestination } from '../../rpc/client/connection-pool.ts';
 import type { NodeInfo } from '../swim/node-info.ts';
 
-/** What {@link LostPeers} need. */
+/** The dependencies of {@link LostPeers}. */
 interface LostPeersOptions {
   readonly clock: Clock;
-  /** How the view shows a node. */
+  /** Looks a node up in the local member list. */
   readonly node: (nodeId: string) => NodeInfo | undefined;
-  /** Exchanges views with a node, which lets both refute what the other believes. */
+  /** Exchanges membership lists with a node, so that each side can refute false claims about it. */
   readonly exchange: (to: NodeDestination) => void;
 }
 
 /**
- * Remembers the last few nodes with which this one exchanged views, and calls those that vanish
- * from its view a few more times.
+ * Remembers the last few nodes with which this node exchanged membership lists. If such a node
+ * vanishes from the member list, it is called a few more times.
  *
- * The engine retries only failed nodes, at the address on record. A bad member can say that all
- * others left or moved, or crowd them out of the view, and without a live seed the nodes would
- * never meet again. It cannot put false entries into this list, because an exchange takes a
- * certificate. A real goodbye costs the whole cluster a few dozen calls at any size.
+ * The SWIM state machine retries only failed nodes, at the address that gossip reports. A malicious
+ * member can claim that all other nodes have left or moved, or crowd them out of the member list.
+ * Without a live seed, the nodes would then never meet again. That member cannot put false entries
+ * into this list, because an exchange requires a certificate. A real departure costs the whole
+ * cluster only a few dozen extra calls, regardless of its size.
  */
 export class LostPeers {
   readonly #options: LostPeersOptions;
@@ -40,27 +41,30 @@ export class LostPeers {
   }
 
   /**
-   * A node has answered at this address and with this epoch, or the first seed of this node says
-   * that it would.
+   * Remembers a node that has responded at this address and with this epoch, or that the first seed
+   * of the local node has listed as alive.
    */
   note({ nodeId, address, epoch }: NodeDestination & { readonly epoch: number }): void {
     keepRecent(this.#peers, { key: nodeId, value: { address, epoch, calls: 0, dueMs: 0 }, limit: MAX_PEERS });
   }
 
   /**
-   * The epoch with which a node answered last. Unlike that in the view, no other member can have
-   * made it up.
+   * Returns the epoch in a node's latest response. Unlike the epoch from gossip, it cannot have
+   * been forged by another member.
    */
   epochOf(nodeId: string): number | undefined {
     return this.#peers.get(nodeId)?.epoch;
   }
 
-  /** Idempotent. */
+  /** Stops the periodic check. Idempotent. */
   close(): void {
     this.#timer?.cancel();
   }
 
-  /** One at a time, so that calls to nodes that really left do not hold up other exchanges. */
+  /**
+   * Calls at most one vanished peer, so that calls to nodes that have really left do not hold up
+   * other exchanges.
+   */
   #callOne(): void {
     const { clock, node, exchange } = this.#options;
     const now = clock.now();
@@ -76,20 +80,21 @@ export class LostPeers {
 interface Peer {
   readonly address: string;
   readonly epoch: number;
-  /** Since its last answer. */
+  /** How often the peer has been called since its last response. */
   calls: number;
   dueMs: number;
 }
 
 /**
- * Whether the engine calls the node at this address. It may answer probes while its address for
- * calls is forged.
+ * Whether the member list still has the node at this RPC address, so that the SWIM state machine
+ * will call it there. The node's state alone is not enough: it may respond to UDP probes while its
+ * RPC address was forged.
  */
 function isInSight(node: NodeInfo | undefined, address: string): boolean {
   return node?.address === address && node.state !== 'left';
 }
 
-/** Enough for the peers of all nodes to connect the cluster. */
+/** How many peers each node remembers. Together, the peers of all nodes connect the cluster. */
 const MAX_PEERS = 8;
 const MAX_CALLS = 3;
 const CHECK_EVERY_MS = 5_000;

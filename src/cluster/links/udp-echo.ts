@@ -1,13 +1,13 @@
-// The datagrams by which two nodes test their UDP path. They are sealed like gossip, and never
-// reach the membership engine.
+// The datagrams with which two nodes test whether UDP works between them. They are encrypted like
+// gossip, but never reach the SWIM state machine.
 
 /**
- * A request is answered at the gossip address on record for its sender, so a reply proves both
- * advertised addresses.
+ * An echo request or reply. The reply goes to the sender's advertised gossip address and not to the
+ * datagram's source, so a reply proves that the advertised addresses of both nodes work.
  */
 export interface Echo {
   readonly isReply: boolean;
-  /** The sender. */
+  /** The node id of the sender. */
   readonly nodeId: string;
 }
 
@@ -15,11 +15,11 @@ export function encodeEcho({ isReply, nodeId }: Echo): Uint8Array {
   return Buffer.concat([Buffer.of(ECHO, Number(isReply)), Buffer.from(nodeId)]);
 }
 
-/** Returns undefined for any other datagram. */
+/** Parses a decrypted datagram. Returns undefined if it is not an echo. */
 export function parseEcho(plaintext: Buffer): Echo | undefined {
   if (plaintext[0] !== ECHO || plaintext.length <= 2) return undefined;
   return { isReply: plaintext[1] !== 0, nodeId: plaintext.toString('utf8', 2) };
 }
 
-/** In place of the gossip version, which begins at 1. */
+/** The first byte of an echo. A gossip datagram has its version there, which begins at 1. */
 const ECHO = 0;

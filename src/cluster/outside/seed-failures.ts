@@ -3,7 +3,10 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import { keepRecent } from '../../base/util/lists.ts';
 import type { Seed } from '../seeds/seed-targets.ts';
 
-/** Remembers why each seed has sent no view, for the error of the calls that wait for one. Pure. */
+/**
+ * Remembers why each seed has not sent a member list, for the error of the calls that wait for the
+ * list. This class does no I/O.
+ */
 export class SeedFailures {
   /** The latest failure at each address of a seed. */
   readonly #bySeed: ReadonlyMap<Seed, Map<string, { readonly error: RpcError; readonly isFinal: boolean }>>;
@@ -13,8 +16,8 @@ export class SeedFailures {
   }
 
   /**
-   * A refusal is final when it comes twice in a row, because a starting node listens a moment
-   * before it serves its view.
+   * Records a failure at one address of a seed. A refusal counts as final only when it comes twice
+   * in a row, because a starting node listens for a moment before it can serve its member list.
    */
   note(seed: Seed, label: string, cause: RpcError): void {
     const error = explain(cause);
@@ -27,13 +30,13 @@ export class SeedFailures {
     for (const failures of this.#bySeed.values()) failures.clear();
   }
 
-  /** The code of the refusal, if all seeds refuse this caller. */
+  /** The error code of the refusal if all seeds refuse this caller, and otherwise undefined. */
   get refusal(): ErrorCode | undefined {
     const finals = [...this.#bySeed.values()].map((failures) => [...failures.values()].find(({ isFinal }) => isFinal));
     return finals.includes(undefined) ? undefined : finals[0]?.error.code;
   }
 
-  /** Names each seed with its reason. */
+  /** Returns an error that lists each seed with the reason for its failure. */
   toError(): RpcError {
     const reasons = [...this.#bySeed].flatMap(([{ text }, failures]) =>
       failures.size === 0
@@ -48,13 +51,16 @@ export class SeedFailures {
   }
 }
 
-/** These two codes would read as faults of the call that waits for the view. */
+/**
+ * Replaces `UNIMPLEMENTED` and `INVALID_ARGUMENT` from a seed by `FAILED_PRECONDITION`. The error
+ * is passed to the application's waiting call, where those codes would suggest a wrong call.
+ */
 function explain(error: RpcError): RpcError {
   if (error.code === 'UNIMPLEMENTED') return new RpcError('FAILED_PRECONDITION', TOO_OLD);
   return error.code === 'INVALID_ARGUMENT' ? new RpcError('FAILED_PRECONDITION', error.message) : error;
 }
 
-/** Waiting does not cure these. */
+/** The error codes of a seed that retrying will not fix. */
 const REFUSALS: ReadonlySet<ErrorCode> = new Set(['UNAUTHENTICATED', 'PERMISSION_DENIED', 'FAILED_PRECONDITION']);
 const TOO_OLD = 'it is not a node of a cluster, or too old for createPool: upgrade it, or use joinCluster';
 const SILENT = 'no response yet: check that it runs, and that no firewall blocks its TCP port';

@@ -4,8 +4,8 @@ import { hasSameTags } from '../swim/tags.ts';
 import type { ViewedNode, ViewPart, ViewStatus } from './view-protocol.ts';
 
 /**
- * A node's view at one moment. It encodes the update from an earlier snapshot once, for all callers
- * that have that one. Pure.
+ * A node's member list at one moment. The update from an earlier snapshot is encoded only once, and
+ * shared by all callers that have that earlier snapshot. This class does no I/O.
  */
 export class ViewSnapshot {
   readonly atMs: number;
@@ -15,7 +15,8 @@ export class ViewSnapshot {
   readonly #updates = new WeakMap<object, readonly Uint8Array[]>();
 
   /**
-   * Shares the unchanged nodes with `previous`, because each idle caller keeps a snapshot alive.
+   * Reuses the objects of unchanged nodes from `previous` to save memory, because each idle caller
+   * keeps a snapshot alive.
    */
   constructor(view: NodeView, previous?: ViewSnapshot) {
     this.atMs = view.atMs;
@@ -28,8 +29,8 @@ export class ViewSnapshot {
   }
 
   /**
-   * Returns the messages that bring a caller from `sent`, or from nothing, to this snapshot. There
-   * is at least one.
+   * Returns the messages that update a caller from the snapshot `sent` to this snapshot, or the
+   * whole list if `sent` is undefined. There is always at least one message.
    */
   updateFrom(sent: ViewSnapshot | undefined): readonly Uint8Array[] {
     const messages = this.#updates.get(sent ?? NOTHING) ?? split(this.#changesFrom(sent));
@@ -54,13 +55,15 @@ export class ViewSnapshot {
   }
 
   /**
-   * Omits the nodes that left a while ago. A caller that comes from another node may still have
-   * calls at those that left just now.
+   * Returns the nodes for a caller's first update. Nodes that left a while ago are omitted. Nodes
+   * that have just left are included, because a caller that got its list from another node before
+   * may still have calls running on them.
    */
   #firstNodes(): readonly NodeInfo[] {
     const all = [...this.#nodes.values()];
     const listed = all.filter(({ nodeId, state }) => state !== 'left' || this.#recentlyLeft.has(nodeId));
-    // Callers distrust a view with a single node, which may have just restarted.
+    // Callers do not trust a list with a single node, because that node may have just restarted. So
+    // add one departed node, if there is any.
     return listed.length > 1 ? listed : [...listed, ...all.filter((node) => !listed.includes(node)).slice(-1)];
   }
 }
@@ -68,7 +71,7 @@ export class ViewSnapshot {
 interface NodeView {
   readonly status: ViewStatus;
   readonly nodes: readonly NodeInfo[];
-  /** The ids of the departed nodes that a new caller still hears of. */
+  /** The ids of the departed nodes that are still listed for a new caller. */
   readonly recentlyLeft?: ReadonlySet<string>;
   readonly atMs: number;
 }
@@ -117,5 +120,7 @@ function toViewed({
 
 const NOTHING = {};
 const PART_LENGTH = 65_536;
-/** A caller takes each load that it gets for a current one. */
+/**
+ * Older load reports are not sent, because a caller treats every load that it receives as current.
+ */
 const MAX_LOAD_AGE_MS = 3_000;

@@ -4,7 +4,10 @@ import type { Client } from '../../rpc/client/client.ts';
 import type { Demand } from '../../rpc/meters/outside-demand.ts';
 import { poolViewMethod, type ViewedNode, type ViewPart, type ViewStatus } from './view-protocol.ts';
 
-/** A node's view after a complete update. Its maps are valid until the next update is read. */
+/**
+ * A node's member list after a complete update. The maps are valid only until the next update is
+ * read.
+ */
 export interface ReceivedView {
   readonly status: ViewStatus;
   readonly nodes: ReadonlyMap<string, ViewedNode>;
@@ -15,8 +18,8 @@ export interface ReceivedView {
 }
 
 /**
- * One call of `rpcnet.pool.view` on a connection of its own. It joins the messages of each update,
- * and notices a silent node.
+ * One call of `rpcnet.pool.view`, which streams a node's member list, on a connection of its own.
+ * Reassembles the messages of each update, and detects a node that has stopped responding.
  */
 export class ViewStream {
   readonly #client: Client;
@@ -35,8 +38,8 @@ export class ViewStream {
   }
 
   /**
-   * Yields the view after each update, until the node or {@link close} ends the stream. @throws
-   * RpcError
+   * Yields the member list after each update, until the node or {@link close} ends the stream.
+   * @throws RpcError
    */
   async *views(): AsyncGenerator<ReceivedView, void> {
     let status: ViewStatus | undefined;
@@ -55,21 +58,21 @@ export class ViewStream {
     }
   }
 
-  /** Sends the caller's demand, which the node answers with an update. */
+  /** Sends the caller's counts of waiting and running calls. The node responds with an update. */
   report(demand: readonly Demand[]): void {
     this.#nextReport.resolve(demand);
   }
 
   /**
-   * Called once a second. Fails the stream after `limit` seconds without a message. Seconds in
-   * which this process was blocked count as one.
+   * Fails the stream after `limit` seconds without a message. Call this once a second. It counts
+   * calls instead of reading the clock, so a long stall of this process counts as only one second.
    */
   expectMessage(limit: number): void {
     if (this.#unanswered++ >= limit)
       this.#client.abort(new RpcError('UNAVAILABLE', `it has not responded for ${limit} s`));
   }
 
-  /** Idempotent. */
+  /** Ends the stream and closes its connection. Idempotent. */
   close(): void {
     this.#isClosed = true;
     this.#nextReport.resolve(undefined);
@@ -85,7 +88,8 @@ export class ViewStream {
   }
 
   async *#reports(): AsyncGenerator<readonly Demand[], void> {
-    // An interceptor may read the first message before it lets the call through.
+    // Send an empty report at once, because an interceptor on the node may wait for the first
+    // message before it lets the call through.
     yield [];
     while (!this.#isClosed) {
       const demand = await this.#nextReport.promise;
@@ -95,5 +99,7 @@ export class ViewStream {
   }
 }
 
-/** Twice the largest `maxMembers`, which leaves room for nodes that are gone. */
+/**
+ * Twice the largest allowed `maxMembers`, because the list also contains failed and departed nodes.
+ */
 const MAX_NODES = 200_000;

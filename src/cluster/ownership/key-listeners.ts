@@ -4,11 +4,11 @@ import type { Rival, Share } from '../handoff/share.ts';
 import type { KeySubscription } from '../pool/pool-host.ts';
 
 /**
- * The listeners of `onOwnersChange` for one service of this node. They may come before the service
- * does.
+ * The `onOwnersChange` listeners for one service of this node. A listener may subscribe before the
+ * service is registered.
  */
 export class KeyListeners {
-  /** Each with the last share that it has got. */
+  /** Maps each listener to the last key assignment that it was called with. */
   readonly #told = new Map<KeySubscription, Share | undefined>();
   #scope: KeySubscription | undefined;
 
@@ -17,8 +17,8 @@ export class KeyListeners {
   }
 
   /**
-   * The listener whose filters say which workers share the keys. It stays when it unsubscribes, so
-   * that no key moves then.
+   * The subscription whose tag filters decide which workers share the service's keys. It is kept
+   * after it unsubscribes, because a change of the filters would move keys.
    */
   get scope(): KeySubscription | undefined {
     return this.#scope;
@@ -46,8 +46,8 @@ export class KeyListeners {
   }
 
   /**
-   * Runs the listeners that have not got this share. `onOwn` gets each key that they find to be
-   * this worker's. Never rejects.
+   * Runs the listeners that have not seen this assignment yet. Calls `onOwnedKey` whenever a
+   * listener looks up a key that the local worker owns. Never rejects.
    */
   async tell(share: Share, isStale: boolean, onOwn: (hash: number) => void): Promise<void> {
     const ownerOf = (key: string): Rival | undefined => {

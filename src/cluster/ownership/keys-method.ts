@@ -4,15 +4,19 @@ import { parseStanding, type Standing } from '../handoff/standing.ts';
 
 export interface KeysRequest {
   readonly service: string;
+  /** The sender's ownership status. The name of this property is on the wire. */
   readonly standing: Standing;
 }
 
-/** Enough for 10,000 holders, and a busy key for each call of a full server. */
+/**
+ * The limits allow a status that lists 10,000 workers, and a key for each running call of a full
+ * server.
+ */
 const LIMITS: JsonLimits = { maxBytes: 4_194_304, maxKeys: 40_000, maxWidth: 256 };
 
 /**
- * Exchanges the standings of two workers. There is none in the response if the two share no keys of
- * the service.
+ * Exchanges the ownership statuses of two workers. The response has no status if the two workers
+ * share no keys of the service.
  */
 export const keysMethod: MethodDescriptor<KeysRequest, Standing | undefined> = {
   name: 'rpcnet.cluster.keys',

@@ -1,6 +1,7 @@
 /**
- * This folder is the shell around the handoff engine in `cluster/handoff/`. A node without a method
- * with `@ownerOf` has no engine and no timer.
+ * This folder connects the key handoff in `cluster/handoff/`, a state machine without I/O, to the
+ * node's calls, timers and network. A node that has no method with `@ownerOf` runs no such state
+ * machine and no timer.
  */
 
 import type { ScheduledTask } from '../../base/interfaces/environment.ts';
@@ -31,8 +32,8 @@ interface NodeKeysParts extends Pick<NodeParts, 'swim' | 'link' | 'hub'> {
 }
 
 /**
- * The keys of all services of a node: shows each engine the cluster, and passes it its calls,
- * messages and listeners.
+ * Runs one handoff state machine for each of the node's services with `@ownerOf`. Gives each state
+ * machine the current membership, and routes calls, status messages and listeners to it.
  */
 export class NodeKeys implements LocalKeys {
   readonly #parts: NodeKeysParts;
@@ -66,15 +67,17 @@ export class NodeKeys implements LocalKeys {
     };
   }
 
-  /** Sets which nodes are workers, for services without a listener. */
+  /**
+   * Sets the tag filter that selects the workers of services without an `onOwnersChange` listener.
+   */
   useWorkerFilter(filter: TagFilter): void {
     this.#workerFilter = filter;
     this.noteChange();
   }
 
   /**
-   * Starts an engine for each new keyed service of the server. @throws RpcError `INVALID_ARGUMENT`
-   * if its listeners have different filters
+   * Starts a state machine for each service with `@ownerOf` that is new on the server.
+   * @throws RpcError `INVALID_ARGUMENT` if the service's listeners have different filters
    */
   followServer(): void {
     for (const service of this.#parts.server.keyedServices)
@@ -91,8 +94,8 @@ export class NodeKeys implements LocalKeys {
   }
 
   /**
-   * The view of the cluster may have changed. The engines get it a little later, and so never in
-   * the middle of a handler or listener.
+   * Records that the membership may have changed. The state machines are updated a little later, so
+   * that an update never happens in the middle of a handler or listener.
    */
   noteChange(): void {
     if (this.#isOutdated || this.#services.size === 0) return;
@@ -101,8 +104,8 @@ export class NodeKeys implements LocalKeys {
   }
 
   /**
-   * Announces that the keyed services are not ready, and hands their keys over. Undefined without
-   * such services. Idempotent.
+   * Announces that the services with `@ownerOf` are not ready, and hands their keys over to other
+   * workers. Returns undefined if there are no such services. Idempotent.
    */
   release(graceMs: number): Promise<unknown> | undefined {
     if (this.#services.size === 0 || this.#isStopped || this.#released !== undefined) return this.#released;
@@ -112,7 +115,7 @@ export class NodeKeys implements LocalKeys {
     return this.#released;
   }
 
-  /** The node has left, with or without a {@link release}. */
+  /** Stops the handoff because the node has left, with or without a {@link release} before. */
   stop(): void {
     this.#isStopped = true;
     this.#timer?.cancel();
@@ -139,7 +142,8 @@ export class NodeKeys implements LocalKeys {
       send: async (to, standing) => link.askOften(to, keysMethod, { service, standing }),
       syncView: (peer) => link.sync(peer, 'hasMore'),
       catchUp: () => this.#catchUp(),
-      // The server turns read-only only after `partitionGraceMs`, which outlasts the fence.
+      // Also check the quorum directly. The server turns read-only only after `partitionGraceMs`,
+      // but the handoff stops holding calls sooner than that.
       isReadOnly: () => settings.readOnlyWithoutQuorum && (server.isReadOnly || presence.reach !== 'majority'),
     });
     this.#services.set(service, keys);
@@ -183,7 +187,8 @@ export class NodeKeys implements LocalKeys {
     for (const [service, { engine }] of this.#services) {
       if (pausedMs !== undefined) engine.handleAbsence(pausedMs);
       engine.handleView(this.#viewOf(service), now);
-      // Other workers take the keys of a node that is out of its cluster.
+      // Once this node is out of its cluster, other workers take over its keys, so any state that
+      // it still has is stale.
       if (this.#isStopped) engine.handleDeadline(true, now);
     }
     for (const keys of this.#services.values()) keys.poll();
@@ -192,10 +197,11 @@ export class NodeKeys implements LocalKeys {
   #viewOf(service: string): HandoffView {
     const [self, ...others] = this.#parts.swim.nodes() as readonly [NodeInfo, ...NodeInfo[]];
     const { workerFilter = this.#workerFilter, filter } = this.#listeners.get(service)?.scope ?? {};
-    // The listener's registry logs a filter that throws.
+    // Errors of a filter are ignored here, because the listener's `WorkerRegistry` logs them.
     const matches = (tags: Tags): boolean =>
       [workerFilter, filter].every((one) => !one || isMatch(one, { nodeId: '', tags }, () => {}));
-    // As for callers, a worker that does not announce its services counts only while none does.
+    // A node that does not announce its services counts as a worker only if the local node does not
+    // announce any either. This matches how callers choose workers.
     const isAnnounced = self.services !== undefined;
     const sightOf = ({ state, tags, services }: NodeInfo): Sight => {
       if (state === 'failed' || state === 'left') return state;
@@ -219,4 +225,5 @@ export class NodeKeys implements LocalKeys {
   }
 }
 
+/** How many rounds of gossip two workers that start together need to learn of each other. */
 const GOSSIP_ROUNDS = 3;

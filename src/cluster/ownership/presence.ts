@@ -3,15 +3,17 @@ import { baseSuspicionMs, type SwimSettings } from '../swim/settings.ts';
 import type { Swim } from '../swim/swim.ts';
 
 /**
- * Tells whether other nodes may be about to declare this one failed, or may have done so. Its times
- * are shorter than any suspicion.
+ * Detects that other nodes may be about to declare the local node failed, or may have done so
+ * already: the process was paused, the node was suspected, or it no longer reaches a majority. The
+ * time limits here are shorter than any SWIM suspicion, so the node notices first.
  */
 export class Presence {
   /** How often {@link update} must be called. */
   readonly intervalMs: number;
   reach: Reach = 'majority';
-  /** See `HandoffView`. */
+  /** How many nodes are silent, suspect, or failed and still counted for the quorum. */
   lostCount = 0;
+  /** How many nodes respond, including the local node. */
   heardCount = 1;
   readonly #swim: Swim;
   readonly #pauseMs: number;
@@ -21,7 +23,7 @@ export class Presence {
   /** Since when each node has been watched by heartbeats. */
   #watchedSince = new Map<string, number>();
   #lastJoinedId: string | undefined;
-  /** For each node, when the next node joined after it. */
+  /** For each node, the time at which the next node joined after it. */
   readonly #nextJoinAt = new Map<string, number>();
 
   constructor(swim: Swim, settings: SwimSettings, now: number) {
@@ -34,7 +36,8 @@ export class Presence {
   }
 
   /**
-   * Whether this node was paused or suspected since the last update. Cheap enough for every call.
+   * Whether this node was paused or suspected since the last update. The check is cheap enough to
+   * run for every call.
    */
   wasAbsent(now: number): boolean {
     return now - this.#updatedAt > this.#pauseMs || this.#swim.refutations !== this.#refutations;
@@ -46,13 +49,17 @@ export class Presence {
     this.#lastJoinedId = nodeId;
   }
 
-  /** Returns how long this node was paused, if it {@link wasAbsent}. */
+  /**
+   * Recomputes the quorum state. If this node was paused or suspected since the last update,
+   * returns the length of the pause (0 for a suspicion alone). Otherwise returns undefined.
+   */
   update(now: number): number | undefined {
     const pausedMs = now - this.#updatedAt > this.#pauseMs ? now - this.#updatedAt : 0;
     const wasAbsent = this.wasAbsent(now);
     this.#updatedAt = now;
     this.#refutations = this.#swim.refutations;
-    // A paused node has heard nothing, which says nothing about the others.
+    // A paused process could not receive heartbeats, so the silence of other nodes during the pause
+    // means nothing. Start measuring it anew.
     if (pausedMs > 0 && this.reach === 'majority') this.#watchedSince.clear();
     this.#watchedSince = new Map(this.#swim.watched().map((nodeId) => [nodeId, this.#watchedSince.get(nodeId) ?? now]));
     for (const nodeId of this.#nextJoinAt.keys())
@@ -64,8 +71,8 @@ export class Presence {
   #findReach(now: number): Reach {
     const swim = this.#swim;
     const missed = this.#countLost(swim.partition.missedIds(now).map((nodeId) => swim.node(nodeId) ?? { nodeId }));
-    // The watched nodes are a sample that shows a cut within seconds. Suspicions take longer, but
-    // cover all nodes.
+    // Heartbeats come from only a few watched nodes, but their silence shows a partition within
+    // seconds. Suspicions take longer, but cover all nodes. So both are counted.
     const silent = [...this.#watchedSince].flatMap(([nodeId, since]) => {
       const node = swim.node(nodeId);
       return node && now - Math.max(since, node.lastContactMs ?? since) > this.#silenceMs ? [node] : [];
@@ -82,9 +89,10 @@ export class Presence {
   }
 
   /**
-   * Counts silent or failed nodes, without those that seem to have restarted under a new id: they
-   * have not been heard since the next node joined. Otherwise the processes of one node in a crash
-   * loop would add up to half of the cluster. Each join replaces at most one node in this way.
+   * Counts silent or failed nodes, except nodes that seem to have restarted under a new id. A node
+   * seems to have restarted if it has not been heard from since the next node joined. Otherwise the
+   * dead processes of one node in a crash loop would add up to half of the cluster. Each join
+   * excludes at most one node in this way.
    */
   #countLost(nodes: readonly { readonly nodeId: string; readonly lastContactMs?: number | undefined }[]): number {
     return nodes.filter(

@@ -7,32 +7,34 @@ import type { Share } from '../handoff/share.ts';
 
 interface RunningCallsParts {
   readonly clock: Clock;
-  /** A handler that kept its key from moving has ended. */
+  /** Called when a handler has ended that kept its key from moving to another worker. */
   onKeyFree(): void;
   warn(about: 'slowHandler' | 'cutHandler', method: string): void;
 }
 
 /**
- * The keyed calls of a service whose handlers run. A unary one keeps its key from moving; a stream
- * ends when its key moves.
+ * The running calls of a service with `@ownerOf`. A unary call keeps its key on this worker until
+ * its handler ends. A stream does not, and is ended when its key moves.
  */
 export class RunningCalls {
   readonly #parts: RunningCallsParts;
   readonly #unary = new LinkedList<KeyedCall>();
   readonly #streams = new Set<KeyedCall>();
-  /** The unary calls whose keys wait for them, with the timers that limit this. */
+  /**
+   * The unary calls that delay the move of their key, each with the timer that limits the delay.
+   */
   readonly #awaited = new Map<KeyedCall, ScheduledTask>();
 
   constructor(parts: RunningCallsParts) {
     this.#parts = parts;
   }
 
-  /** The hashes of the keys that cannot move now. */
+  /** The hashes of the keys that cannot move now, because a unary handler is running for them. */
   get busy(): readonly number[] {
     return this.#unary.toArray().map(({ hash }) => hash);
   }
 
-  /** Begins the handler, and returns its result. */
+  /** Starts the call's handler, and returns its result. */
   run(keyed: KeyedCall): unknown {
     if (keyed.call.method.kind !== 'unary') {
       this.#streams.add(keyed);
@@ -41,7 +43,8 @@ export class RunningCalls {
     }
     const result = keyed.handle();
     if (!isPromiseLike(result)) return result;
-    // A query builder runs again for each `then`.
+    // Convert the result to a real promise first. A thenable such as a database query builder would
+    // run its query again for each call of `then`.
     const response = Promise.resolve(result);
     const end = (): void => this.#end(keyed);
     this.#unary.push(keyed);
@@ -50,8 +53,8 @@ export class RunningCalls {
   }
 
   /**
-   * Ends the calls whose keys the share does not hold, and limits the time of those that keep a
-   * lost key.
+   * Applies a new key assignment. Ends the calls whose keys have moved away, and starts a time
+   * limit for each unary call that keeps its key from moving.
    */
   follow(share: Share): void {
     for (const keyed of this.#streams) if (!share.holds(keyed.hash)) keyed.call.failNow(KEY_MOVED);

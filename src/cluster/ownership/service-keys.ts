@@ -22,21 +22,25 @@ interface ServiceKeysParts {
   readonly listeners: KeyListeners;
   send(to: Life, standing: Standing): Promise<Standing | undefined>;
   syncView(peer: Life): void;
-  /** Tells the engine what it has missed, such as a pause of the process. Returns the time. */
+  /**
+   * Tells the state machine about events that it has not seen yet, such as a pause of the process.
+   * Returns the current time.
+   */
   catchUp(): number;
   isReadOnly(): boolean;
 }
 
 /**
- * The shell of one service's {@link Handoff}: carries out its effects, and runs, holds or refuses
- * calls as it says.
+ * Drives the {@link Handoff} state machine of one service. Carries out its effects, and runs, holds
+ * or refuses each call as the state machine decides.
  */
 export class ServiceKeys {
   readonly engine: Handoff;
   readonly #parts: ServiceKeysParts;
   readonly #running: RunningCalls;
   /**
-   * In the order of arrival, each with the time of its arrival and the function that lets it go on.
+   * The calls that wait for their key, in the order of arrival. Each has its arrival time, and a
+   * function that runs or refuses it.
    */
   readonly #held = new Map<KeyedCall, { readonly since: number; goOn(mayRun: boolean): void }>();
   #timer: ScheduledTask | undefined;
@@ -49,7 +53,8 @@ export class ServiceKeys {
     this.#parts = parts;
     this.#running = new RunningCalls({
       clock: parts.clock,
-      // A little later, so that the key's streams can still send what the handler has published.
+      // Poll a little later, so that the key's streams can still send what the handler has
+      // published before the key moves and they are ended.
       onKeyFree: () => this.#pollIn(0),
       warn: (about, method) => this.#warn(about, { method }),
     });
@@ -57,18 +62,22 @@ export class ServiceKeys {
     this.engine.handleNewListener();
   }
 
-  /** The calls that wait for their keys. */
+  /** How many calls wait for their keys, and how long the oldest call has waited. */
   get waitingFigures(): WaitingFigures {
     const [oldest] = this.#held.values();
     return { waiting: this.#held.size, longestWaitMs: oldest ? Math.round(this.#parts.clock.now() - oldest.since) : 0 };
   }
 
-  /** Returns the result of the call's handler, or a promise of it. @throws RpcError its refusal */
+  /**
+   * Runs, holds or refuses a call. Returns the result of the call's handler, or a promise of it.
+   * @throws RpcError if the call is refused
+   */
   pass(keyed: KeyedCall): unknown {
     const now = this.#parts.catchUp();
     const verdict = this.engine.check(keyed.hash);
-    // A call that a cut has delayed may have its cancellation right behind it, because its retry
-    // has long run elsewhere.
+    // Shortly after another worker has taken over keys, a call may arrive that a partition has
+    // delayed, and whose retry has long since run elsewhere. Its cancellation may be right behind
+    // it, so read the pending input before starting the handler.
     const mayBeLate = now - this.#staleAt < MAX_WAIT_MS;
     if (verdict !== 'hold' && !mayBeLate) return this.#begin(keyed, verdict === 'run', now);
     const outcome = new Deferred<unknown>();
@@ -91,8 +100,9 @@ export class ServiceKeys {
   }
 
   /**
-   * Waits until the worker, which must not be ready, has released its keys. After `graceMs`, its
-   * listeners get a last chance to save.
+   * Waits until the worker has released its keys. The caller must have marked the worker as not
+   * ready. After `graceMs`, the running calls are ended, and the listeners get a last chance to
+   * save their state.
    */
   async release(graceMs: number): Promise<void> {
     const { clock } = this.#parts;
@@ -107,7 +117,7 @@ export class ServiceKeys {
     await waitFor(idle.promise, { clock, ms: Math.min(graceMs, LAST_SAVE_MS) });
   }
 
-  /** Sends nothing more, and sets no more timers. */
+  /** Stops sending status messages and setting timers. */
   stop(): void {
     this.#isStopped = true;
     this.#timer?.cancel();
@@ -129,7 +139,8 @@ export class ServiceKeys {
   }
 
   #resume(keyed: KeyedCall): void {
-    // The handler of an earlier call may have blocked the process for long.
+    // The handler of the previous held call may have blocked the process for so long that peers
+    // have taken over its keys.
     this.#parts.catchUp();
     const verdict = this.engine.check(keyed.hash);
     const goOn = this.#held.get(keyed)?.goOn;
@@ -179,12 +190,13 @@ export class ServiceKeys {
     const { clock, listeners } = this.#parts;
     if (isStale) {
       this.#staleAt = clock.now();
-      // Held calls may have waited in a socket while their retries ran elsewhere. A caller that
-      // still wants one sends it again.
+      // Refuse the held calls. They may have been delayed in a socket while their retries ran on
+      // another worker. A caller that still waits for its call sends it again.
       for (const [keyed, { goOn }] of this.#held) if (this.#held.delete(keyed)) goOn(false);
     }
     this.#running.follow(share);
-    // A listener may begin a job for a key, which stands in for the key's owner as a call does.
+    // A listener may start a background job for a key that it finds to be local. Like a call, that
+    // counts as serving the key, and must be reported to a peer that may still hold it.
     const told = listeners.tell(share, isStale, (hash) => this.engine.noteServed(hash, true, clock.now()));
     const background = {
       schedule: (ms: number, task: () => void): ScheduledTask => clock.schedule(ms, task, { unref: true }),

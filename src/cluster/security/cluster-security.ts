@@ -12,60 +12,69 @@ import { compareKeyrings, type KeyPhase, type Keyring, PHASES, validKeys } from 
 import type { KeysAndExpulsions } from './keys-and-expulsions.ts';
 import type { TrustStore } from './trust-store.ts';
 
-/** Which nodes a change of the keys, or of the expelled nodes, has reached. */
+/** Which nodes a key rotation, an expulsion or a readmission has reached. */
 export interface SecurityChange {
-  /** How many other nodes have it. */
+  /** How many other nodes have applied the change. */
   readonly confirmed: number;
   /**
-   * Names of active nodes that did not answer, in order. They get it when they next exchange views
-   * with any node. Also those that do not follow an expulsion yet: see `expel()`.
+   * The sorted names of the active nodes that did not respond. They get the change when they next
+   * exchange membership lists with any node. The list also includes nodes that have not accepted an
+   * expulsion yet: see `expel()`.
    */
   readonly unreached: readonly string[];
 }
 
-/** The keys and expulsions that a node knows of; no secrets. */
+/** The state of the gossip key and the expelled nodes, as one node knows them. Has no secrets. */
 export interface SecurityStatus {
-  /** Rotations of the gossip key so far. */
+  /** How many times the gossip key has been rotated. */
   readonly generation: number;
-  /** `settled`, or how far a rotation is; `none` while this node has no key yet. */
+  /**
+   * The phase of the current key rotation. It is `settled` between rotations, and `none` while this
+   * node has no key yet.
+   */
   readonly phase: KeyPhase | 'none';
-  /** The ids of the valid keys, one byte each; the first encrypts. */
+  /** The ids of the valid keys, one byte each. The first key is used for encrypting. */
   readonly keyIds: readonly number[];
-  /** Milliseconds since the newest key was made. */
+  /** Milliseconds since the newest key was created. */
   readonly keyAgeMs: number;
-  /** Whether the keys come from the options of the nodes. */
+  /** Whether the keys come from the option `gossipKey`, and so are not rotated by the cluster. */
   readonly isConfigured: boolean;
   readonly expelled: readonly { readonly nodeId: string; readonly reason: string }[];
-  /** Datagrams that this node could not decrypt so far, by reason. */
+  /** How many datagrams this node could not decrypt so far, by reason. */
   readonly refusedDatagrams: Readonly<Partial<Record<CipherRefusal, number>>>;
 }
 
-/** What a {@link ClusterSecurity} needs. */
+/** The dependencies and settings of a {@link ClusterSecurity}. */
 interface ClusterSecurityOptions {
   readonly runtime: Runtime;
   readonly nodeId: string;
   readonly trust: TrustStore;
   readonly cipher: Pick<GossipCipher, 'refusals'>;
-  /** The active nodes, this one included. */
+  /** Returns the active nodes, including this node. */
   readonly members: () => readonly NodeInfo[];
-  /** Sends this node's keys and expulsions to another, adopts the answer and returns it. */
+  /**
+   * Sends this node's keys and expulsions to another node. Adopts that node's keys and expulsions
+   * from the response, and returns them.
+   */
   readonly push: (node: NodeInfo) => Promise<KeysAndExpulsions>;
   /**
-   * How long datagrams and newcomers may be under way, in milliseconds: the shortest phase of a
-   * rotation.
+   * The minimum length of each phase of a key rotation, in milliseconds. It covers datagrams and
+   * joins that are still in flight with the previous keys.
    */
   readonly overlapMs: number;
-  /** Age at which a key is replaced, in milliseconds; 0 is never. */
+  /** The age in milliseconds at which a key is replaced, or 0 for never. */
   readonly keyRotationIntervalMs: number;
 }
 
 /**
- * Replaces the gossip key and keeps nodes out. Call it on any node: it tells the others.
+ * Rotates the key that encrypts gossip, and expels (bans) nodes. Call its methods on any node,
+ * which then tells the other nodes.
  *
- * A rotation gives every node the new key, then lets all use it, then lets all forget the old one,
- * and waits in between, so that no datagram is lost. Two rotations that begin at once end with one
- * key, because all nodes keep the greater keyring. If the node that began a rotation stops, the
- * node with the lowest name finishes it, and if that does nothing either, any other.
+ * A rotation first gives every node the new key, then lets all nodes use it, and then lets them
+ * forget the old key. It waits between these steps, so that no datagram is lost. Two rotations that
+ * begin at the same time end with one key, because all nodes choose between them by the same rule.
+ * If the node that began a rotation stops, the node with the lowest name finishes the rotation. If
+ * that node does not act either, any other node does.
  *
  * @example
  * await cluster.security.expel('worker-7', 'its disk was stolen');
@@ -74,7 +83,7 @@ export class ClusterSecurity {
   readonly #options: ClusterSecurityOptions;
   readonly #closing = new AbortController();
   readonly #broadcast: Broadcast;
-  /** Changes run one after the other. */
+  /** The end of the queue of changes. Each rotation or expulsion waits for the previous change. */
   #last: Promise<unknown> = Promise.resolve();
   #isBusy = false;
   #timer: ScheduledTask | undefined;
@@ -86,9 +95,9 @@ export class ClusterSecurity {
   }
 
   /**
-   * Replaces the gossip key. Resolves when every node that answers uses the new one; the old one is
-   * forgotten a little later.
-   * @throws RpcError `FAILED_PRECONDITION` when the keys come from the options of the nodes or
+   * Replaces the gossip key. Resolves when every node that responds uses the new key. The old key
+   * is forgotten a little later.
+   * @throws RpcError `FAILED_PRECONDITION` when the keys come from the option `gossipKey` or
    * another node keeps replacing them, `CANCELLED` when this node leaves in the meantime.
    */
   async rotateKey(): Promise<SecurityChange> {
@@ -102,12 +111,13 @@ export class ClusterSecurity {
   }
 
   /**
-   * Expels a node: all others refuse its name and its certificate, drop its datagrams, and use a
-   * new gossip key that it does not get. Resolves when they do. The node need not be known yet. It
-   * keeps a configured key, so replace that too.
+   * Expels (bans) a node. All other nodes refuse its name and its certificate, drop its datagrams,
+   * and switch to a new gossip key that it does not get. Resolves when they have done so. The node
+   * need not be a known member. If you have configured `gossipKey`, the expelled node still has
+   * that key, so replace it too.
    *
-   * Each node follows two expulsions an hour on the word of a single node. To expel more, make the
-   * call on two nodes.
+   * Each node accepts only two expulsions an hour that a single node has decided. To expel more
+   * nodes, call this method on two nodes.
    * @throws RpcError `INVALID_ARGUMENT` for this node's own name and `*`, `RESOURCE_EXHAUSTED` when
    * this node has confirmed 128 expulsions, `FAILED_PRECONDITION` when the node is readmitted in
    * the meantime or another node keeps replacing the key (the expulsion stays), `CANCELLED` when
@@ -125,8 +135,9 @@ export class ClusterSecurity {
     const asked = this.#broadcast.askAll();
     let change = await this.#expelOnce(nodeId, reason);
     const held = trust.expulsions.find((expulsion) => expulsion.nodeId === nodeId);
-    // Another node held a readmission with a higher version, which may have been planted there. Now
-    // this node can go above it.
+    // If the node is no longer expelled now, a peer held a readmission with a higher version, which
+    // an attacker may have planted in advance. This node has learned that version, so a second
+    // expulsion can exceed it.
     if (!held?.isExpelled && !held?.isVouchedFor) change = await this.#expelOnce(nodeId, reason);
     if (!trust.isExpelled(nodeId)) throw readmittedMeanwhile(nodeId);
     // Include nodes that have left in the meantime, because the expelled node can forge leave
@@ -136,8 +147,8 @@ export class ClusterSecurity {
   }
 
   /**
-   * Lets an expelled node join again, after it was restarted. Resolves when the other nodes know,
-   * and use a new gossip key.
+   * Lets an expelled node join again, once it has been restarted. Resolves when the other nodes
+   * know of the readmission and use a new gossip key.
    * @throws RpcError `NOT_FOUND` when it is not expelled, `FAILED_PRECONDITION` when it is expelled
    * again in the meantime or another node keeps replacing the key (the readmission stays),
    * `CANCELLED` when this node leaves in the meantime.
@@ -153,7 +164,7 @@ export class ClusterSecurity {
     throw new RpcError('FAILED_PRECONDITION', message);
   }
 
-  /** What this node knows now. */
+  /** Returns the state of the gossip key and the expelled nodes, as this node knows them now. */
   status(): SecurityStatus {
     const { trust, cipher } = this.#options;
     const { keys } = trust;
@@ -169,8 +180,8 @@ export class ClusterSecurity {
   }
 
   /**
-   * Looks every few seconds for a rotation that was not finished, and for a key that must be
-   * replaced. @internal
+   * Starts a check that runs every few seconds. The check finishes a key rotation that has stalled,
+   * and replaces a key that is too old or that an expelled node may know. @internal
    */
   start(): void {
     const { clock, random } = this.#options.runtime;
@@ -181,7 +192,7 @@ export class ClusterSecurity {
     this.#timer = clock.schedule(CHECK_EVERY_MS * (0.75 + random.next() / 2), check, { unref: true });
   }
 
-  /** Changes under way fail with `CANCELLED`. Idempotent. @internal */
+  /** Stops the periodic check. Changes in progress fail with `CANCELLED`. Idempotent. @internal */
   close(): void {
     this.#timer?.cancel();
     this.#closing.abort();
@@ -190,7 +201,8 @@ export class ClusterSecurity {
   #expelOnce(nodeId: string, reason: string): Promise<SecurityChange> {
     const { trust } = this.#options;
     const isNew = !trust.isExpelled(nodeId);
-    // Those that one other node has decided do not count, or a bad member could fill the list.
+    // Only confirmed expulsions count towards the limit. If those that a single other node has
+    // decided counted too, a malicious member could fill the list and prevent its own expulsion.
     if (
       isNew &&
       trust.expulsions.filter(({ isExpelled, isVouchedFor }) => isExpelled && isVouchedFor).length >= MAX_EXPELLED
@@ -201,8 +213,9 @@ export class ClusterSecurity {
   }
 
   /**
-   * A new list of expelled nodes needs a new key, unless the keys are configured. Until every node
-   * refuses it, an expelled node can pass off its own key as the new one.
+   * Sends the list of expelled nodes to all members, and rotates the gossip key unless it is
+   * configured. An expelled node can pass off a key of its own as the new key until every node
+   * refuses it, so more than one rotation may be needed.
    */
   async #spreadExpulsions(isNewlyExpelled: boolean): Promise<SecurityChange> {
     const { trust } = this.#options;
@@ -210,7 +223,7 @@ export class ClusterSecurity {
       return this.#next(() => this.#broadcast.send());
     let change = await this.#rotate();
     if (isNewlyExpelled && !trust.hasOwnKey) change = await this.#rotate();
-    // Another node's rotation may have won whose key the expelled node got.
+    // A concurrent rotation by another node may have won, and the expelled node may know its key.
     for (let i = 1; i < MAX_ROTATIONS && trust.exposedMs > 0; i++) change = await this.#rotate();
     return change;
   }
@@ -224,7 +237,10 @@ export class ClusterSecurity {
     });
   }
 
-  /** Runs a change after those before it, and settles it in the background. */
+  /**
+   * Runs a change after the changes queued before it. Afterwards, finishes any key rotation in the
+   * background.
+   */
   #next<T>(change: () => Promise<T>): Promise<T> {
     const result = this.#last.then(() => {
       this.#expectOpen();
@@ -244,8 +260,8 @@ export class ClusterSecurity {
   }
 
   /**
-   * Takes the rotation under way to this phase. Every node that answers must have taken a step
-   * before the next one begins.
+   * Advances the current key rotation to the given phase. Every node that responds must have
+   * completed a step before the next step begins.
    */
   async #driveTo(phase: KeyPhase): Promise<void> {
     const { trust, overlapMs, runtime } = this.#options;
@@ -256,7 +272,8 @@ export class ClusterSecurity {
       const { keys } = trust;
       await this.#broadcast.send();
       await waitFor(undefined, { clock: runtime.clock, ms: overlapMs, signal: this.#closing.signal });
-      // New nodes may have joined through a node that did not know yet.
+      // Send again, because new nodes may have joined through a node that did not have the keys
+      // yet.
       await this.#broadcast.send();
       if (trust.keys === keys) trust.advance();
     }
@@ -271,11 +288,12 @@ export class ClusterSecurity {
   #check(): void {
     const { trust, keyRotationIntervalMs, runtime } = this.#options;
     if (this.#isBusy || trust.keys === undefined || trust.keys.isConfigured) return;
-    // The node with the lowest name acts first; if it does not, the others follow one by one.
+    // All nodes except the node with the lowest name wait longer, by a random factor. So that node
+    // acts first, and the others step in one by one only if it does not.
     const patience = this.#isFirst() ? 1 : 3 + runtime.random.next();
     const isStuck = trust.unsettledMs > STUCK_MS * patience;
-    // Where nodes disagree on who is expelled, no key is right for all. Each would replace that of
-    // another one for ever.
+    // Back off after each rotation that did not help. While nodes disagree on who is expelled, no
+    // key satisfies all of them, and they would keep replacing each other's keys forever.
     const isExposed = trust.exposedMs > EXPOSED_MS * patience * 2 ** trust.vainRotations;
     const isOld = keyRotationIntervalMs > 0 && trust.keyAgeMs >= keyRotationIntervalMs * (1 + (patience - 1) / 10);
     const change = isStuck
@@ -283,7 +301,7 @@ export class ClusterSecurity {
       : isExposed || isOld
         ? this.#rotate()
         : undefined;
-    // `#next` has logged it.
+    // Ignore a failure, because `#enqueue` has already logged it.
     change?.catch(() => undefined);
   }
 
@@ -302,11 +320,13 @@ export class ClusterSecurity {
   }
 }
 
-/** Sends this node's keys and expulsions to all active nodes, and remembers which have them. */
+/** Sends this node's keys and expulsions to all active nodes, and tracks which nodes have them. */
 class Broadcast {
   readonly #options: ClusterSecurityOptions;
   readonly #signal: AbortSignal;
-  /** What was sent last, and the lives of nodes that have it. */
+  /**
+   * The keys and expulsions that were sent last, and the node instances that have received them.
+   */
   #sent: {
     readonly keys: Keyring | undefined;
     readonly expulsions: readonly Expulsion[];
@@ -316,7 +336,7 @@ class Broadcast {
     expulsions: [],
     lives: new Set(),
   };
-  /** Names of nodes that are not known to follow all expulsions for which this one vouches. */
+  /** The names of the nodes that are not known to have accepted all confirmed expulsions. */
   readonly #doubting = new Set<string>();
 
   constructor(options: ClusterSecurityOptions, signal: AbortSignal) {
@@ -332,14 +352,15 @@ class Broadcast {
     return nodeIds;
   }
 
-  /** Whether a node has yet to confirm the expulsions. */
+  /** Whether a node has yet to show that it has accepted the expulsions. */
   mayDoubt(nodeId: string): boolean {
     return this.#doubting.has(nodeId) && !this.#options.trust.isExpelled(nodeId);
   }
 
   /**
-   * Tries each node that does not have it yet up to three times. The total time is limited, because
-   * a holder of the old key can invent nodes that never answer.
+   * Sends the current keys and expulsions to each node that lacks them, with up to three attempts
+   * each. The total time is limited, because a holder of the old key can invent nodes that never
+   * respond.
    * @throws RpcError `CANCELLED` when this node leaves.
    */
   async send(): Promise<SecurityChange> {
@@ -349,7 +370,7 @@ class Broadcast {
     const tries = new Map<string, number>();
     for (;;) {
       if (this.#signal.aborted) throw leftMeanwhile(nodeId);
-      // An answer may have brought something newer, which the others need too.
+      // A response may have brought newer keys or expulsions, which all other nodes need too.
       if (this.#sent.keys !== trust.keys || this.#sent.expulsions !== trust.expulsions) {
         this.#sent = { keys: trust.keys, expulsions: trust.expulsions, lives: new Set() };
         tries.clear();
@@ -376,7 +397,7 @@ class Broadcast {
     return members().filter((member) => member.nodeId !== nodeId && !trust.isExpelled(member.nodeId));
   }
 
-  /** Returns the members that now have these keys, or newer ones. */
+  /** Sends the keys to the given members. Returns the members that now have these or newer keys. */
   async #push(members: readonly NodeInfo[], keys: Keyring | undefined, endMs: number): Promise<readonly NodeInfo[]> {
     const { push, runtime } = this.#options;
     const queue = [...members];
@@ -433,9 +454,15 @@ function tooManyExpelled(): RpcError {
   return new RpcError('RESOURCE_EXHAUSTED', message, { retryable: false });
 }
 
-/** In a row. If other nodes still interfere, the node with the lowest name goes on later. */
+/**
+ * The maximum number of consecutive key rotations for one expulsion. If other nodes still interfere
+ * after that, the node with the lowest name continues later.
+ */
 const MAX_ROTATIONS = 3;
-/** A rotation takes two, and some more while other nodes rotate too. Each is a second or longer. */
+/**
+ * How many steps a key rotation may take before it fails. It normally takes two, and a few more
+ * while other nodes rotate too. Each step lasts a second or longer.
+ */
 const MAX_ROUNDS = 40;
 const MAX_NAMED = 10;
 const PARALLEL = 8;
@@ -444,7 +471,13 @@ const RETRY_MS = 500;
 const SEND_MS = 30_000;
 const SEND_MS_PER_NODE = 10;
 const CHECK_EVERY_MS = 5_000;
-/** Longer than a phase takes when some nodes do not answer. */
+/**
+ * A key rotation has stalled if it stays in one phase for this long. That is longer than a phase
+ * takes even if some nodes do not respond.
+ */
 const STUCK_MS = 45_000;
-/** Time for the node that expelled another one to begin the rotation itself. */
+/**
+ * How long other nodes wait after an expulsion before they rotate the key themselves. This gives
+ * the expelling node time to begin the rotation.
+ */
 const EXPOSED_MS = 10_000;

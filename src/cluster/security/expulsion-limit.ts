@@ -2,59 +2,63 @@ import type { Clock } from '../../base/interfaces/environment.ts';
 import { keepRecent } from '../../base/util/lists.ts';
 import { type Expulsion, MAX_EXPELLED } from './expulsions.ts';
 
-/** What other nodes decided, as {@link ExpulsionLimit} sees it. */
+/** The expulsions that a peer has reported, split by whether the local node accepts them. */
 interface Weighed {
   readonly followed: readonly Expulsion[];
-  /** Expulsions that wait for a second node to vouch for them, or for the next hour. */
+  /** Expulsions that are not accepted until a second node confirms them, or until the next hour. */
   readonly doubted: readonly Expulsion[];
 }
 
-/** What an {@link ExpulsionLimit} needs. */
+/** The dependencies of an {@link ExpulsionLimit}. */
 interface ExpulsionLimitOptions {
   readonly nodeId: string;
   readonly clock: Pick<Clock, 'now'>;
   readonly isMember: (nodeId: string) => boolean;
 }
 
-/** Who tells of expulsions, and where this node stands. */
+/** The peer that reports expulsions, and the state of the local node at that time. */
 interface Situation {
   readonly from: string;
-  /** What this node follows already. */
+  /** The expulsions and readmissions that the local node has already accepted. */
   readonly known: readonly Expulsion[];
   readonly isWaitingForSeed: boolean;
 }
 
 /**
- * Decides which expulsions a node follows when others tell it of them, so that one bad member
- * cannot expel the rest.
+ * A rate limit on the expulsions that a node accepts from its peers, so that one malicious member
+ * cannot expel (ban) all other members.
  *
- * A node follows two expulsions an hour without asking from where they come. It follows any further
- * one when two nodes vouch for it. A node vouches for what was decided on it, and for what two
- * others vouch for; so at least one of the two is honest, or both are bad.
+ * A node accepts two expulsions an hour from any source. It accepts further expulsions only if two
+ * nodes confirm them. A node confirms an expulsion if `expel()` was called on it, or if two other
+ * nodes confirm it. So an honest node confirms a false expulsion only if two members are malicious.
  *
- * The first minutes of a node are different:
- * - It does not know whether a caller was expelled. While it waits for its seeds, one node's word
- *   is not enough.
- * - It has to catch up, and the nodes that vouched may be gone. So what two nodes held when it
- *   first heard them does not count against the limit, unless it is about a member. An expelled
- *   caller could use up the limit to stay, so there is room for one more if three nodes held its
- *   expulsion.
- * - The first caller of a node without seeds may be an expelled one. So the node keeps that
- *   caller's word to itself until it has heard another node, and takes it back if that one has
- *   expelled the caller.
+ * Different rules apply during the first ten minutes of a node:
+ * - The node does not know yet whether a caller was expelled. So while it waits for its seeds, it
+ *   accepts no expulsion that only one peer reports.
+ * - The node has to catch up on old expulsions, and the nodes that confirmed them may be gone. So
+ *   an expulsion that two peers listed at their first contact does not count against the limit,
+ *   unless it is about a current member. An expelled caller could use up the limit in order to
+ *   stay, so one more expulsion is allowed if three peers listed the caller as expelled.
+ * - The first caller of a node without seeds may be an expelled node. So the node does not pass on
+ *   that caller's expulsions until it has heard from a second peer, and revokes them if the second
+ *   peer lists the caller as expelled.
  */
 export class ExpulsionLimit {
   readonly #options: ExpulsionLimitOptions;
   readonly #newUntilMs: number;
-  /** What each node vouched for last. */
+  /** For each peer, the decisions that it confirmed in its latest message. */
   readonly #vouched = new Map<string, readonly Expulsion[]>();
-  /** What each node held when this one, while new, first heard it. */
+  /**
+   * For each peer, the expulsions that it listed at its first contact. Filled only during the local
+   * node's first ten minutes.
+   */
   readonly #firstHeld = new Map<string, ReadonlySet<string>>();
-  /** What counts against the limit. */
+  /** The unconfirmed expulsions that were accepted, and that count against the hourly limit. */
   #taken: readonly Taken[] = [];
   /**
-   * The versions of expulsions that were above the limit. If hearsay were enough in the next hour,
-   * a bad member's lies would go on spreading without it.
+   * The versions of the expulsions that were rejected because of the limit, by node id. They are
+   * not accepted in the next hour either from a peer that merely passes them on. Otherwise the lies
+   * of a malicious member would keep spreading after it is gone.
    */
   readonly #doubted = new Map<string, number>();
 
@@ -63,10 +67,13 @@ export class ExpulsionLimit {
     this.#newUntilMs = options.clock.now() + NEW_FOR_MS;
   }
 
-  /** Splits what a node told into what this node follows and the expulsions that it doubts. */
+  /**
+   * Splits the decisions that a peer has reported into those to accept and the rejected expulsions.
+   */
   weigh(told: readonly Expulsion[], situation: Situation): Weighed {
     const { from, known } = situation;
-    // Otherwise any later bad member would have a second voucher.
+    // Forget the confirmations of expelled nodes. Otherwise any member that turns malicious later
+    // would already have the second confirmation that it needs.
     for (const { nodeId, isExpelled } of known) if (isExpelled) this.#vouched.delete(nodeId);
     this.#note(from, told);
     const held = new Map(known.map((expulsion) => [expulsion.nodeId, expulsion]));
@@ -77,10 +84,12 @@ export class ExpulsionLimit {
       const isVouchedFor = this.#isVouchedFor(expulsion, own);
       const isNew = expulsion.isExpelled && !own?.isExpelled && expulsion.version >= (own?.version ?? 0);
       if (isNew && !isVouchedFor && !this.#takeOne(expulsion, situation)) doubted.push(expulsion);
-      // The readmission of a node that was not expelled would only make it harder to expel.
+      // Ignore a readmission of a node that is not listed here. Its only effect would be to make
+      // that node harder to expel.
       else if (isNew || own !== undefined) followed.push({ ...expulsion, isVouchedFor });
     }
-    // What is only put off until a seed answers may be followed later.
+    // Do not remember rejections while waiting for a seed. Those expulsions are only postponed, and
+    // may be accepted later.
     if (situation.isWaitingForSeed && this.#isNew) return { followed, doubted };
     for (const { nodeId, version } of doubted)
       keepRecent(this.#doubted, {
@@ -91,14 +100,15 @@ export class ExpulsionLimit {
     return { followed, doubted };
   }
 
-  /** The nodes that are expelled here on the word of the only node heard so far. */
+  /** The nodes that are expelled here only because the first and only peer so far has said so. */
   get unconfirmed(): readonly string[] {
     return this.#isNew && this.#firstHeld.size === 1 ? this.#taken.map(({ expulsion }) => expulsion.nodeId) : [];
   }
 
   /**
-   * To be called before {@link weigh}. Returns the nodes that were expelled here on the word of a
-   * node which `from`, heard for the first time, has expelled.
+   * Revokes the expulsions that a new node has accepted from a peer that turns out to be expelled
+   * itself, according to the first message of the peer `from`. Returns the nodes that are no longer
+   * expelled. Call this before {@link filter}.
    */
   takeBack(told: readonly Expulsion[], from: string): readonly string[] {
     if (!this.#isNew || this.#firstHeld.has(from)) return [];
@@ -124,8 +134,8 @@ export class ExpulsionLimit {
   }
 
   /**
-   * Whether this node, or two others, vouch for this decision about a node. Older ones than the
-   * opposite that is held do not count.
+   * Whether the local node, or two peers, confirm this expulsion or readmission. If the local node
+   * holds the opposite decision, only confirmations with a newer version count.
    */
   #isVouchedFor({ nodeId, isExpelled }: Expulsion, held: Expulsion | undefined): boolean {
     const isHeld = held?.isExpelled === isExpelled;
@@ -136,13 +146,17 @@ export class ExpulsionLimit {
     return [...this.#vouched.values()].filter((vouched) => vouched.some(isSame)).length >= VOUCHERS;
   }
 
-  /** Whether this node still follows an expulsion without vouchers. Never its own. */
+  /**
+   * Decides whether to accept an unconfirmed expulsion, and counts it against the hourly limit. A
+   * node never accepts its own expulsion without confirmation.
+   */
   #takeOne(expulsion: Expulsion, { from, known, isWaitingForSeed }: Situation): boolean {
     const { nodeId, version, isVouchedFor } = expulsion;
     const { clock, isMember } = this.#options;
     if (nodeId === this.#options.nodeId) return false;
     const taken = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
-    // The other half of the list stays free for what two nodes vouch for.
+    // Unconfirmed expulsions may fill only half of the list, so that confirmed expulsions always
+    // fit.
     if (known.filter((other) => other.isExpelled && !other.isVouchedFor).length >= MAX_EXPELLED) return false;
     if (this.#isFree(taken)) return true;
     const isHearsay = !isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1);
@@ -155,8 +169,9 @@ export class ExpulsionLimit {
   }
 
   /**
-   * Members always count, because one of the two nodes may be bad, and the other one may have
-   * believed it.
+   * Whether an expulsion is exempt from the limit, because two peers listed it at their first
+   * contact. The expulsion of a current member is never exempt, because one of the two peers may be
+   * malicious, and the other may merely have believed it.
    */
   #isFree({ expulsion, wasMember }: Taken): boolean {
     return !wasMember && this.#holdersOf(expulsion) >= VOUCHERS;
@@ -168,7 +183,7 @@ export class ExpulsionLimit {
   }
 }
 
-/** An expulsion that was followed without vouchers. */
+/** An expulsion that was accepted although fewer than two nodes had confirmed it. */
 interface Taken {
   readonly expulsion: Expulsion;
   readonly from: string;
@@ -181,14 +196,14 @@ function keyOf({ nodeId, version }: Expulsion): string {
 }
 
 const VOUCHERS = 2;
-/** Expulsions that a node follows in a period although fewer than two nodes vouch for them. */
+/** How many expulsions a node accepts per hour although fewer than two nodes confirm them. */
 const MAX_FOLLOWED = 2;
 const PERIOD_MS = 3_600_000;
 /**
- * Time enough for a node to meet its cluster. Its seeds may be gone for good, so it cannot wait for
- * ever.
+ * How long a node counts as new. This is enough time to meet its cluster. The node cannot wait for
+ * its seeds forever, because they may be gone permanently.
  */
 const NEW_FOR_MS = 600_000;
-/** More than take part in expelling one node. */
+/** The most peers whose reports are remembered. Far fewer take part in expelling one node. */
 const MAX_TELLERS = 256;
 const MAX_DOUBTED = 4_096;

@@ -2,27 +2,28 @@ import { createHash } from 'node:crypto';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { metadataText } from '../../rpc/wire/metadata.ts';
 
-/** A node that was expelled, or readmitted after that. */
+/** The decision to expel (ban) a node from the cluster, or to readmit it afterwards. */
 export interface Expulsion {
   readonly nodeId: string;
   /**
-   * Higher than that of every decision known when this one was made. Of two decisions about a node,
-   * the higher version counts.
+   * Orders the decisions about a node: the decision with the higher version wins. A new decision
+   * gets a higher version than every decision known at that time.
    */
   readonly version: number;
   /** False after a readmission. */
   readonly isExpelled: boolean;
-  /** For people. */
+  /** A free text for operators. */
   readonly reason: string;
   /** SHA-256 fingerprints of up to 4 certificates that the node used, sorted. */
   readonly fingerprints: readonly string[];
   /**
-   * Those that other nodes use too. They are not refused, because they do not identify the node.
+   * The fingerprints that other nodes use too. These certificates are not refused, because they do
+   * not identify the expelled node.
    */
   readonly shared: readonly string[];
   /**
-   * Whether the node that has this entry vouches for it: it was decided there, or two other nodes
-   * vouch for it.
+   * Whether the node that holds this entry confirms it. A node confirms a decision that it has made
+   * itself, or that two other nodes confirm.
    */
   readonly isVouchedFor: boolean;
 }
@@ -36,8 +37,8 @@ export function mergeExpulsions(a: readonly Expulsion[], b: readonly Expulsion[]
     byNode.set(expulsion.nodeId, held ? mergeExpulsion(held, expulsion) : expulsion);
   }
   if (byNode.size <= MAX_KEPT_EXPULSIONS) return [...byNode.values()].sort(newestFirst);
-  // Readmissions are forgotten first: dropping an expulsion would let that node back in. Then what
-  // may be made up, with any version.
+  // The list is too long. Drop readmissions first, because dropping an expulsion would let that
+  // node back in. Then drop unconfirmed expulsions, which an attacker can invent with any version.
   const worthOf = ({ isExpelled, isVouchedFor }: Expulsion): number => (isExpelled ? 1 + Number(isVouchedFor) : 0);
   const byWorth = [...byNode.values()].sort((x, y) => worthOf(y) - worthOf(x) || newestFirst(x, y));
   return byWorth.slice(0, MAX_KEPT_EXPULSIONS).sort(newestFirst);
@@ -56,8 +57,8 @@ export function mergeExpulsion(a: Expulsion, b: Expulsion): Expulsion {
 }
 
 /**
- * The expulsions of nodes with this name, or with a certificate that only the expelled node is said
- * to have used.
+ * Returns the expulsions that match a peer, either by its name or by a certificate that only the
+ * expelled node is known to have used.
  */
 export function findExpulsions(
   expulsions: readonly Expulsion[],
@@ -72,8 +73,7 @@ export function findExpulsions(
 }
 
 /**
- * Whether another node, with the list `theirs`, expels all nodes for whose expulsion this one
- * vouches.
+ * Whether a peer with the list `theirs` has accepted every expulsion that the local node confirms.
  */
 export function isFollowed(ours: readonly Expulsion[], theirs: readonly Expulsion[]): boolean {
   const expelled = new Set(theirs.filter(({ isExpelled }) => isExpelled).map(({ nodeId }) => nodeId));
@@ -81,8 +81,8 @@ export function isFollowed(ours: readonly Expulsion[], theirs: readonly Expulsio
 }
 
 /**
- * A version higher than all in the list. It follows the minutes since 1970, so that the later
- * decision wins when a partition heals.
+ * Returns a version higher than all versions in the list. It is at least the number of minutes
+ * since 1970, so that the later decision wins when a partition heals.
  */
 export function nextVersion(expulsions: readonly Expulsion[], wallNow: number): number {
   return expulsions.reduce(
@@ -92,8 +92,9 @@ export function nextVersion(expulsions: readonly Expulsion[], wallNow: number): 
 }
 
 /**
- * A hash of the expelled nodes; empty when there are none. A gossip key remembers the one it was
- * made for.
+ * Returns a hash of the set of expelled nodes, or an empty string if there are none. Each gossip
+ * key stores the hash from the time of its creation, so a different hash shows that the key must be
+ * replaced.
  */
 export function coverOf(expulsions: readonly Expulsion[]): string {
   const expelled = expulsions
@@ -121,24 +122,27 @@ function union(a: readonly string[], b: readonly string[]): readonly string[] {
 }
 
 /**
- * Most expulsions that a node vouches for, and most that it follows without that: the list travels
- * with every exchange of views.
+ * The maximum number of confirmed expulsions, and also of unconfirmed expulsions. The list must
+ * stay short, because it is sent with every exchange of membership lists.
  */
 export const MAX_EXPELLED = 128;
-/** Most entries, including readmissions and what both sides of a partition decided. */
+/**
+ * The maximum length of the list, including readmissions and the decisions of both sides of a
+ * partition.
+ */
 export const MAX_KEPT_EXPULSIONS = 256;
-/** Most certificates for one node. */
+/** The maximum number of certificates that are remembered for one node. */
 export const MAX_FINGERPRINTS = 4;
 export const MAX_REASON_CHARACTERS = 200;
-/** Hexadecimal digits. */
+/** The length of the hash that {@link coverOf} returns, in hexadecimal digits. */
 export const COVER_CHARACTERS = 32;
 
 /**
- * The certificates that nodes used when they called this one, so that an expelled node can be
- * refused by its certificate too.
+ * Remembers the certificates that nodes have presented to the local node, so that an expelled node
+ * can be refused by its certificate as well as by its name.
  */
 export class CertificateBook {
-  /** The last few of each node, newest last. */
+  /** The last few certificate fingerprints of each node, newest last. */
   readonly #byNode = new Map<string, readonly string[]>();
   readonly #ownNodeId: string;
   readonly #ownFingerprint: () => string | undefined;
@@ -171,7 +175,7 @@ export class CertificateBook {
   }
 }
 
-/** More than a cluster has members. */
+/** Limits the memory for remembered certificates. This is more nodes than a cluster has members. */
 const MAX_NODES = 20_000;
 
 /** The error for calls of an expelled node. Its metadata identifies the expulsion. */
@@ -182,7 +186,10 @@ export function expelledError({ nodeId, version, reason }: Pick<Expulsion, 'node
   });
 }
 
-/** The same error for the program of the expelled node, with `details.reason`. */
+/**
+ * Converts a peer's refusal into the error for the expelled node's own program, which has
+ * `details.reason` set to `expelled`.
+ */
 export function asExpelled(error: RpcError): RpcError {
   return new RpcError(error.code, error.message, {
     metadata: error.metadata,
@@ -192,8 +199,8 @@ export function asExpelled(error: RpcError): RpcError {
 }
 
 /**
- * The expulsion in an {@link expelledError} that another node returned; undefined for any other
- * error.
+ * Extracts the expulsion from an {@link expelledError} that another node has returned. Returns
+ * undefined for any other error.
  */
 export function expulsionIn(error: RpcError): Pick<Expulsion, 'version' | 'reason'> | undefined {
   const { code, metadata } = error;

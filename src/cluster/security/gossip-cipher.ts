@@ -2,7 +2,10 @@ import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:cr
 import { MAX_DATAGRAM_BYTES } from '../swim/settings.ts';
 import { GOSSIP_KEY_BYTES, type GossipKey, isSameKey } from './keyring.ts';
 
-/** Why a datagram was refused. A `notice` is meant for the cipher itself. */
+/**
+ * Why a datagram was not passed on to gossip. A `notice` is not an error, but a control message
+ * that the cipher has handled itself.
+ */
 export type CipherRefusal =
   | 'size'
   | 'version'
@@ -14,36 +17,39 @@ export type CipherRefusal =
   | 'notice';
 
 /**
- * Encrypts and decrypts gossip datagrams with AES-256-GCM.
+ * Encrypts and decrypts gossip datagrams with AES-256-GCM, and rejects replays.
  *
  *     0        1       2          10         18            n - 16
  *     version  key id  session    counter    ciphertext …  tag
  *
- * `session` is 8 random bytes from the start of the sender. The key of a session is derived from
- * the gossip key, the cluster name and those bytes, and the counter is the nonce, so a nonce never
- * repeats, not even after a restart. Header and cluster name are authenticated. Replayed datagrams
- * are refused.
+ * `session` is 8 random bytes that the sender chooses when it starts. The key of a session is
+ * derived from the gossip key, the cluster name and those bytes. The counter is the nonce, so a
+ * nonce never repeats for a key, not even after a restart. The header and the cluster name are
+ * authenticated.
  *
- * Any holder of the gossip key can impersonate any member: see docs/internals/security-model.md.
- * With a high counter, it can make a member's real datagrams look replayed. Only that member can
- * tell the difference, so the receiver sends it a notice, and it begins a new session if the
- * counter was forged.
+ * Any holder of the gossip key can impersonate any member: see docs/internals/security-model.md. By
+ * forging a high counter, an attacker can make a member's real datagrams look like replays. Only
+ * that member knows its real counter. So the receiver sends the member a *notice* with the highest
+ * counter seen, and the member starts a new session if it has never used that counter.
  */
 export class GossipCipher {
   readonly #clusterName: string;
   readonly #aadSuffix: Buffer;
   /**
-   * The keys in use first, then former ones. Those decrypt nothing, but if one is used again, its
-   * datagrams must not be replayed.
+   * The keys in use, followed by former keys. A former key decrypts nothing. Its replay windows are
+   * kept, so that old datagrams cannot be replayed if the key comes into use again.
    */
   #keys: InstalledKey[] = [];
-  /** The keys in use: the first encrypts, all decrypt. */
+  /** The keys in use. The first key encrypts, and all of them decrypt. */
   #opening: readonly InstalledKey[] = [];
   #session: Buffer = randomBytes(SESSION_BYTES);
   #ownKey: Buffer | undefined;
   #counter = 0;
   readonly #refusals: Partial<Record<CipherRefusal, number>> = {};
-  /** Keys derived for unknown sessions in the current second: limits the cost of garbage. */
+  /**
+   * How many keys were derived for unknown sessions in the current second. This is limited, because
+   * any garbage datagram can cause a derivation.
+   */
   #unknownTries = 0;
   #unknownSecond = 0;
 
@@ -57,9 +63,7 @@ export class GossipCipher {
     return this.#opening[0]?.key;
   }
 
-  /**
-   * Encrypts with the first of these keys from now on, and decrypts with all of them, at most two.
-   */
+  /** From now on, encrypts with the first of these keys and decrypts with the first two. */
   use(keys: readonly GossipKey[]): void {
     const [sealing] = keys;
     if (sealing === undefined) return;
@@ -80,14 +84,15 @@ export class GossipCipher {
     return this.#keys.find((installed) => isSameKey(installed.key, key)) ?? { key, sessions: new Map() };
   }
 
-  /** Encrypts a datagram; undefined without a key. */
+  /** Encrypts a datagram. Returns undefined if there is no key yet. */
   seal(plaintext: Uint8Array): Buffer | undefined {
     return this.#seal(VERSION, plaintext);
   }
 
   /**
-   * The notice for the sender of a datagram that was refused as `replayed`: its session and the
-   * highest counter seen. Undefined for a mere duplicate.
+   * Creates the message that tells a sender that its datagram was refused as `replayed`. The
+   * message has the sender's session and the highest counter seen. Returns undefined if the
+   * datagram is just a recent duplicate.
    */
   sealNotice(packet: Uint8Array): Buffer | undefined {
     const body = Buffer.from(packet.subarray(2, HEADER_BYTES));
@@ -126,7 +131,8 @@ export class GossipCipher {
   }
 
   #open(packet: Uint8Array, now: number): Buffer | CipherRefusal {
-    // Node.js hands over 32 datagrams in a row, and those of 64 KB can take 6 ms each to read.
+    // Check the size first. Node.js delivers up to 32 datagrams in a row, and a datagram of 64 KB
+    // can take 6 ms to process.
     if (packet.length < OVERHEAD_BYTES || packet.length > OVERHEAD_BYTES + MAX_DATAGRAM_BYTES) return 'size';
     if (packet[0] !== VERSION && packet[0] !== NOTICE) return 'version';
     const bytes = Buffer.from(packet.buffer, packet.byteOffset, packet.byteLength);
@@ -147,15 +153,18 @@ export class GossipCipher {
     const counter = Number(bytes.readBigUInt64LE(10));
     let session = installed.sessions.get(name);
     if (!session) {
-      // After a rotation all sessions are new to the key, and garbage must not use up their tries.
+      // After a key rotation, every session is unknown to the new key. Sessions that are known from
+      // an earlier key bypass the rate limit, so that a flood of garbage cannot lock them out.
       const isKnown = this.#keys.some(({ sessions }) => sessions.has(name));
       if (!isKnown && !this.#mayTryUnknown(now)) return 'tooManyUnknown';
       const key = deriveSessionKey(installed.key, this.#clusterName, bytes.subarray(2, 2 + SESSION_BYTES));
       session = { key, window: new ReplayWindow() };
-      // At once, so that forged datagrams of a known session cost only one derivation.
+      // Store the session before authenticating, so that forged datagrams of a known session cost
+      // only one key derivation.
       if (isKnown) remember(installed.sessions, name, session);
     }
-    // The counter of a notice's sender may be forged too, and a replayed notice does nothing.
+    // Skip the replay check for a notice, which reports a forged counter. The counter of the
+    // notice's own sender may have been forged too, and replaying a notice has no effect.
     const isNotice = bytes[0] === NOTICE;
     if (!isNotice && !session.window.isFresh(counter)) return 'replayed';
     const plaintext = this.#decrypt(bytes, session.key);
@@ -185,7 +194,7 @@ export class GossipCipher {
       decipher.final();
       return plaintext;
     } catch {
-      // This is how Node.js reports a wrong tag.
+      // `final` throws if the authentication tag is wrong.
       return undefined;
     }
   }
@@ -219,7 +228,10 @@ function remember(sessions: Map<string, Session>, name: string, session: Session
   if (!oldest.done) sessions.delete(oldest.value);
 }
 
-/** RFC 5869. Each session has its own key, so a counter is enough as nonce. */
+/**
+ * Derives a session's key with HKDF (RFC 5869). Each session has its own key, so a counter is a
+ * safe nonce.
+ */
 function deriveSessionKey(key: GossipKey, clusterName: string, session: Uint8Array): Buffer {
   const info = Buffer.concat([Buffer.from('rpcnet gossip 1'), session]);
   return Buffer.from(hkdfSync('sha256', key.secret, Buffer.from(clusterName), info, GOSSIP_KEY_BYTES));
@@ -232,7 +244,10 @@ function nonceOf(header: Buffer): Buffer {
 }
 
 const VERSION = 1;
-/** In place of the version. */
+/**
+ * The first byte of a control message that reports a replayed counter. A gossip datagram has its
+ * version there.
+ */
 const NOTICE = 0x81;
 const NOTICE_BYTES = 16;
 const SESSION_BYTES = 8;
@@ -244,20 +259,23 @@ export const OVERHEAD_BYTES: number = HEADER_BYTES + TAG_BYTES;
 
 const OPENING_KEYS = 2;
 const MAX_REMEMBERED_KEYS = 4;
-/** More than a cluster has members, so that only sessions of past lives are forgotten. */
+/**
+ * The most sessions per key. This exceeds the size of a cluster, so that only sessions of former
+ * processes are forgotten.
+ */
 const MAX_SESSIONS = 20_000;
 const MAX_UNKNOWN_PER_SECOND = 2_000;
 
 /**
- * The last 1024 counters of a sender that were seen, as in RFC 6479: a ring of bits, cleared a word
- * at a time. Older counters count as seen.
+ * An anti-replay window as in RFC 6479. It tracks which of a sender's last 1024 counters were seen,
+ * in a ring of bits that is cleared a word at a time. Older counters count as seen.
  *
- * The ring is allocated when a second counter of one window arrives. In a large cluster most
- * senders never need it.
+ * The ring is allocated only when a second counter within the window arrives. In a large cluster,
+ * most senders never need it.
  */
 export class ReplayWindow {
   #words: Uint32Array | undefined;
-  /** The highest counter seen; -1 before the first. */
+  /** The highest counter seen, or -1 before the first datagram. */
   #highest = -1;
 
   get highest(): number {
@@ -306,5 +324,5 @@ function bitOf(counter: number): number {
 }
 
 const WINDOW = 1024;
-/** One more than the window has, because whole words are cleared. */
+/** The ring has one word more than the window needs, because whole words are cleared at a time. */
 const WORDS = WINDOW / 32 + 1;

@@ -1,6 +1,7 @@
 /**
- * A join token is never sent. Each side sends a proof of it that is bound to the certificate of the
- * server, so a server that gets a proof cannot use it at a server with another certificate.
+ * Authentication by a shared secret, the join token. The token is never sent. Each side sends an
+ * HMAC of the server's certificate fingerprint instead, so a server that receives such a proof
+ * cannot reuse it at a server with another certificate.
  */
 
 import { createHmac, timingSafeEqual } from 'node:crypto';
@@ -8,20 +9,22 @@ import type { Peer } from '../../base/interfaces/transport.ts';
 import type { CallContext } from '../../rpc/service.ts';
 import { type Metadata, metadataText } from '../../rpc/wire/metadata.ts';
 
-/** Checks the proofs of callers. */
+/** Verifies that callers have a join token. */
 export class JoinTokens {
   readonly #tokens: readonly string[];
   readonly #fingerprints: (peer: Peer) => readonly string[];
 
-  /** `fingerprints` returns those of the certificates that a caller may have seen. */
+  /**
+   * `fingerprints` returns the fingerprints of the server certificates that a caller may have seen.
+   */
   constructor(tokens: readonly string[], fingerprints: (peer: Peer) => readonly string[]) {
     this.#tokens = tokens;
     this.#fingerprints = fingerprints;
   }
 
   /**
-   * Returns this server's proof of the token that the caller has proved; undefined if it has proved
-   * none.
+   * Verifies the caller's proof of a join token, and returns this server's proof of the same token.
+   * Returns undefined if the caller has proved no token.
    */
   answer({ peer, metadata }: CallContext): string | undefined {
     const proof = metadataText(metadata, JOIN_PROOF_KEY);
@@ -36,14 +39,14 @@ export class JoinTokens {
 }
 
 /**
- * The metadata that proves the token to this server. Never send it over a connection with another
- * certificate.
+ * Returns the metadata that proves the join token to the given server. Never send it over a
+ * connection with another certificate.
  */
 export function proofFor({ certificate }: Peer, token: string): Metadata {
   return certificate === undefined ? {} : { [JOIN_PROOF_KEY]: proofOf(token, 'caller', certificate.fingerprint256) };
 }
 
-/** Whether the answer of this server proves that it has the token. */
+/** Whether the server's response proves that it has the join token. */
 export function isProofBy({ certificate }: Peer, token: string, answer: string): boolean {
   return certificate !== undefined && isSame(answer, proofOf(token, 'server', certificate.fingerprint256));
 }
@@ -51,7 +54,9 @@ export function isProofBy({ certificate }: Peer, token: string, answer: string):
 /** Metadata key of a caller's proof. */
 export const JOIN_PROOF_KEY = 'rpcnet-join-proof';
 
-/** The role keeps a server from answering with the proof that it got. */
+/**
+ * Computes a proof. The role is part of it, so that a server cannot simply echo the caller's proof.
+ */
 function proofOf(token: string, role: 'caller' | 'server', fingerprint: string): string {
   return createHmac('sha256', token).update(`rpcnet join ${role} ${fingerprint}`).digest('hex');
 }

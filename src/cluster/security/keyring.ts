@@ -1,47 +1,49 @@
 import { createHash, createHmac, randomBytes } from 'node:crypto';
 
-/** A secret that all nodes of a cluster share: its holder can read and write gossip. */
+/** A secret that all nodes of a cluster share. Its holder can read and write gossip. */
 export interface GossipKey {
-  /** One byte in every datagram that names its key, so that two keys can be valid at a time. */
+  /**
+   * One byte that identifies the key in every datagram, so that two keys can be valid at a time.
+   */
   readonly id: number;
   readonly secret: Uint8Array;
 }
 
 /**
- * How far a key rotation is. Each step starts when every node that answers has taken the one
- * before, so that all datagrams stay readable.
+ * The phase of a key rotation. Each phase starts when every responding node has reached the
+ * previous phase, so that all datagrams stay readable.
  *
  * | phase | encrypts with | decrypts with | ends when |
  * |---|---|---|---|
  * | `installing` | the previous key | both | every node has the new key |
- * | `using` | the new key | both | every node uses it, and datagrams under way have arrived |
+ * | `using` | the new key | both | every node uses it, and datagrams in flight have arrived |
  * | `settled` | the key | the key | the next rotation begins |
  */
 export type KeyPhase = 'installing' | 'using' | 'settled';
 
 /**
- * The valid gossip keys: one, or two while one replaces the other. Of two keyrings, all nodes keep
- * the greater one.
+ * The valid gossip keys: one key, or two during a rotation. When two nodes have different keyrings,
+ * both keep the keyring that {@link compareKeyrings} ranks higher.
  */
 export interface Keyring {
   /**
-   * Made with the first key and kept by its successors, also on both sides of a partition. Tells
-   * clusters with the same name apart.
+   * A random id that tells clusters with the same name apart. It is created with the first key and
+   * survives every rotation, on both sides of a partition.
    */
   readonly clusterId: string;
-  /** Rotations so far. */
+  /** How many times the key has been rotated. */
   readonly generation: number;
   readonly phase: KeyPhase;
   /** The newest key. */
   readonly key: GossipKey;
-  /** The key before it, until the rotation is settled. */
+  /** The key that is being replaced. Undefined once the rotation is settled. */
   readonly previous: GossipKey | undefined;
   /**
-   * The `coverOf` the nodes that were expelled when the key was made. When it changes, the key must
-   * be replaced.
+   * The hash (`coverOf`) of the nodes that were expelled when the key was created. The key must be
+   * replaced when the current hash differs.
    */
   readonly madeFor: string;
-  /** The keys come from the options of the nodes: the cluster neither replaces nor rotates them. */
+  /** Whether the keys come from the option `gossipKey`. The cluster never rotates such keys. */
   readonly isConfigured: boolean;
 }
 
@@ -66,8 +68,9 @@ export function configuredKeyring(key: GossipKey, other: GossipKey | undefined):
 }
 
 /**
- * The keyring with a one-way hash in place of each secret: enough for {@link canTalk}, and of no
- * use for gossip. Each `salt` has other hashes, so guesses cannot be prepared.
+ * Returns the keyring with a one-way hash in place of each secret. The result can be compared with
+ * {@link canTalk}, but cannot decrypt gossip. The `salt` keeps an attacker from precomputing the
+ * hashes of guessed keys.
  */
 export function hashedKeyring(keyring: Keyring, salt: string): Keyring {
   const hashed = ({ secret }: GossipKey): GossipKey =>
@@ -78,7 +81,8 @@ export function hashedKeyring(keyring: Keyring, salt: string): Keyring {
 /** The first step of a rotation: adds a new key, which no node encrypts with yet. */
 export function beginRotation(keyring: Keyring, madeFor: string): Keyring {
   let key = createGossipKey();
-  // Different ids tell a datagram of an unknown key from a forged one.
+  // Give the two keys different ids, so that a node that lacks the new key can tell its datagrams
+  // from forged datagrams.
   while (key.id === keyring.key.id) key = createGossipKey();
   const { clusterId, generation } = keyring;
   return {
@@ -92,7 +96,7 @@ export function beginRotation(keyring: Keyring, madeFor: string): Keyring {
   };
 }
 
-/** The next step of a rotation; the same keyring when it is settled. */
+/** Returns the keyring in the next phase of its rotation, or unchanged if it is settled. */
 export function advance(keyring: Keyring): Keyring {
   switch (keyring.phase) {
     case 'installing':
@@ -104,7 +108,7 @@ export function advance(keyring: Keyring): Keyring {
   }
 }
 
-/** The key that encrypts, then the other one that decrypts, if there is one. */
+/** Returns the keys that decrypt, starting with the key that also encrypts. */
 export function validKeys({ phase, key, previous }: Keyring): readonly [GossipKey, ...GossipKey[]] {
   if (previous === undefined) return [key];
   return phase === 'installing' ? [previous, key] : [key, previous];
@@ -121,8 +125,8 @@ function canRead(reader: Keyring, writer: Keyring): boolean {
 }
 
 /**
- * Above 0 when `a` replaces `b`: more rotations, then the later phase, then the smaller secret. The
- * order is total, so all nodes end with the same keyring.
+ * Returns a number above 0 if `a` replaces `b`. The keyring with more rotations wins, then the
+ * later phase, then the smaller secret. The order is total, so all nodes end with the same keyring.
  */
 export function compareKeyrings(a: Keyring, b: Keyring): number {
   if (a.generation !== b.generation) return a.generation - b.generation;
@@ -143,8 +147,8 @@ export function createGossipKey(): GossipKey {
 }
 
 /**
- * The key with this secret. Its id is a byte of the secret's hash, so that two keys rarely share
- * one.
+ * Returns the key with this secret. Its id is a byte of the secret's hash, so that two keys rarely
+ * have the same id.
  */
 export function gossipKey(secret: Uint8Array): GossipKey {
   return { id: createHash('sha256').update(secret).digest()[0] as number, secret };
@@ -154,9 +158,9 @@ export function isSameKey(a: GossipKey, b: GossipKey): boolean {
   return Buffer.compare(a.secret, b.secret) === 0;
 }
 
-/** In the order of a rotation; also their numbers on the wire. */
+/** The phases in the order of a rotation. The index of a phase is its number on the wire. */
 export const PHASES: readonly KeyPhase[] = ['installing', 'using', 'settled'];
-/** Bytes of a secret. */
+/** The length of a gossip key's secret. */
 export const GOSSIP_KEY_BYTES = 32;
 export const CLUSTER_ID_BYTES = 8;
 const NO_SECRET = new Uint8Array(0);

@@ -11,20 +11,24 @@ import {
 import { CLUSTER_ID_BYTES, GOSSIP_KEY_BYTES, type GossipKey, gossipKey, type Keyring, PHASES } from './keyring.ts';
 
 /**
- * The gossip keys and expelled nodes that one node tells another. They travel in calls to verified
- * nodes only, never in datagrams.
+ * The gossip keys and the list of expelled nodes that one node sends to another. They travel only
+ * in calls to verified nodes, and never in datagrams.
  */
 export interface KeysAndExpulsions {
-  /** Undefined from a newcomer without a key, and for a peer that must not get one. */
+  /**
+   * Undefined if the sender is joining and has no key yet, or if the receiver must not get a key.
+   */
   readonly keys: Keyring | undefined;
-  /** Milliseconds since the newest key was made. */
+  /** Milliseconds since the newest key was created. */
   readonly keyAgeMs: number;
   readonly expulsions: readonly Expulsion[];
 }
 
 export const NOTHING_TO_SHARE: KeysAndExpulsions = { keys: undefined, keyAgeMs: 0, expulsions: [] };
 
-/** Writes the length first, so that newer versions can append fields. */
+/**
+ * Encodes the keys and expulsions with a length prefix, so that newer versions can append fields.
+ */
 export function writeKeysAndExpulsions(writer: ByteWriter, state: KeysAndExpulsions): void {
   const inner = new ByteWriter(256);
   writeKeys(inner, state);
@@ -33,7 +37,10 @@ export function writeKeysAndExpulsions(writer: ByteWriter, state: KeysAndExpulsi
   writer.writeBytes(inner.take());
 }
 
-/** @throws MalformedBytesError for anything that no correct node writes. */
+/**
+ * Decodes what {@link writeKeysAndExpulsions} has written.
+ * @throws MalformedBytesError for anything that no correct node writes.
+ */
 export function readKeysAndExpulsions(reader: ByteReader): KeysAndExpulsions {
   const inner = new ByteReader(reader.readBytesView());
   const { keys, keyAgeMs } = readKeys(inner);
@@ -83,7 +90,8 @@ function writeKey(writer: ByteWriter, { id, secret }: GossipKey): void {
 function readKey(reader: ByteReader): GossipKey {
   const id = reader.readUint8();
   const key = gossipKey(Uint8Array.from(reader.readRawView(GOSSIP_KEY_BYTES)));
-  // With a wrong id, other nodes would drop its datagrams as those of an unknown key.
+  // The id is derived from the secret. If this node used a wrong id, other nodes would drop its
+  // datagrams as encrypted with an unknown key.
   if (key.id !== id) throw new MalformedBytesError(`the gossip key has id ${key.id}, not ${id}`);
   return key;
 }
@@ -145,8 +153,8 @@ const CONFIGURED = 2;
 const EXPELLED = 1;
 const VOUCHED_FOR = 2;
 
-/** Counters above this are rejected. */
+/** The highest key generation or expulsion version that is accepted. */
 const MAX_COUNTER: number = 2 ** 48;
 const MIN_EXPULSION_BYTES = 7;
-/** SHA-256 as colon-separated hexadecimal has 95. */
+/** A SHA-256 fingerprint in colon-separated hexadecimal has 95 characters. */
 const MAX_FINGERPRINT_CHARACTERS = 128;

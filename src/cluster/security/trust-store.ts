@@ -29,40 +29,40 @@ import type { KeysAndExpulsions } from './keys-and-expulsions.ts';
 /** What changed in a {@link TrustStore}. */
 export type TrustChange =
   /**
-   * The keys of another side of the cluster replaced those of this side, whose other nodes need
-   * them too.
+   * This node has replaced its keys by the unrelated keys of another part of the cluster, for
+   * example after a partition. The nodes that shared its old keys need the new keys too.
    */
   | { readonly kind: 'keysReplaced' }
   | { readonly kind: 'expelled'; readonly expulsion: Expulsion }
   /** An expelled node may join again. */
   | { readonly kind: 'readmitted'; readonly nodeId: string }
-  /** Another node expelled more nodes than this one follows without a second voucher. */
+  /** A peer has reported more expulsions than this node accepts without a second confirmation. */
   | { readonly kind: 'doubted'; readonly nodeIds: readonly string[]; readonly by: string }
-  /** Another node refused this one because of an expulsion that this one did not know of. */
+  /** A peer has refused this node because of an expulsion that this node did not know of. */
   | { readonly kind: 'refused'; readonly expulsion: Pick<Expulsion, 'version' | 'reason'>; readonly by: string };
 
-/** What a {@link TrustStore} needs. */
+/** The dependencies and settings of a {@link TrustStore}. */
 interface TrustStoreOptions {
   readonly nodeId: string;
   readonly clock: Clock;
-  /** Gets every new key. */
+  /** The cipher in which every new key is installed. */
   readonly cipher: GossipCipher;
   /** The fingerprint of this node's own certificate. */
   readonly ownFingerprint: () => string | undefined;
-  /** Whether a node is alive or suspect in the view. */
+  /** Whether a node is alive or suspect in the member list. */
   readonly isMember: (nodeId: string) => boolean;
   /** The keys in this node's options, if there are any. They never change. */
   readonly configured: Keyring | undefined;
   /**
-   * How long the old key of this side still decrypts after the key of another side replaced it, in
-   * milliseconds.
+   * For how many milliseconds the old key still decrypts after it was replaced by the unrelated key
+   * of another part of the cluster.
    */
   readonly overlapMs: number;
 }
 
 /**
- * The gossip keys and the expelled nodes that this node knows. Nothing else changes them;
- * `ClusterSecurity` decides when to rotate.
+ * Holds the gossip keys and the list of expelled nodes, and merges what peers report into them. No
+ * other class changes them. `ClusterSecurity` decides when to rotate the key.
  */
 export class TrustStore {
   readonly #options: TrustStoreOptions;
@@ -70,19 +70,20 @@ export class TrustStore {
   readonly #limit: ExpulsionLimit;
   readonly #listeners: ((change: TrustChange) => void)[] = [];
   #keys: Keyring | undefined;
-  /** When the newest key was made, and when its present phase began here. */
+  /** When the newest key was created. */
   #madeAtMs = 0;
+  /** When the current phase of the key rotation began on this node. */
   #phaseSinceMs = 0;
   #expulsions: readonly Expulsion[] = [];
-  /** Since when nodes are expelled for which the key was not replaced. */
+  /** When the set of expelled nodes last changed, which makes a new gossip key necessary. */
   #exposedSinceMs = 0;
   #vainRotations = 0;
   /**
-   * The key in use when this node last learned of an expulsion. The expelled node may have a copy,
-   * regardless of `madeFor`.
+   * The key that was in use when this node last learned of an expulsion. The expelled node may have
+   * a copy of that key, even if the keyring claims to have been created after the expulsion.
    */
   #exposedKey: GossipKey | undefined;
-  /** The key of the last rotation that began here. */
+  /** The key of the last rotation that this node began. */
   #ownKey: GossipKey | undefined;
 
   constructor(options: TrustStoreOptions) {
@@ -100,19 +101,22 @@ export class TrustStore {
     return this.#expulsions;
   }
 
-  /** Milliseconds since the newest key was made. */
+  /** Milliseconds since the newest key was created. */
   get keyAgeMs(): number {
     return this.#keys === undefined ? 0 : this.#options.clock.now() - this.#madeAtMs;
   }
 
-  /** Milliseconds that the rotation under way has spent in its phase; 0 without a rotation. */
+  /** Milliseconds that the current key rotation has spent in its phase, or 0 without a rotation. */
   get unsettledMs(): number {
     return this.#keys === undefined || this.#keys.phase === 'settled'
       ? 0
       : this.#options.clock.now() - this.#phaseSinceMs;
   }
 
-  /** Milliseconds for which an expelled node may have known the key; 0 when none does. */
+  /**
+   * For how many milliseconds an expelled node may have known the current key, or 0 if the key is
+   * safe.
+   */
   get exposedMs(): number {
     const { keys } = this;
     if (keys === undefined || keys.isConfigured) return 0;
@@ -122,14 +126,14 @@ export class TrustStore {
   }
 
   /**
-   * How often the key was replaced since then, and not for the nodes that are expelled here: other
-   * nodes expel others.
+   * How many new keys since the last expulsion or readmission were created for a different set of
+   * expelled nodes than this node has. That happens while nodes disagree on who is expelled.
    */
   get vainRotations(): number {
     return this.#vainRotations;
   }
 
-  /** Whether the newest key is from a rotation that began here. */
+  /** Whether the newest key comes from a rotation that this node began. */
   get hasOwnKey(): boolean {
     return this.#keys !== undefined && this.#ownKey !== undefined && isSameKey(this.#keys.key, this.#ownKey);
   }
@@ -139,31 +143,35 @@ export class TrustStore {
     this.#listeners.push(listener);
   }
 
-  /** What other nodes get. */
+  /** Returns the keys and expulsions to send to another node. */
   snapshot(): KeysAndExpulsions {
     return { keys: this.#keys, keyAgeMs: this.keyAgeMs, expulsions: this.#expulsions };
   }
 
-  /** What other nodes get when this one calls them, and so has not heard their list yet. */
+  /**
+   * Returns the keys and expulsions to send in a request. The peer's own list is not known yet, so
+   * this leaves out the expulsions that a new node has from its only peer so far, which may be
+   * expelled itself.
+   */
   snapshotForCall(): KeysAndExpulsions {
     return { ...this.snapshot(), expulsions: this.#without(this.#limit.unconfirmed) };
   }
 
   /**
-   * What a seed gets before it has shown who it is: no key, and only hashes of configured ones,
-   * which must be compared.
+   * Returns what to send to a seed that has not been verified yet. That includes no key. Configured
+   * keys are sent as hashes, so that the seed can compare them with its own.
    */
   snapshotForSeed(self: Newcomer): KeysAndExpulsions {
     return { ...this.snapshotForCall(), keys: this.#hashedFor(self) };
   }
 
-  /** Returns the keys, and makes the first one if there is none. */
+  /** Returns the keys, after creating the first key if there is none. */
   ensureKeys(): Keyring {
     this.#keys ?? this.#setKeys(createKeyring(coverOf(this.#expulsions)), 0);
     return this.#keys as Keyring;
   }
 
-  /** Begins a rotation unless one is under way. */
+  /** Begins a key rotation, unless a rotation is already in progress. */
   beginRotation(): void {
     const keys = this.ensureKeys();
     if (keys.phase !== 'settled' || keys.isConfigured) return;
@@ -171,27 +179,29 @@ export class TrustStore {
     this.#ownKey = this.#keys?.key;
   }
 
-  /** Takes the next step of the rotation under way. */
+  /** Moves the current key rotation to its next phase. */
   advance(): void {
     const keys = this.ensureKeys();
     if (!keys.isConfigured && keys.phase !== 'settled') this.#setKeys(advance(keys), this.keyAgeMs);
   }
 
   /**
+   * Checks that a peer's keys are compatible with this node's keys.
    * @throws RpcError `FAILED_PRECONDITION` when one of the two nodes has a configured key that the
-   * other one cannot read.
+   * other node lacks.
    */
   expectAgreement(theirs: Keyring | undefined): void {
     expectCanTalk(this.#options.configured, theirs);
   }
 
-  /** Like {@link expectAgreement}, for the keys in a {@link snapshotForSeed}. */
+  /** Like {@link expectAgreement}, but for the hashed keys in a join request. */
   expectAgreementWithNewcomer(hashed: Keyring | undefined, newcomer: Newcomer): void {
     expectCanTalk(this.#hashedFor(newcomer), hashed);
   }
 
   /**
-   * Adopts what another node knows and this one does not. It need not follow all expulsions.
+   * Merges a peer's keys and expulsions into this store. Expulsions above the rate limit of
+   * {@link ExpulsionLimit} are not accepted.
    * @throws RpcError as {@link expectAgreement}.
    */
   adopt(
@@ -207,48 +217,50 @@ export class TrustStore {
     const { followed, doubted } = this.#limit.weigh(told, { from, known: this.#expulsions, isWaitingForSeed });
     const admitted = followed.filter(({ nodeId }) => !this.isExpelled(nodeId));
     this.#follow(followed);
-    // Only now: new keys are passed on at once, and must not reach a node that they were made to
-    // exclude.
+    // Adopt the keys only after the expulsions. New keys are passed on at once, and must not reach
+    // the node that they were created to exclude.
     this.adoptKeys(theirs);
     if (admitted.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;
     if (doubted.length > 0) this.#notify({ kind: 'doubted', nodeIds: doubted.map(({ nodeId }) => nodeId), by: from });
   }
 
   /**
-   * Adopts all that the seed of a newcomer knows about other nodes. @throws RpcError as
-   * {@link expectAgreement}; `UNAVAILABLE` for a key that could never be replaced.
+   * Adopts the keys and the whole list of expulsions from the first seed that accepts this node.
+   * @throws RpcError as {@link expectAgreement}; `UNAVAILABLE` for a key that could never be
+   * replaced.
    */
   adoptFromSeed(theirs: KeysAndExpulsions, from: string): void {
     const told = this.#believable(theirs, from).map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
     const isExposed = told.some(({ nodeId, isExpelled }) => isExpelled && this.#certificates.of(nodeId).length > 0);
     if (isExposed) this.#exposedKey = this.#keys?.key;
-    // An expelled node came first, and may even have chosen the present key. That must not become
+    // If an expelled node called this node before the seed responded, it may know the current key,
+    // or may even have chosen it. Take the seed's key then, so that the current key cannot become
     // the key of the cluster.
     if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs, { isForced: isExposed });
     this.#follow(told);
   }
 
   /**
-   * Adopts the keys of another node, if they are newer. @throws RpcError as
-   * {@link expectAgreement}.
+   * Adopts the keys of another node, if they are newer.
+   * @throws RpcError as {@link expectAgreement}.
    */
   adoptKeys({ keys, keyAgeMs }: KeysAndExpulsions): void {
     if (keys) this.#adoptKeys(keys, keyAgeMs);
   }
 
-  /** Whether this node has newer keys than another one. */
+  /** Whether this node has newer keys than `theirs`. */
   isAheadOf(theirs: Keyring): boolean {
     return this.#keys !== undefined && !this.#keys.isConfigured && compareKeyrings(this.#keys, theirs) > 0;
   }
 
-  /** Expels a node, or vouches for the expulsion that another node decided. */
+  /** Expels a node, or confirms its expulsion if another node has already decided it. */
   expel(nodeId: string, reason: string): void {
     const held = this.#expulsions.find((expulsion) => expulsion.isExpelled && expulsion.nodeId === nodeId);
     if (held) this.#follow([{ ...held, isVouchedFor: true }]);
     else this.#decide({ nodeId, isExpelled: true, reason });
   }
 
-  /** Returns false when the node was not expelled. */
+  /** Readmits an expelled node. Returns false if the node was not expelled. */
   readmit(nodeId: string): boolean {
     if (!this.isExpelled(nodeId)) return false;
     this.#decide({ nodeId, isExpelled: false, reason: '' });
@@ -256,8 +268,8 @@ export class TrustStore {
   }
 
   /**
-   * The node named `by` refused this one because of an expulsion, which may be older than its
-   * readmission.
+   * Records that the peer `by` has refused this node as expelled. The refusal is ignored if this
+   * node knows a decision about itself that is at least as new, such as its readmission.
    */
   noteRefusal(expulsion: Pick<Expulsion, 'version' | 'reason'>, by: string): void {
     const known = this.#expulsions.find(({ nodeId }) => nodeId === this.#options.nodeId);
@@ -268,7 +280,7 @@ export class TrustStore {
     return this.#expulsions.some((expulsion) => expulsion.isExpelled && expulsion.nodeId === nodeId);
   }
 
-  /** The expulsions that may bar a peer, by its name or its certificate. */
+  /** Returns the expulsions that may ban a peer, by its name or its certificate. */
   findExpulsions(peer: {
     readonly nodeId: string | undefined;
     readonly fingerprint: string | undefined;
@@ -292,17 +304,18 @@ export class TrustStore {
   }
 
   /**
-   * The highest generation or version that is believed. It grows with the time, so there is always
-   * room above it. A limit relative to this node's own counters would let a member raise them step
-   * by step, until no other node believes them.
+   * The highest key generation or expulsion version that is accepted. It grows with the clock, so a
+   * higher value can always follow. A limit relative to this node's own counters would let a
+   * malicious member raise them step by step, until no other node accepts them.
    */
   get #maxCounter(): number {
     return this.#options.clock.wallNow();
   }
 
   /**
-   * Nothing that a node says about itself: it could readmit itself in advance, or expel itself and
-   * choose the key that is made for that. Nothing about the name under which operators call.
+   * Filters the decisions that a peer reports. Drops decisions about the peer itself, because it
+   * could readmit itself in advance, or expel itself and then choose the new key. Also drops
+   * decisions about the operators' name `*`, and impossibly high versions.
    */
   #believable({ expulsions }: KeysAndExpulsions, from: string): readonly Expulsion[] {
     return expulsions.filter(
@@ -310,7 +323,7 @@ export class TrustStore {
     );
   }
 
-  /** The list without the expulsions of these nodes, unless this node vouches for them. */
+  /** Returns the list without the unconfirmed expulsions of these nodes. */
   #without(nodeIds: readonly string[]): readonly Expulsion[] {
     return this.#expulsions.filter(
       ({ nodeId, isExpelled, isVouchedFor }) => !isExpelled || isVouchedFor || !nodeIds.includes(nodeId),
@@ -324,7 +337,8 @@ export class TrustStore {
   #adoptKeys(theirs: Keyring, ageMs: number, { isForced = false } = {}): void {
     this.expectAgreement(theirs);
     const ours = this.#keys;
-    // Without a key this node cannot take part, so its join must fail.
+    // A key with an impossible generation is normally ignored. But a node that has no key at all
+    // cannot take part, so its join must fail.
     if (!ours && theirs.generation > this.#maxCounter)
       throw new RpcError(
         'UNAVAILABLE',
@@ -339,7 +353,10 @@ export class TrustStore {
     this.#notify({ kind: 'keysReplaced' });
   }
 
-  /** The other nodes of this side use the old key until they get the new one. */
+  /**
+   * Keeps decrypting with the old key for a while, because the nodes that shared it with this node
+   * go on using it until they get the new key.
+   */
   #keepDecrypting(old: GossipKey, keys: Keyring): void {
     const { cipher, clock, overlapMs } = this.#options;
     const [encrypting, other] = validKeys(keys);
@@ -376,8 +393,8 @@ export class TrustStore {
       if (isExpelled) this.#notify({ kind: 'expelled', expulsion });
       else if (wasExpelled) this.#notify({ kind: 'readmitted', nodeId });
     }
-    // They were taken back, or the list was full: no part of this node may go on treating them as
-    // expelled.
+    // The remaining entries have vanished from the list, because they were revoked or the list was
+    // full. Report them as readmitted, so that no component keeps treating them as expelled.
     for (const { nodeId, isExpelled } of before.values()) if (isExpelled) this.#notify({ kind: 'readmitted', nodeId });
   }
 
@@ -385,7 +402,7 @@ export class TrustStore {
     for (const listener of this.#listeners) listener(change);
   }
 
-  /** Adds the certificates that the expelled node showed here. */
+  /** Adds the certificates that the expelled node has presented to this node. */
   #withCertificates(expulsion: Expulsion): Expulsion {
     if (!expulsion.isExpelled) return expulsion;
     const known = { ...expulsion, fingerprints: this.#certificates.of(expulsion.nodeId), shared: [] };

@@ -11,37 +11,40 @@ import { formatAddress, type HostPort, parseAddress } from '../../base/util/addr
 import { waitFor } from '../../base/util/wait.ts';
 import { shuffled } from '../swim/member.ts';
 
-/** An address behind a seed. */
+/** One of the addresses to which a seed resolves. */
 export interface SeedTarget {
   /** `host:port` */
   readonly address: string;
-  /** The name of the host, if the seed has one, else its address. */
+  /** The host name that resolved to this address, or the IP address if the seed has no name. */
   readonly host: string;
-  /** For messages: the address, with the seed if that is a name. */
+  /** The text for logs and errors: the address, together with the seed if the seed is a name. */
   readonly label: string;
 }
 
-/** The addresses behind a seed at one moment. */
+/** The result of resolving a seed once. */
 export interface SeedTargets {
   readonly seed: Seed;
   /**
-   * In the order of use. A later tier (SRV records with a higher priority number) is used only when
-   * no node of the earlier ones was reached.
+   * The addresses, grouped by SRV priority in the order of use. A later tier (a higher priority
+   * number) is used only when no node of the earlier tiers was reached.
    */
   readonly tiers: readonly (readonly SeedTarget[])[];
   /** Names that could not be resolved: the seed itself, or targets of its SRV records. */
   readonly failures: readonly { readonly label: string; readonly error: RpcError }[];
 }
 
-/** What a {@link SeedResolver} needs. */
+/** The dependencies of a {@link SeedResolver}. */
 interface SeedResolverOptions {
   readonly clock: Clock;
   readonly random: Random;
-  /** Default: host names are not resolved, and there are no SRV records. */
+  /**
+   * Resolves host names and SRV records. Without it, host names are used as they are, and SRV seeds
+   * fail.
+   */
   readonly names?: NameResolver | undefined;
 }
 
-/** Resolves seeds to addresses. Nothing is cached. */
+/** Resolves seeds to addresses through DNS (address and SRV records). Nothing is cached. */
 export class SeedResolver {
   readonly #options: SeedResolverOptions;
 
@@ -49,7 +52,7 @@ export class SeedResolver {
     this.#options = options;
   }
 
-  /** Never rejects: errors are among the failures. */
+  /** Resolves one seed. Never rejects, and returns errors in `failures` instead. */
   async find(seed: Seed): Promise<SeedTargets> {
     try {
       return seed.kind === 'host' ? await this.#findHost(seed) : await this.#findService(seed);
@@ -96,7 +99,10 @@ export class SeedResolver {
     }
   }
 
-  /** In random order, so that nodes that start together do not all ask the same one first. */
+  /**
+   * Returns the addresses of a host in random order, so that nodes that start together do not all
+   * call the same address first.
+   */
   async #targets(seed: Seed, { host, port }: HostPort): Promise<readonly SeedTarget[]> {
     const addresses = shuffled(await this.#addresses(host), this.#options.random).slice(0, MAX_RECORDS);
     return addresses.map((ip) => {
@@ -110,7 +116,9 @@ export class SeedResolver {
     return names === undefined ? Promise.resolve([host]) : this.#inTime(host, names.addresses(host));
   }
 
-  /** Limits the wait, so that a silent name server does not hold up the other seeds. */
+  /**
+   * Limits the time of a DNS lookup, so that a silent name server does not hold up the other seeds.
+   */
   async #inTime<T>(name: string, answer: Promise<T>): Promise<T> {
     if ((await waitFor(answer, { clock: this.#options.clock, ms: LOOKUP_TIMEOUT_MS })) === 'timeout')
       throw new RpcError(
@@ -122,8 +130,8 @@ export class SeedResolver {
 }
 
 /**
- * Orders SRV records of one priority at random, those with a higher weight more likely first (RFC
- * 2782, "Weight").
+ * Orders the SRV records of one priority at random, so that records with a higher weight are more
+ * likely to come first (RFC 2782, "Weight").
  */
 export function orderByWeight(records: readonly ServiceRecord[], random: Random): readonly ServiceRecord[] {
   const rest = shuffled(records, random).sort((a, b) => Number(a.weight > 0) - Number(b.weight > 0));
@@ -140,21 +148,26 @@ export function orderByWeight(records: readonly ServiceRecord[], random: Random)
   return ordered;
 }
 
-/** The system's own tries take about as long. */
+/** The timeout of a DNS lookup. The operating system's own attempts take about as long. */
 const LOOKUP_TIMEOUT_MS = 5_000;
-/** In one answer: limits the memory that a name server can use. */
+/**
+ * The most records that are used from one DNS response, so that a name server cannot exhaust this
+ * node's memory.
+ */
 const MAX_RECORDS = 256;
 
 /**
- * Remembers the addresses behind seeds and which nodes answered there, to tell which of these nodes
- * are already present.
+ * Remembers the addresses of each seed and which node responded at each address, in order to tell
+ * which addresses lead to nodes that are already members.
  */
 export class SeedPresence {
   readonly #addresses = new Map<Seed, readonly string[]>();
-  /** The address by which the node is known that answered at an address last. */
+  /** Maps a seed's address to the advertised address of the node that last responded there. */
   readonly #answeredBy = new Map<string, string>();
 
-  /** A seed was resolved. Without a result, the addresses from before are kept. */
+  /**
+   * Stores the addresses of a resolved seed. If the lookup found none, the old addresses are kept.
+   */
   noteResolved({ seed, tiers }: SeedTargets): void {
     if (tiers.some((tier) => tier.length > 0))
       this.#addresses.set(
@@ -163,21 +176,21 @@ export class SeedPresence {
       );
   }
 
-  /** The node that answered at `address` is known by `nodeAddress`. */
+  /** Records that the node that responded at `address` advertises `nodeAddress`. */
   noteAnswer(address: string, nodeAddress: string): void {
     this.#answeredBy.set(address, nodeAddress);
   }
 
-  /** Forgets the answers at addresses that no seed has any more. */
+  /** Forgets which nodes responded at addresses that no seed resolves to any more. */
   forgetOthers(): void {
     const known = new Set([...this.#addresses.values()].flat());
     for (const address of this.#answeredBy.keys()) if (!known.has(address)) this.#answeredBy.delete(address);
   }
 
   /**
-   * Whether the node with this address is one of the few behind the seed. With many, the others
-   * remain for a returning node to find, and looking up the name whenever one of them leaves would
-   * burden the name servers.
+   * Whether the seed leads to the node with this address. Always false for a seed with many
+   * addresses: a restarted node can still find the cluster through the other addresses, and
+   * resolving the name whenever one of those nodes leaves would burden the name servers.
    */
   isBehind(seed: Seed, nodeAddress: string): boolean {
     const addresses = this.#addresses.get(seed) ?? [seed.text];
@@ -187,7 +200,7 @@ export class SeedPresence {
     );
   }
 
-  /** The targets whose nodes are not among those `present`. */
+  /** Returns the targets that do not lead to any of the members that are `present`. */
   absent(targets: readonly SeedTarget[], present: ReadonlySet<string>): readonly SeedTarget[] {
     const isPresent = ({ address }: SeedTarget): boolean => this.#isPresent(address, present);
     const complete = new Set(
@@ -197,8 +210,8 @@ export class SeedPresence {
   }
 
   /**
-   * The targets that count as present only because a node with another address answered there last.
-   * Other nodes may be behind them too.
+   * Returns the targets at which a member with a different advertised address responded last. Such
+   * a target may be a load balancer, which can lead to other nodes too.
    */
   indirect(targets: readonly SeedTarget[], present: ReadonlySet<string>): readonly SeedTarget[] {
     return targets.filter(({ address }) => !present.has(address) && this.#isPresent(address, present));
@@ -208,14 +221,15 @@ export class SeedPresence {
     return targets.some(({ address }) => this.#isPresent(address, present));
   }
 
-  /** Whether all nodes in the first tier of the seed are present. */
+  /** Whether all addresses in the seed's first tier lead to members that are `present`. */
   isComplete({ tiers }: SeedTargets, present: ReadonlySet<string>): boolean {
     const first = tiers.find((tier) => tier.length > 0);
     return first !== undefined && this.absent(first, present).length === 0;
   }
 
   /**
-   * Behind NAT or a load balancer, a node is known by another address than the one that reaches it.
+   * Whether an address leads to a member. Behind NAT or a load balancer, the member advertises a
+   * different address than the address that was dialed.
    */
   #isPresent(address: string, present: ReadonlySet<string>): boolean {
     const answeredBy = this.#answeredBy.get(address);
@@ -223,7 +237,10 @@ export class SeedPresence {
   }
 }
 
-/** A node listens on IPv4 or IPv6, while its name may have addresses of both. */
+/**
+ * Whether all IPv4 addresses, or all IPv6 addresses, of a host lead to members. One IP version is
+ * enough, because a node may listen on only one while its name has addresses of both.
+ */
 function hasCompleteFamily(
   targets: readonly SeedTarget[],
   host: string,
@@ -248,7 +265,7 @@ export type Seed =
   | { readonly kind: 'host'; readonly text: string; readonly host: string; readonly port: number }
   | { readonly kind: 'service'; readonly text: string; readonly name: string };
 
-/** Returns undefined for an invalid seed. */
+/** Parses a seed. Returns undefined if it is invalid. */
 export function parseSeed(text: string): Seed | undefined {
   const service = /^srv:(?!\d+$)([^\s:/[\]]+)$/.exec(text)?.[1];
   if (service !== undefined) return { kind: 'service', text, name: service };
@@ -256,7 +273,10 @@ export function parseSeed(text: string): Seed | undefined {
   return address === undefined || address.port === 0 ? undefined : { kind: 'host', text, ...address };
 }
 
-/** Parses seeds and removes duplicates. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Parses seeds and removes duplicates.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
 export function expectSeeds(seeds: readonly string[]): readonly Seed[] {
   if (!Array.isArray(seeds) || seeds.length === 0)
     throw invalidArgument('seeds', 'a list of at least one host:port', seeds);
