@@ -56,7 +56,7 @@ export class LoadFollowing {
     };
   }
 
-  note(report: LoadReport): void {
+  publish(report: LoadReport): void {
     for (const listener of this.#listeners) callListener(this.#runtime.logger, 'load', () => listener(report));
   }
 
@@ -70,7 +70,7 @@ export class LoadFollowing {
 
   #schedule(): void {
     if (this.#isClosed) return;
-    this.#timer ??= this.#runtime.clock.schedule(EVERY_MS, () => this.#askBalancers(), { unref: true });
+    this.#timer ??= this.#runtime.clock.schedule(POLL_INTERVAL_MS, () => this.#askBalancers(), { unref: true });
   }
 
   #askBalancers(): void {
@@ -94,4 +94,4 @@ export class LoadFollowing {
   }
 }
 
-const EVERY_MS = 1_000;
+const POLL_INTERVAL_MS = 1_000;

@@ -26,7 +26,7 @@ export async function findOwnHost(
   const targets = found
     .flatMap(({ tiers }) => tiers.flat())
     .map(({ host, address }) => ({ host, ip: parseAddress(address)?.host ?? '' }));
-  const reachable = targets.filter(({ ip }) => !isIpv4 || !ip.includes(':')).slice(0, MAX_ASKED);
+  const reachable = targets.filter(({ ip }) => !isIpv4 || !ip.includes(':')).slice(0, MAX_ROUTE_LOOKUPS);
   const own = (await Promise.all(reachable.map(({ ip }) => network.hostSeenFrom?.(ip)))).filter(
     (ip) => ip !== undefined,
   );
@@ -34,8 +34,8 @@ export async function findOwnHost(
   return (
     own.find((ip) => !LOOPBACK.test(ip)) ??
     (isLocalCluster ? own[0] : undefined) ??
-    (await network.hostSeenFrom?.(OTHER_NETWORK)) ??
-    (isIpv4 ? undefined : await network.hostSeenFrom?.(OTHER_IPV6_NETWORK)) ??
+    (await network.hostSeenFrom?.(DEFAULT_ROUTE_TARGET)) ??
+    (isIpv4 ? undefined : await network.hostSeenFrom?.(DEFAULT_ROUTE_TARGET_IPV6)) ??
     own[0]
   );
 }
@@ -50,7 +50,7 @@ export async function findListenAddress(listen: string, network: DatagramNetwork
   // Ignore a failed lookup here, because the attempt to listen will report it.
   const ips = (await network.names?.addresses(host).catch(() => undefined)) ?? [];
   const isOwn = ips.some((ip) => isOwnNameOnLoopback(host, ip, network)) && ips.every((ip) => LOOPBACK.test(ip));
-  return isOwn && (await network.hostSeenFrom?.(OTHER_NETWORK)) ? formatAddress('0.0.0.0', port) : listen;
+  return isOwn && (await network.hostSeenFrom?.(DEFAULT_ROUTE_TARGET)) ? formatAddress('0.0.0.0', port) : listen;
 }
 
 /**
@@ -88,11 +88,11 @@ export async function findOwnAddress(
 }
 
 const LOOPBACK = /^(?:127\.|::1$)/u;
-const MAX_ASKED = 16;
+const MAX_ROUTE_LOOKUPS = 16;
 /**
  * An address for finding the default route. It is reserved for documentation (RFC 5737), so no
  * machine has it, and the route to it is the route to all other networks.
  */
-const OTHER_NETWORK = '192.0.2.1';
+const DEFAULT_ROUTE_TARGET = '192.0.2.1';
 /** An IPv6 address for finding the default route, reserved for documentation by RFC 3849. */
-const OTHER_IPV6_NETWORK = '2001:db8::1';
+const DEFAULT_ROUTE_TARGET_IPV6 = '2001:db8::1';

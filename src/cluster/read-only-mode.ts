@@ -7,7 +7,7 @@ interface ReadOnlyModeOptions {
   readonly swim: Swim;
   readonly joiner: Pick<SeedJoiner, 'expectsOthers'>;
   /** The option `readOnlyWithoutQuorum`. */
-  readonly isWanted: boolean;
+  readonly isEnabled: boolean;
 }
 
 /**
@@ -22,7 +22,7 @@ export class ReadOnlyMode {
    * The phase of the node's start. In `joining` and `alone`, the node is read-only until it meets
    * another node. Only `alone` logs a warning, because every normal start passes through `joining`.
    */
-  #start: 'joining' | 'alone' | 'over' = 'over';
+  #startupPhase: 'joining' | 'alone' | 'over' = 'over';
   #reason: string | undefined;
   #isLogged = false;
   #isFrozen = false;
@@ -32,20 +32,20 @@ export class ReadOnlyMode {
   }
 
   /** Records that this node is starting with seeds. */
-  noteJoining(): void {
-    this.#start = 'joining';
+  recordJoining(): void {
+    this.#startupPhase = 'joining';
     this.update();
   }
 
   /** Records that a seed has accepted this node, or that this node has started a new cluster. */
-  noteJoined(): void {
-    this.#start = 'alone';
+  recordJoined(): void {
+    this.#startupPhase = 'alone';
     this.update();
   }
 
   /** Stops waiting for other nodes, because the unreachable nodes were stopped permanently. */
   forgetOthers(): void {
-    this.#start = 'over';
+    this.#startupPhase = 'over';
     this.update();
   }
 
@@ -53,13 +53,16 @@ export class ReadOnlyMode {
    * Recomputes the mode after a change of the membership. This is cheap if there is no partition.
    */
   update(): void {
-    const { server, swim, joiner, isWanted } = this.#options;
-    if (!isWanted || this.#isFrozen) return;
-    if (this.#start !== 'over' && (!joiner.expectsOthers || swim.nodes().length > 1)) this.#start = 'over';
-    if (this.#start !== 'over') this.#set(ALONE);
+    const { server, swim, joiner, isEnabled } = this.#options;
+    if (!isEnabled || this.#isFrozen) return;
+    if (this.#startupPhase !== 'over' && (!joiner.expectsOthers || swim.nodes().length > 1))
+      this.#startupPhase = 'over';
+    if (this.#startupPhase !== 'over') this.#set(NO_SEED_REASON);
     else
       this.#set(
-        swim.partition.isPartitioned && !swim.partition.hasQuorum(server.runtime.clock.now()) ? MINORITY : undefined,
+        swim.partition.isPartitioned && !swim.partition.hasQuorum(server.runtime.clock.now())
+          ? NO_QUORUM_REASON
+          : undefined,
       );
   }
 
@@ -77,7 +80,7 @@ export class ReadOnlyMode {
     const { server } = this.#options;
     if (reason !== this.#reason) server.setReadOnly(reason);
     this.#reason = reason;
-    const isLogged = reason !== undefined && this.#start !== 'joining';
+    const isLogged = reason !== undefined && this.#startupPhase !== 'joining';
     if (isLogged === this.#isLogged) return;
     this.#isLogged = isLogged;
     if (isLogged) server.runtime.logger.warn('read-only: only methods marked safe are served', { reason });
@@ -85,5 +88,5 @@ export class ReadOnlyMode {
   }
 }
 
-const MINORITY = 'its cluster is partitioned and this side has no quorum (readOnlyWithoutQuorum)';
-const ALONE = 'it has reached none of its other seeds since it started (readOnlyWithoutQuorum)';
+const NO_QUORUM_REASON = 'its cluster is partitioned and this side has no quorum (readOnlyWithoutQuorum)';
+const NO_SEED_REASON = 'it has reached none of its other seeds since it started (readOnlyWithoutQuorum)';

@@ -36,16 +36,16 @@ export class EventLog {
     return this.#events;
   }
 
-  note(event: ClusterEvent): void {
+  record(event: ClusterEvent): void {
     const { kind } = event;
-    if ('node' in event) this.#noteSidecar(event.node);
+    if ('node' in event) this.#trackSidecar(event.node);
     if (!FREQUENT.has(kind)) this.#add(kind, this.#textOf(event));
     if (event.kind === 'nodeJoined' && serverAddressOf(event.node) === undefined)
       this.#joins.set(this.#events.at(-1) as LoggedEvent, event.node.nodeId);
     if (event.kind === 'nodeTagsUpdated' && serverAddressOf(event.node) !== undefined) this.#renameJoin(event.node);
     if (event.kind === 'nodeReaped') this.#conditions.delete(event.node.nodeId);
     else if (event.kind === 'nodeJoined' || event.kind === 'nodeRestarted' || event.kind === 'nodeTagsUpdated')
-      this.#noteCondition(event.node);
+      this.#logConditionChange(event.node);
   }
 
   /**
@@ -58,7 +58,7 @@ export class EventLog {
     );
   }
 
-  #noteSidecar(node: TaggedNode & { readonly state: NodeState }): void {
+  #trackSidecar(node: TaggedNode & { readonly state: NodeState }): void {
     const address = serverAddressOf(node);
     if (address !== undefined && node.state === 'alive') this.#servers.set(node.nodeId, address);
     else this.#servers.delete(node.nodeId);
@@ -76,7 +76,7 @@ export class EventLog {
     return `sidecar ${eventText({ ...event, node: { ...event.node, tags: {} } })}; ${address} has another one`;
   }
 
-  #noteCondition(node: TaggedNode): void {
+  #logConditionChange(node: TaggedNode): void {
     const { condition = 'ready', reason } = modelServerOf(node) ?? {};
     if (condition === (this.#conditions.get(node.nodeId) ?? 'ready')) return;
     if (condition === 'ready') this.#conditions.delete(node.nodeId);

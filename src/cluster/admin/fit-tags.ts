@@ -11,14 +11,14 @@ import { tagBytes } from '../swim/tags.ts';
  */
 export function fitTags(nodes: readonly NodeInfo[]): readonly NodeInfo[] {
   const sized = nodes.map((node) => ({ node, rank: (isActive(node.state) ? 0 : MAX_BYTES) + sizeOf(node) }));
-  const whole = new Set<NodeInfo>();
-  let left = MAX_BYTES;
+  const unshortened = new Set<NodeInfo>();
+  let remainingBytes = MAX_BYTES;
   for (const { node } of sized.sort((a, b) => a.rank - b.rank)) {
-    left -= Buffer.byteLength(JSON.stringify(node.tags) + (JSON.stringify(node.services) ?? ''));
-    if (left < 0) break;
-    whole.add(node);
+    remainingBytes -= Buffer.byteLength(JSON.stringify(node.tags) + (JSON.stringify(node.services) ?? ''));
+    if (remainingBytes < 0) break;
+    unshortened.add(node);
   }
-  return nodes.map((node) => (whole.has(node) ? node : shortened(node)));
+  return nodes.map((node) => (unshortened.has(node) ? node : shortened(node)));
 }
 
 function shortened(node: NodeInfo): NodeInfo {

@@ -36,7 +36,7 @@ export function netEvents(events: readonly ClusterEvent[]): readonly ClusterEven
  * because the `nodeLeft` before it has already made the change.
  */
 type NodeEvent = Exclude<Extract<ClusterEvent, { readonly node: unknown }>, { readonly kind: 'nodeExpelled' }>;
-type Presence = 'absent' | 'alive' | 'suspect' | 'failed' | 'left';
+type ListedState = 'absent' | 'alive' | 'suspect' | 'failed' | 'left';
 
 /**
  * Whether the event changes a node's entry in the member list, so that a later snapshot of all
@@ -57,43 +57,45 @@ function addTo(byNode: Map<string, NodeEvent[]>, event: NodeEvent): void {
  * the membership that the subscriber knew and the latest membership, and drops those in between.
  */
 function netOfNode(events: readonly NodeEvent[]): readonly NodeEvent[] {
-  const lives = splitIntoLives(events);
-  const [first = []] = lives;
-  const last = lives.at(-1) ?? first;
-  return lives.length === 1 || before(first) === 'absent' ? netOfLife(last) : [...netOfLife(first), ...netOfLife(last)];
+  const memberships = splitIntoMemberships(events);
+  const [first = []] = memberships;
+  const last = memberships.at(-1) ?? first;
+  return memberships.length === 1 || stateBefore(first) === 'absent'
+    ? netOfMembership(last)
+    : [...netOfMembership(first), ...netOfMembership(last)];
 }
 
 /**
  * Splits the events of a node into its periods of membership. A period ends when the node leaves,
  * or when it is removed from the member list.
  */
-function splitIntoLives(events: readonly NodeEvent[]): readonly (readonly NodeEvent[])[] {
-  const lives: NodeEvent[][] = [];
-  let life: NodeEvent[] = [];
+function splitIntoMemberships(events: readonly NodeEvent[]): readonly (readonly NodeEvent[])[] {
+  const memberships: NodeEvent[][] = [];
+  let membership: NodeEvent[] = [];
   events.forEach((event, i) => {
-    life.push(event);
+    membership.push(event);
     const isEnd = event.kind === 'nodeReaped' || (event.kind === 'nodeLeft' && events[i + 1]?.kind !== 'nodeReaped');
     if (!isEnd && i < events.length - 1) return;
-    lives.push(life);
-    life = [];
+    memberships.push(membership);
+    membership = [];
   });
-  return lives;
+  return memberships;
 }
 
-function netOfLife(events: readonly NodeEvent[]): readonly NodeEvent[] {
-  const was = before(events);
-  const is = after(events);
-  if (is === 'absent') return netOfEnd(events, was);
-  const begin = beginning(events, was, is);
-  const from = begin === undefined ? was : 'alive';
+function netOfMembership(events: readonly NodeEvent[]): readonly NodeEvent[] {
+  const initialState = stateBefore(events);
+  const finalState = stateAfter(events);
+  if (finalState === 'absent') return netOfEnd(events, initialState);
+  const begin = beginning(events, initialState, finalState);
+  const from = begin === undefined ? initialState : 'alive';
   const kept = [
     begin,
-    changeOf(events, from, is),
-    begin === undefined || begin.kind === 'nodeRecovered' ? tagsOf(events, is) : undefined,
+    changeOf(events, from, finalState),
+    begin === undefined || begin.kind === 'nodeRecovered' ? tagsOf(events, finalState) : undefined,
   ];
   const net = kept.filter((event) => event !== undefined);
   const { node } = events.at(-1) as NodeEvent;
-  if (is === 'alive') return net.map((event) => ({ ...event, node }));
+  if (finalState === 'alive') return net.map((event) => ({ ...event, node }));
   // If the node ends up suspect or gone, it was still alive when it joined or recovered. So only
   // the last event gets the node's current state.
   const lastVersion = Math.max(...net.map((event) => event.version));
@@ -106,9 +108,9 @@ function netOfLife(events: readonly NodeEvent[]): readonly NodeEvent[] {
  * with its removal, because the subscriber may still list an earlier process of that node as
  * departed, and must remove that entry too.
  */
-function netOfEnd(events: readonly NodeEvent[], was: Presence): readonly NodeEvent[] {
+function netOfEnd(events: readonly NodeEvent[], initialState: ListedState): readonly NodeEvent[] {
   const end = events.slice(-1);
-  if (was === 'failed' || was === 'left') return end;
+  if (initialState === 'failed' || initialState === 'left') return end;
   return [lastOf(events, 'nodeJoined'), lastOf(events, 'nodeFailed') ?? lastOf(events, 'nodeLeft'), ...end].filter(
     (event) => event !== undefined,
   );
@@ -118,17 +120,21 @@ function netOfEnd(events: readonly NodeEvent[], was: Presence): readonly NodeEve
  * Returns the event by which the node appeared: it joined, restarted, or recovered from a failure
  * without failing again.
  */
-function beginning(events: readonly NodeEvent[], was: Presence, is: Presence): NodeEvent | undefined {
-  if (was === 'absent') return lastOf(events, 'nodeJoined');
+function beginning(
+  events: readonly NodeEvent[],
+  initialState: ListedState,
+  finalState: ListedState,
+): NodeEvent | undefined {
+  if (initialState === 'absent') return lastOf(events, 'nodeJoined');
   const restarted = lastOf(events, 'nodeRestarted');
   if (restarted !== undefined)
     return { ...restarted, previous: firstOf(events, 'nodeRestarted')?.previous ?? restarted.previous };
-  const recovered = was === 'failed' && is !== 'failed' ? firstOf(events, 'nodeRecovered') : undefined;
+  const recovered = initialState === 'failed' && finalState !== 'failed' ? firstOf(events, 'nodeRecovered') : undefined;
   return recovered;
 }
 
 /** Returns the event that takes a node from the state `from` to the state `to`. */
-function changeOf(events: readonly NodeEvent[], from: Presence, to: Presence): NodeEvent | undefined {
+function changeOf(events: readonly NodeEvent[], from: ListedState, to: ListedState): NodeEvent | undefined {
   if (from === to) return undefined;
   switch (to) {
     case 'alive': {
@@ -146,9 +152,9 @@ function changeOf(events: readonly NodeEvent[], from: Presence, to: Presence): N
   }
 }
 
-function tagsOf(events: readonly NodeEvent[], is: Presence): NodeEvent | undefined {
+function tagsOf(events: readonly NodeEvent[], finalState: ListedState): NodeEvent | undefined {
   const last = lastOf(events, 'nodeTagsUpdated');
-  if (last === undefined || is === 'absent' || !isActive(is)) return undefined;
+  if (last === undefined || finalState === 'absent' || !isActive(finalState)) return undefined;
   const previousTags = firstOf(events, 'nodeTagsUpdated')?.previousTags ?? last.previousTags;
   // An update whose tags are unchanged means that the node has added a service.
   const hasNewService = events.some(
@@ -158,7 +164,7 @@ function tagsOf(events: readonly NodeEvent[], is: Presence): NodeEvent | undefin
 }
 
 /** Returns the state in which the subscriber knew the node before the first of these events. */
-function before(events: readonly NodeEvent[]): Presence {
+function stateBefore(events: readonly NodeEvent[]): ListedState {
   const event = events[0] as NodeEvent;
   switch (event.kind) {
     case 'nodeJoined':
@@ -178,7 +184,7 @@ function before(events: readonly NodeEvent[]): Presence {
   }
 }
 
-function after(events: readonly NodeEvent[]): Presence {
+function stateAfter(events: readonly NodeEvent[]): ListedState {
   const event = events.at(-1) as NodeEvent;
   return event.kind === 'nodeReaped' ? 'absent' : event.node.state;
 }

@@ -1,21 +1,21 @@
 /** The inputs and outputs of the state machine that moves keys between workers. */
 import type { Tags } from '../swim/node-info.ts';
-import type { Sight } from './key-peer.ts';
-import type { Rival, Share } from './share.ts';
-import type { Life, Standing } from './standing.ts';
+import type { GossipState } from './key-peer.ts';
+import type { Claimant, KeyAssignment } from './share.ts';
+import type { NodeInstance, OwnershipStatus } from './standing.ts';
 
 /** The cluster's membership, as one service of the local worker sees it. */
 export interface HandoffView {
-  readonly self: Rival;
+  readonly self: Claimant;
   /** Whether the local worker has joined, is ready, and matches the service's tag filter. */
   readonly isReady: boolean;
   /** All other nodes, by node id. */
-  readonly nodes: ReadonlyMap<string, Life & { readonly sight: Sight; readonly tags: Tags }>;
-  readonly reach: Reach;
+  readonly nodes: ReadonlyMap<string, NodeInstance & { readonly gossipState: GossipState; readonly tags: Tags }>;
+  readonly quorum: QuorumState;
   /** How many nodes are silent, suspect, or failed and still counted for the quorum. */
   readonly lostCount: number;
   /** How many nodes respond, including the local node. */
-  readonly heardCount: number;
+  readonly respondingCount: number;
   /** Whether a worker with these tags shares the service's keys with the local worker. */
   matches(tags: Tags): boolean;
 }
@@ -27,30 +27,30 @@ export interface HandoffView {
  * - `uncertain`: half of the nodes or more do not respond, but have not been declared failed yet.
  * - `minority`: so many nodes have been declared failed that the remaining nodes have no quorum.
  */
-export type Reach = 'majority' | 'silent' | 'minority';
+export type QuorumState = 'majority' | 'uncertain' | 'minority';
 
 /**
  * Whether at least as many nodes are silent as respond. A single silent node never counts as half,
  * so that the survivor of a two-node cluster keeps serving.
  */
-export function isHalf(silent: number, heard: number): boolean {
-  return silent >= Math.max(2, heard);
+export function hasLostHalf(silent: number, responding: number): boolean {
+  return silent >= Math.max(2, responding);
 }
 
 /** An action that the state machine asks its caller to carry out. */
 export type HandoffEffect =
   /** Send the status as a request, and pass the result to `handleResponse`. */
-  | { readonly kind: 'sendStanding'; readonly to: Life; readonly standing: Standing }
+  | { readonly kind: 'sendStatus'; readonly to: NodeInstance; readonly status: OwnershipStatus }
   /** Exchange membership lists with the peer, because gossip has missed a change of that peer. */
-  | { readonly kind: 'syncView'; readonly peer: Life }
+  | { readonly kind: 'syncView'; readonly peer: NodeInstance }
   /**
    * End the calls for keys outside the assignment, run the application's `onOwnersChange`
    * listeners, and then call `handleReleased`.
    */
-  | { readonly kind: 'release'; readonly share: Share; readonly isStale: boolean }
+  | { readonly kind: 'release'; readonly assignment: KeyAssignment; readonly isStale: boolean }
   | { readonly kind: 'warn'; readonly about: HandoffWarning; readonly nodeId?: string };
 
-export type HandoffWarning = 'silentPeer' | 'unreachablePeer' | 'fenced' | 'fenceExpired' | 'replaced';
+export type HandoffWarning = 'silentPeer' | 'unreachablePeer' | 'fenced' | 'fenceExpired' | 'takenOver';
 
 /**
  * How long calls wait for nodes that do not respond.

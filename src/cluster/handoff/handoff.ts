@@ -6,12 +6,12 @@
  * There is no coordinator. Rendezvous hashing ranks any two workers for a key in the same order,
  * regardless of which other workers exist, so it is enough that each pair of workers agrees.
  */
-import { type HandoffEffect, type HandoffView, isHalf, MAX_WAIT_MS } from './effects.ts';
-import type { KeyPeer } from './key-peer.ts';
+import { type HandoffEffect, type HandoffView, hasLostHalf, MAX_WAIT_MS } from './effects.ts';
+import type { HandoffPeer } from './key-peer.ts';
 import { KeyPeers } from './key-peers.ts';
 import { Releases } from './releases.ts';
-import { outranks, Share } from './share.ts';
-import { type Life, type Phase, type Standing, wantsKeys } from './standing.ts';
+import { KeyAssignment, outranks } from './share.ts';
+import { type NodeInstance, type OwnershipStatus, type Phase, wantsKeys } from './standing.ts';
 
 interface HandoffOptions {
   /** How long gossip takes to introduce two workers that start at the same time. */
@@ -43,24 +43,24 @@ interface HandoffOptions {
 export class Handoff {
   readonly #options: HandoffOptions;
   readonly #peers = new KeyPeers();
-  readonly #releases: Releases;
+  readonly #listeners: Releases;
   readonly #effects: HandoffEffect[] = [];
   #view: HandoffView;
   #state: { readonly phase: Phase; readonly since: number } = { phase: 'idle', since: 0 };
   /**
    * Since when the worker has owned keys without interruption, and its tags when it claimed them.
    */
-  #tenure: { since: number | undefined; tags: Standing['tags'] } = { since: undefined, tags: {} };
+  #ownership: { since: number | undefined; tags: OwnershipStatus['tags'] } = { since: undefined, tags: {} };
   #fence: Fence = { kind: 'open' };
   /** The keys for which calls may start. Undefined while the worker is unsure what it owns. */
-  #served: Share | undefined;
+  #assignment: KeyAssignment | undefined;
   #sequence = 0;
   #dueAt = Number.POSITIVE_INFINITY;
 
   constructor(view: HandoffView, options: HandoffOptions) {
     this.#view = view;
     this.#options = options;
-    this.#releases = new Releases(new Share(view.self));
+    this.#listeners = new Releases(new KeyAssignment(view.self));
   }
 
   get phase(): Phase {
@@ -76,10 +76,10 @@ export class Handoff {
    * the key is moving to the worker, and is refused otherwise (rule 1).
    */
   check(hash: number): 'run' | 'hold' | 'refuse' {
-    const { latest } = this.#releases;
-    if (this.#served?.owns(hash) && (latest === this.#served || latest.holds(hash))) return 'run';
+    const { started } = this.#listeners;
+    if (this.#assignment?.owns(hash) && (started === this.#assignment || started.holds(hash))) return 'run';
     if (!wantsKeys(this.phase)) return 'refuse';
-    return this.#peers.all.some((peer) => peer.isLastingRival && outranks(peer, this.#view.self, hash))
+    return this.#peers.all.some((peer) => peer.isStableClaimant && outranks(peer, this.#view.self, hash))
       ? 'refuse'
       : 'hold';
   }
@@ -91,26 +91,26 @@ export class Handoff {
    * state. A read-only call (`isSafe`) on a worker without a majority is not reported. Otherwise
    * the majority would have to discard its valid state when the partition heals.
    */
-  noteServed(hash: number, isSafe: boolean, now: number): void {
-    if (!isSafe || this.#fence.kind === 'open') this.#peers.noteServed(this.#view.self, hash, now);
+  recordServed(hash: number, isSafe: boolean, now: number): void {
+    if (!isSafe || this.#fence.kind === 'open') this.#peers.recordServed(this.#view.self, hash, now);
   }
 
   /** Applies a change of the cluster's membership. */
   handleView(view: HandoffView, now: number): void {
-    const wasAsking = this.#isAsking;
+    const wasQuerying = this.#isQuerying;
     // List the peers before applying the view. A view that loses the majority may also declare a
     // peer failed, and that peer must still be contacted, because it may be running on the other
     // side of a partition.
-    const workers = this.#peers.all.filter(({ takesPart }) => takesPart);
+    const workers = this.#peers.all.filter(({ isParticipant }) => isParticipant);
     this.#view = view;
-    const { added, returned } = this.#peers.follow(view, now);
-    this.#ask(wasAsking ? added : returned);
-    if (view.isReady) this.#tenure.tags = view.self.tags;
+    const { added, recovered } = this.#peers.applyView(view, now);
+    this.#query(wasQuerying ? added : recovered);
+    if (view.isReady) this.#ownership.tags = view.self.tags;
     if (!view.isReady && wantsKeys(this.phase)) {
       this.#state = { phase: 'retiring', since: now };
       for (const peer of this.#peers.all) peer.withdrawClaim();
     }
-    this.#followReach(workers, now);
+    this.#updateFence(workers, now);
   }
 
   /**
@@ -120,62 +120,65 @@ export class Handoff {
    */
   handleAbsence(pausedMs: number): void {
     for (const peer of this.#peers.all) peer.discountPause(pausedMs);
-    this.#ask(this.#peers.all);
+    this.#query(this.#peers.all);
   }
 
   /**
    * Applies a status from a peer. Call {@link respondTo} before the next {@link poll}, or the local
    * status is sent twice: in the response, and in a request of its own.
    */
-  handleRequest(standing: Standing, now: number): void {
-    const wasAsking = this.#isAsking;
-    const tookPart = this.#peers.find(standing)?.takesPart;
-    const peer = this.#peers.meet(standing, this.#view, now);
-    if (!peer?.isNewer(standing)) return;
-    if (standing.claims && !this.#view.matches(standing.tags)) return peer.markUntagged();
-    const isStale = this.#isConfession(standing, peer, now);
-    const wasAsked = peer.question !== undefined;
-    peer.hear(standing, this.#view.self.epoch, now);
+  handleRequest(status: OwnershipStatus, now: number): void {
+    const wasQuerying = this.#isQuerying;
+    const wasParticipant = this.#peers.find(status)?.isParticipant;
+    const peer = this.#peers.findOrAdd(status, this.#view, now);
+    if (!peer?.isNewer(status)) return;
+    if (status.claims && !this.#view.matches(status.tags)) return peer.markNotSharing();
+    const isStale = this.#reportsTakeover(status, peer, now);
+    const wasQueried = peer.pendingQuery !== undefined;
+    peer.applyStatus(status, this.#view.self.epoch, now);
     if (isStale) {
-      this.#effects.push({ kind: 'warn', about: 'replaced', nodeId: peer.nodeId });
-      this.#dropStale(now);
-    } else if (wasAsking && !tookPart) this.#ask([peer]);
-    if (wasAsked) this.#meetHolders(standing.holders, now);
+      this.#effects.push({ kind: 'warn', about: 'takenOver', nodeId: peer.nodeId });
+      this.#dropStaleState(now);
+    } else if (wasQuerying && !wasParticipant) this.#query([peer]);
+    if (wasQueried) this.#queryUnknownHolders(status.holders, now);
   }
 
   /** Returns the local status for a response, or undefined if the two workers share no keys. */
-  respondTo(life: Life, now: number): Standing | undefined {
-    const peer = this.#peers.find(life);
-    if (peer === undefined || peer.state === 'untagged') return undefined;
-    const standing = this.#standingFor(peer, this.#peers.holders(this.#view.self), now);
-    peer.outbox.noteResponse(standing);
-    return standing;
+  respondTo(instance: NodeInstance, now: number): OwnershipStatus | undefined {
+    const peer = this.#peers.find(instance);
+    if (peer === undefined || peer.state === 'notSharing') return undefined;
+    const status = this.#statusFor(peer, this.#peers.holders(this.#view.self), now);
+    peer.schedule.recordResponse(status);
+    return status;
   }
 
   /** Applies the result of a `sendStatus` effect. */
-  handleResponse(to: Life, response: Standing | 'untagged' | 'failed', now: number): void {
+  handleResponse(to: NodeInstance, response: OwnershipStatus | 'notSharing' | 'failed', now: number): void {
     const peer = this.#peers.find(to);
-    const request = peer?.outbox.noteEnd(response === 'failed', now);
+    const request = peer?.schedule.finishRequest(response === 'failed', now);
     if (typeof response === 'object') return this.handleRequest(response, now);
     // Ignore the result of a request that was sent before the pending query, because the peer may
     // have changed since then.
-    if (peer === undefined || (peer.question && peer.question.id !== request?.question)) return;
-    if (response === 'untagged') return peer.markUntagged();
-    peer.recordFailedRequest(this.#view.reach === 'majority');
+    if (peer === undefined || (peer.pendingQuery && peer.pendingQuery.id !== request?.question)) return;
+    if (response === 'notSharing') return peer.markNotSharing();
+    peer.recordFailedRequest(this.#view.quorum === 'majority');
     // Gossip will never report the failure of a peer that it does not know. So remove such a peer
     // here, once gossip has had enough time to introduce it.
-    if (peer.sight === 'unknown' && now >= (peer.silentSince ?? Number.NEGATIVE_INFINITY) + 2 * this.#options.gossipMs)
-      this.#peers.forget(peer);
+    if (
+      peer.gossipState === 'unknown' &&
+      now >= (peer.silentSince ?? Number.NEGATIVE_INFINITY) + 2 * this.#options.gossipMs
+    )
+      this.#peers.remove(peer);
   }
 
   /** Records that the listeners of the last `release` effect have finished. */
   handleReleased(): void {
-    this.#releases.end();
+    this.#listeners.finish();
   }
 
   /** Schedules a run of the listeners, so that a new listener gets the current assignment. */
   handleNewListener(): void {
-    this.#releases.repeat();
+    this.#listeners.repeat();
   }
 
   /**
@@ -183,38 +186,38 @@ export class Handoff {
    * the worker's keys, the local state is marked stale, so that the application's listeners do not
    * save it over newer state.
    */
-  handleDeadline(mayBeReplaced: boolean, now: number): void {
-    if (mayBeReplaced || this.#isInDoubt) this.#dropStale(now);
+  handleDeadline(mayBeTakenOver: boolean, now: number): void {
+    if (mayBeTakenOver || this.#isInDoubt) this.#dropStaleState(now);
   }
 
   /** Advances the state machine, and returns the effects that the caller must carry out. */
   poll(now: number): readonly HandoffEffect[] {
     this.#checkFence(now);
-    this.#dueAt = this.#peers.limitWaits(wantsKeys(this.phase), now, this.#effects);
+    this.#dueAt = this.#peers.checkTimeouts(wantsKeys(this.phase), now, this.#effects);
     if (this.#fence.kind === 'closed')
-      this.#wakeAt(this.#fence.since + (this.#fence.isCutOff ? MAX_WAIT_MS : RESPONSE_MS));
-    this.#advance(now);
-    this.#release();
-    this.#send(now);
+      this.#wakeAt(this.#fence.since + (this.#fence.isCutOff ? MAX_WAIT_MS : CONTACT_TIMEOUT_MS));
+    this.#advancePhase(now);
+    this.#updateAssignment();
+    this.#sendStatuses(now);
     this.#repairView(now);
     return this.#effects.splice(0);
   }
 
   get #isInDoubt(): boolean {
-    return this.#fence.kind === 'closed' || this.#peers.owes('confession');
+    return this.#fence.kind === 'closed' || this.#peers.hasPending('takeover');
   }
 
-  get #isAsking(): boolean {
-    return this.phase === 'claiming' || this.#peers.owes('confession');
+  get #isQuerying(): boolean {
+    return this.phase === 'claiming' || this.#peers.hasPending('takeover');
   }
 
-  #ask(peers: readonly KeyPeer[]): void {
-    if (this.phase !== 'idle') this.#peers.ask(peers, this.phase === 'claiming' ? 'release' : 'confession');
+  #query(peers: readonly HandoffPeer[]): void {
+    if (this.phase !== 'idle') this.#peers.query(peers, this.phase === 'claiming' ? 'release' : 'takeover');
   }
 
   #claim(now: number): void {
     this.#state = { phase: 'claiming', since: now };
-    this.#ask(this.#peers.all);
+    this.#query(this.#peers.all);
   }
 
   /**
@@ -222,13 +225,13 @@ export class Handoff {
    * contact with yet. If two workers start at the same time, at least one of them learns of the
    * other in this way, even before gossip has introduced them.
    */
-  #meetHolders(holders: readonly Life[], now: number): void {
-    for (const life of holders) {
-      const known = this.#peers.find(life);
-      if (known !== undefined && (known.takesPart || known.state !== 'open')) continue;
-      const peer = this.#peers.meet(life, this.#view, now);
-      peer?.presumeClaim();
-      if (peer) this.#ask([peer]);
+  #queryUnknownHolders(holders: readonly NodeInstance[], now: number): void {
+    for (const instance of holders) {
+      const known = this.#peers.find(instance);
+      if (known !== undefined && (known.isParticipant || known.state !== 'active')) continue;
+      const peer = this.#peers.findOrAdd(instance, this.#view, now);
+      peer?.assumeClaim();
+      if (peer) this.#query([peer]);
     }
   }
 
@@ -241,16 +244,16 @@ export class Handoff {
    * takeover is evaluated only once, or a delayed repetition of the report could invalidate state
    * that was loaded in the meantime.
    */
-  #isConfession({ stoodInAt, sentAt, toEpoch }: Standing, peer: KeyPeer, now: number): boolean {
-    if (stoodInAt === undefined || stoodInAt === peer.standing?.stoodInAt || toEpoch !== this.#view.self.epoch)
+  #reportsTakeover({ stoodInAt, sentAt, toEpoch }: OwnershipStatus, peer: HandoffPeer, now: number): boolean {
+    if (stoodInAt === undefined || stoodInAt === peer.status?.stoodInAt || toEpoch !== this.#view.self.epoch)
       return false;
-    return now - (sentAt - stoodInAt) > (this.#tenure.since ?? Number.POSITIVE_INFINITY);
+    return now - (sentAt - stoodInAt) > (this.#ownership.since ?? Number.POSITIVE_INFINITY);
   }
 
-  #dropStale(now: number): void {
-    if (this.#tenure.since === undefined) return;
-    this.#tenure.since = undefined;
-    this.#releases.markStale();
+  #dropStaleState(now: number): void {
+    if (this.#ownership.since === undefined) return;
+    this.#ownership.since = undefined;
+    this.#listeners.markStale();
     if (wantsKeys(this.phase)) this.#claim(now);
   }
 
@@ -259,16 +262,16 @@ export class Handoff {
    * Behind a closed fence, the worker holds its calls and checks whether the other `workers` still
    * respond.
    */
-  #followReach(workers: readonly KeyPeer[], now: number): void {
+  #updateFence(workers: readonly HandoffPeer[], now: number): void {
     const fence = this.#fence;
-    const { reach, lostCount, heardCount } = this.#view;
-    if (reach === 'majority') {
+    const { quorum, lostCount, respondingCount } = this.#view;
+    if (quorum === 'majority') {
       this.#fence = { kind: 'open' };
       // If all other workers kept responding while the majority was lost, none of them has taken
       // over the local keys, so there is no need to query them.
       const wasInContact =
-        fence.kind === 'open' || (fence.kind === 'lifted' && fence.harmlessCount === fence.lostCount);
-      if (!wasInContact) this.#ask(this.#peers.all);
+        fence.kind === 'open' || (fence.kind === 'lifted' && fence.toleratedLostCount === fence.lostCount);
+      if (!wasInContact) this.#query(this.#peers.all);
       // Calls have already waited behind the fence, so that time counts towards the peers' timeout.
       // The peers still get at least MIN_ANSWER_MS.
       const since =
@@ -278,18 +281,18 @@ export class Handoff {
       if (since !== undefined) for (const peer of this.#peers.all) peer.continueWait(since);
     } else if (
       fence.kind === 'open' ||
-      (fence.kind === 'lifted' && isHalf(lostCount - fence.harmlessCount, heardCount))
+      (fence.kind === 'lifted' && hasLostHalf(lostCount - fence.toleratedLostCount, respondingCount))
     )
-      this.#fence = { kind: 'closed', ...this.#contact(workers, now), isCutOff: false };
+      this.#fence = { kind: 'closed', ...this.#startContactCheck(workers, now), isCutOff: false };
     // When many nodes that are not workers die, the losses are noticed one after another. Repeat
     // the check of the workers after each change, so that the losses do not add up to half of the
     // cluster and close the fence again.
     else if (fence.kind === 'lifted' && lostCount !== fence.lostCount)
-      this.#fence = { ...fence, ...this.#contact(workers, now) };
+      this.#fence = { ...fence, ...this.#startContactCheck(workers, now) };
   }
 
-  #contact(workers: readonly KeyPeer[], now: number): Contact {
-    for (const { outbox } of workers) outbox.refresh();
+  #startContactCheck(workers: readonly HandoffPeer[], now: number): ContactCheck {
+    for (const { schedule } of workers) schedule.forceResend();
     return { since: now, workers, lostCount: this.#view.lostCount };
   }
 
@@ -300,13 +303,13 @@ export class Handoff {
     // If every other worker responds, no worker is on the other side of a partition, so it is safe
     // to serve again.
     if (workers.every((peer) => peer.hasRespondedSince(since) || this.#peers.find(peer) === undefined))
-      this.#fence = { kind: 'lifted', since, workers, lostCount, harmlessCount: lostCount };
+      this.#fence = { kind: 'lifted', since, workers, lostCount, toleratedLostCount: lostCount };
     else if (fence.kind === 'lifted') return;
     else if (now >= fence.since + MAX_WAIT_MS) this.#expireFence();
-    else if (now >= fence.since + RESPONSE_MS) {
+    else if (now >= fence.since + CONTACT_TIMEOUT_MS) {
       if (!fence.isCutOff) this.#effects.push({ kind: 'warn', about: 'fenced' });
       this.#fence = { ...fence, isCutOff: true };
-      if (this.#view.reach === 'minority') this.#dropStale(now);
+      if (this.#view.quorum === 'minority') this.#dropStaleState(now);
     }
   }
 
@@ -316,65 +319,66 @@ export class Handoff {
     for (const peer of this.#peers.all) peer.giveUpIfUnanswered();
   }
 
-  #advance(now: number): void {
-    if (this.phase !== 'serving' && this.#releases.isEmpty) this.#tenure.since = undefined;
-    if (this.phase === 'retiring' && this.#releases.isEmpty) {
+  #advancePhase(now: number): void {
+    if (this.phase !== 'serving' && this.#listeners.isEmpty) this.#ownership.since = undefined;
+    if (this.phase === 'retiring' && this.#listeners.isEmpty) {
       this.#state = { phase: 'idle', since: now };
-      this.#peers.noteIdle();
+      this.#peers.recordIdle();
     }
     // Claiming replaces all pending queries. So first wait until every peer has said whether it
     // took over the local keys.
-    if (this.#view.isReady && !wantsKeys(this.phase) && !this.#peers.owes('confession')) {
-      for (const peer of this.#peers.all) if (peer.state === 'unreachable') peer.presumeClaim();
+    if (this.#view.isReady && !wantsKeys(this.phase) && !this.#peers.hasPending('takeover')) {
+      for (const peer of this.#peers.all) if (peer.state === 'unreachable') peer.assumeClaim();
       this.#claim(now);
       this.#wakeAt(now);
     }
-    if (this.phase !== 'claiming' || this.#isInDoubt || this.#releases.isStale || this.#peers.owes('release')) return;
+    if (this.phase !== 'claiming' || this.#isInDoubt || this.#listeners.isStale || this.#peers.hasPending('release'))
+      return;
     // The response of a serving peer lists all workers that hold keys. If no peer is serving, wait
     // for gossip to introduce any workers that are starting at the same time.
-    const knowsAll =
+    const knowsAllHolders =
       this.#view.nodes.size === 0 ||
-      this.#peers.all.some(({ state, standing }) => state === 'open' && standing?.phase === 'serving');
+      this.#peers.all.some(({ state, status }) => state === 'active' && status?.phase === 'serving');
     const readyAt = this.#state.since + this.#options.gossipMs;
-    if (!knowsAll && now < readyAt) return this.#wakeAt(readyAt);
+    if (!knowsAllHolders && now < readyAt) return this.#wakeAt(readyAt);
     this.#state = { phase: 'serving', since: now };
-    this.#tenure.since ??= now;
+    this.#ownership.since ??= now;
   }
 
   /** Recomputes which keys the worker owns, and starts the release of lost keys (rule 3). */
-  #release(): void {
-    const releases = this.#releases;
-    const { isStale } = releases;
-    this.#served = undefined;
+  #updateAssignment(): void {
+    const listeners = this.#listeners;
+    const { isStale } = listeners;
+    this.#assignment = undefined;
     // While a peer may have taken over the local keys, the application's listeners must not run,
     // because they might save stale state. The listeners of a new worker first run when the worker
     // has its keys.
-    if (!isStale && (this.#isInDoubt || (this.phase === 'claiming' && releases.isEmpty))) return;
+    if (!isStale && (this.#isInDoubt || (this.phase === 'claiming' && listeners.isEmpty))) return;
     const peers = this.#peers.all;
-    const share = new Share(this.#view.self, {
+    const assignment = new KeyAssignment(this.#view.self, {
       isOwner: this.phase === 'serving',
-      rivals: peers.filter(({ isRival }) => isRival),
-      withheld: peers.flatMap(({ busy }) => busy),
+      claimants: peers.filter(({ isClaimant }) => isClaimant),
+      unreleased: peers.flatMap(({ busy }) => busy),
       running: isStale ? [] : this.#options.running(),
     });
-    if (releases.begin(share)) this.#effects.push({ kind: 'release', share: releases.latest, isStale });
-    this.#served = share.equals(releases.latest) ? releases.latest : share;
+    if (listeners.tryStart(assignment)) this.#effects.push({ kind: 'release', assignment: listeners.started, isStale });
+    this.#assignment = assignment.equals(listeners.started) ? listeners.started : assignment;
   }
 
-  #send(now: number): void {
+  #sendStatuses(now: number): void {
     const holders = this.#peers.holders(this.#view.self);
     for (const peer of this.#peers.all) {
-      if (!peer.takesPart) continue;
-      const standing = this.#standingFor(peer, holders, now);
-      const dueAt = peer.outbox.dueAt(
-        standing,
+      if (!peer.isParticipant) continue;
+      const status = this.#statusFor(peer, holders, now);
+      const dueAt = peer.schedule.dueAt(
+        status,
         peer.silentSince !== undefined,
-        (hash) => this.#releases.latest.ownerOf(hash) === peer,
+        (hash) => this.#listeners.started.ownerOf(hash) === peer,
       );
       if (dueAt > now) this.#wakeAt(dueAt);
       else {
-        peer.outbox.noteRequest(standing);
-        this.#effects.push({ kind: 'sendStanding', to: peer, standing });
+        peer.schedule.recordRequest(status);
+        this.#effects.push({ kind: 'sendStatus', to: peer, status });
       }
     }
   }
@@ -391,28 +395,28 @@ export class Handoff {
     }
   }
 
-  #standingFor(peer: KeyPeer, { digest, lives }: ReturnType<KeyPeers['holders']>, now: number): Standing {
+  #statusFor(peer: HandoffPeer, { digest, instances }: ReturnType<KeyPeers['holders']>, now: number): OwnershipStatus {
     const { self } = this.#view;
-    const { finished, latest } = this.#releases;
-    const claims = wantsKeys(this.phase) || finished.isOwner || latest.isOwner;
-    const answers = peer.standing?.question ?? 0;
+    const { finished, started } = this.#listeners;
+    const claims = wantsKeys(this.phase) || finished.isOwner || started.isOwner;
+    const answers = peer.status?.question ?? 0;
     return {
       nodeId: self.nodeId,
       epoch: self.epoch,
       address: self.address,
       sequence: ++this.#sequence,
-      tags: this.#tenure.tags,
+      tags: this.#ownership.tags,
       phase: this.phase,
       claims,
       busy: [...finished.busy].filter((hash) => !claims || outranks(peer, self, hash)),
-      question: peer.question?.id ?? 0,
+      question: peer.pendingQuery?.id ?? 0,
       toEpoch: peer.epoch,
       answers,
-      hasReleased: finished.yieldsTo(peer) && latest.yieldsTo(peer),
-      stoodInAt: peer.stoodInAt,
+      hasReleased: finished.yieldsTo(peer) && started.yieldsTo(peer),
+      stoodInAt: peer.takenOverAt,
       sentAt: now,
       digest,
-      holders: answers !== 0 && peer.standing?.digest !== digest ? lives : [],
+      holders: answers !== 0 && peer.status?.digest !== digest ? instances : [],
     };
   }
 
@@ -436,15 +440,15 @@ export class Handoff {
 type Fence =
   | { readonly kind: 'open' | 'expired' }
   /** `isCutOff` is set if another worker has not responded within {@link CONTACT_TIMEOUT_MS}. */
-  | (Contact & { readonly kind: 'closed'; readonly isCutOff: boolean })
+  | (ContactCheck & { readonly kind: 'closed'; readonly isCutOff: boolean })
   /** `toleratedLostCount` is how many nodes were lost when all workers last responded. */
-  | (Contact & { readonly kind: 'lifted'; readonly harmlessCount: number });
+  | (ContactCheck & { readonly kind: 'lifted'; readonly toleratedLostCount: number });
 
 /** A check whether the other workers of the service respond. */
-interface Contact {
+interface ContactCheck {
   readonly since: number;
   /** The workers that must respond. Workers that failed before the check began are left out. */
-  readonly workers: readonly KeyPeer[];
+  readonly workers: readonly HandoffPeer[];
   /** How many nodes were silent, suspect or failed when the check began. */
   readonly lostCount: number;
 }
@@ -453,6 +457,6 @@ interface Contact {
  * How long the other workers have to respond before a worker that has lost the majority concludes
  * that it is cut off.
  */
-const RESPONSE_MS = 2_000;
+const CONTACT_TIMEOUT_MS = 2_000;
 /** The minimum time that peers get to answer a query after the worker has regained a majority. */
 const MIN_ANSWER_MS = 4_000;

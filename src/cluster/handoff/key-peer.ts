@@ -1,15 +1,15 @@
 import { hashText } from '../../base/util/hash-text.ts';
 import type { Tags } from '../swim/node-info.ts';
 import { MAX_WAIT_MS } from './effects.ts';
-import { Outbox } from './outbox.ts';
-import type { Rival } from './share.ts';
-import { type Life, type Standing, wantsKeys } from './standing.ts';
+import { SendSchedule } from './outbox.ts';
+import type { Claimant } from './share.ts';
+import { type NodeInstance, type OwnershipStatus, wantsKeys } from './standing.ts';
 
 /**
  * What gossip reports about a node. A node that is `ready` or `unready` has the service and matches
  * its tag filter. An `unrelated` node is alive, but lacks the service or does not match.
  */
-export type Sight = 'ready' | 'unready' | 'other' | 'failed' | 'left' | 'unknown';
+export type GossipState = 'ready' | 'unready' | 'unrelated' | 'failed' | 'left' | 'unknown';
 
 /**
  * A query to a peer. The local worker holds its calls until the peer has answered.
@@ -17,9 +17,9 @@ export type Sight = 'ready' | 'unready' | 'other' | 'failed' | 'left' | 'unknown
  * - `takeover` asks whether the peer has served any of the local worker's keys.
  * - `release` asks the same, and counts as answered only once the peer has released those keys.
  */
-export interface Question {
+export interface Query {
   readonly id: number;
-  readonly kind: 'confession' | 'release';
+  readonly kind: 'takeover' | 'release';
 }
 
 /**
@@ -43,18 +43,18 @@ export interface Question {
  * - Each status from the peer restarts the timeout, so the wait for a peer that responds has no
  *   limit.
  */
-export class KeyPeer implements Rival {
+export class HandoffPeer implements Claimant {
   readonly nodeId: string;
   readonly epoch: number;
   readonly address: string;
   readonly idHash: number;
-  readonly outbox: Outbox = new Outbox();
+  readonly schedule: SendSchedule = new SendSchedule();
   #tags: Tags = {};
-  #state: PeerState = 'open';
-  #sight: Sight = 'unknown';
-  #standing: Standing | undefined;
-  #question: Question | undefined;
-  #stoodInAt: number | undefined;
+  #state: PeerState = 'active';
+  #gossipState: GossipState = 'unknown';
+  #status: OwnershipStatus | undefined;
+  #pendingQuery: Query | undefined;
+  #takenOverAt: number | undefined;
   #silence: { readonly since: number; readonly isLogged: boolean } | undefined;
   /** When to exchange membership lists with the peer, if gossip still contradicts its status. */
   #syncAt: number | undefined;
@@ -62,21 +62,21 @@ export class KeyPeer implements Rival {
    * Set when gossip reports the peer as failed, and a direct request also failed while most nodes
    * were reachable. The peer then gets no further queries.
    */
-  #isDead = false;
+  #isConfirmedDead = false;
   /** Whether the peer claims keys, according to its latest status or to {@link assumeClaim}. */
   #claims = false;
-  #heardAt = Number.NEGATIVE_INFINITY;
+  #lastStatusAt = Number.NEGATIVE_INFINITY;
 
   /**
    * `servedAt` is when the local worker last served any key. The peer may have held that key while
    * it was still unknown here, so that time is reported to it as a takeover.
    */
-  constructor({ nodeId, epoch, address }: Life, servedAt: number | undefined) {
+  constructor({ nodeId, epoch, address }: NodeInstance, servedAt: number | undefined) {
     this.nodeId = nodeId;
     this.epoch = epoch;
     this.address = address;
     this.idHash = hashText(nodeId);
-    this.#stoodInAt = servedAt;
+    this.#takenOverAt = servedAt;
   }
 
   get tags(): Tags {
@@ -87,23 +87,23 @@ export class KeyPeer implements Rival {
     return this.#state;
   }
 
-  get sight(): Sight {
-    return this.#sight;
+  get gossipState(): GossipState {
+    return this.#gossipState;
   }
 
   /** The latest status that the peer has sent. */
-  get standing(): Standing | undefined {
-    return this.#standing;
+  get status(): OwnershipStatus | undefined {
+    return this.#status;
   }
 
   /** The query that the peer has yet to answer. */
-  get question(): Question | undefined {
-    return this.#question;
+  get pendingQuery(): Query | undefined {
+    return this.#pendingQuery;
   }
 
   /** When the local worker last served a key that the peer may have held at that time. */
-  get stoodInAt(): number | undefined {
-    return this.#stoodInAt;
+  get takenOverAt(): number | undefined {
+    return this.#takenOverAt;
   }
 
   /**
@@ -127,53 +127,53 @@ export class KeyPeer implements Rival {
   }
 
   /** Whether the local worker must not serve the keys for which the peer ranks higher. */
-  get isRival(): boolean {
-    return this.#state === 'open' ? this.#claims : this.#sight === 'ready';
+  get isClaimant(): boolean {
+    return this.#state === 'active' ? this.#claims : this.#gossipState === 'ready';
   }
 
   /** Whether the peer competes for keys, and nothing indicates that it is about to release them. */
-  get isLastingRival(): boolean {
+  get isStableClaimant(): boolean {
     return (
-      this.isRival &&
-      (this.#sight === 'ready' || this.#sight === 'unknown') &&
-      (this.#state !== 'open' || wantsKeys(this.#standing?.phase ?? 'claiming'))
+      this.isClaimant &&
+      (this.#gossipState === 'ready' || this.#gossipState === 'unknown') &&
+      (this.#state !== 'active' || wantsKeys(this.#status?.phase ?? 'claiming'))
     );
   }
 
   /** Whether the local worker serves the peer's keys although the peer has not released them. */
-  get isReplaced(): boolean {
-    return (this.#state === 'failed' || this.#state === 'unreachable') && !this.isRival;
+  get isTakenOver(): boolean {
+    return (this.#state === 'failed' || this.#state === 'unreachable') && !this.isClaimant;
   }
 
   /** The keys that the peer has lost, but whose handlers or listeners still run there. */
   get busy(): readonly number[] {
-    return (this.#state === 'open' && this.#standing?.busy) || [];
+    return (this.#state === 'active' && this.#status?.busy) || [];
   }
 
-  get mayHold(): boolean {
-    return this.isRival || this.busy.length > 0;
+  get mayHoldKeys(): boolean {
+    return this.isClaimant || this.busy.length > 0;
   }
 
   /** Whether the local worker sends its status to the peer. */
-  get takesPart(): boolean {
-    if (this.#state === 'failed' || this.#state === 'untagged') return false;
-    return this.#sight !== 'other' || this.mayHold || this.#question !== undefined;
+  get isParticipant(): boolean {
+    if (this.#state === 'failed' || this.#state === 'notSharing') return false;
+    return this.#gossipState !== 'unrelated' || this.mayHoldKeys || this.#pendingQuery !== undefined;
   }
 
   /** Whether the peer still holds keys whose calls may already be routed to other workers. */
   get isReleasing(): boolean {
     return (
-      this.#state === 'open' &&
-      (this.busy.length > 0 || (this.#claims && (this.#sight !== 'ready' || !this.isLastingRival)))
+      this.#state === 'active' &&
+      (this.busy.length > 0 || (this.#claims && (this.#gossipState !== 'ready' || !this.isStableClaimant)))
     );
   }
 
   /** Whether gossip and the peer's own status disagree on whether the peer is ready. */
-  get isAheadOfGossip(): boolean {
+  get contradictsGossip(): boolean {
     return (
-      this.#state === 'open' &&
-      this.#standing !== undefined &&
-      wantsKeys(this.#standing.phase) !== (this.#sight === 'ready')
+      this.#state === 'active' &&
+      this.#status !== undefined &&
+      wantsKeys(this.#status.phase) !== (this.#gossipState === 'ready')
     );
   }
 
@@ -182,77 +182,78 @@ export class KeyPeer implements Rival {
    * keys with the local worker, because such a peer sends no status.
    */
   hasRespondedSince(time: number): boolean {
-    return this.#heardAt >= time || this.#state === 'untagged';
+    return this.#lastStatusAt >= time || this.#state === 'notSharing';
   }
 
   /** Applies what gossip reports. Returns true if the peer has recovered from a failure. */
-  see(sight: Sight, now: number): boolean {
-    const [before, state] = [this.#sight, this.#state];
-    if (sight === before) return false;
-    this.#sight = sight;
+  applyGossip(gossipState: GossipState, now: number): boolean {
+    const [before, state] = [this.#gossipState, this.#state];
+    if (gossipState === before) return false;
+    this.#gossipState = gossipState;
     // If gossip reports the failure of a peer that has just sent a status, the peer is probably
     // alive and its refutation is still spreading. It also relies on the response that it got. So
     // contact the peer once more before taking over its keys.
-    if (sight === 'failed' && state === 'open' && now - this.#heardAt < LATE_GOSSIP_MS) this.outbox.refresh();
-    else if (sight === 'failed') this.#giveUp('failed');
-    else if (sight === 'ready' || state === 'failed' || (state === 'unreachable' && before === 'ready'))
-      this.presumeClaim();
-    return state === 'failed' && this.#state === 'open';
+    if (gossipState === 'failed' && state === 'active' && now - this.#lastStatusAt < LATE_GOSSIP_MS)
+      this.schedule.forceResend();
+    else if (gossipState === 'failed') this.#giveUp('failed');
+    else if (gossipState === 'ready' || state === 'failed' || (state === 'unreachable' && before === 'ready'))
+      this.assumeClaim();
+    return state === 'failed' && this.#state === 'active';
   }
 
   /** Stores the tags that gossip reports for the peer. */
-  seeTags(tags: Tags): void {
+  setTags(tags: Tags): void {
     this.#tags = tags;
   }
 
   /** Assumes that the peer wants its keys, until its next status says otherwise. */
-  presumeClaim(): void {
-    if (!this.#claims) this.outbox.refresh();
+  assumeClaim(): void {
+    if (!this.#claims) this.schedule.forceResend();
     this.#claims = true;
-    this.#state = 'open';
-    this.#isDead = false;
+    this.#state = 'active';
+    this.#isConfirmedDead = false;
   }
 
   /** Whether a status is newer than the last status received from the peer. */
-  isNewer({ sequence }: Standing): boolean {
-    return sequence > (this.#standing?.sequence ?? 0);
+  isNewer({ sequence }: OwnershipStatus): boolean {
+    return sequence > (this.#status?.sequence ?? 0);
   }
 
   /** Applies a status of the peer. The caller has checked it with {@link isNewer}. */
-  hear(standing: Standing, ownEpoch: number, now: number): void {
-    this.#heardAt = now;
-    this.#standing = standing;
-    this.#state = 'open';
-    this.#isDead = false;
-    this.#claims = standing.claims;
+  applyStatus(status: OwnershipStatus, localEpoch: number, now: number): void {
+    this.#lastStatusAt = now;
+    this.#status = status;
+    this.#state = 'active';
+    this.#isConfirmedDead = false;
+    this.#claims = status.claims;
     this.#silence = undefined;
-    if (this.#sight === 'unknown') this.#tags = standing.tags;
-    const isAnswer = standing.toEpoch === ownEpoch && standing.answers === this.#question?.id;
-    if (isAnswer && (standing.hasReleased || this.#question?.kind === 'confession')) this.#question = undefined;
+    if (this.#gossipState === 'unknown') this.#tags = status.tags;
+    const isAnswer = status.toEpoch === localEpoch && status.answers === this.#pendingQuery?.id;
+    if (isAnswer && (status.hasReleased || this.#pendingQuery?.kind === 'takeover')) this.#pendingQuery = undefined;
   }
 
   /**
    * Starts a new query to the peer, if the peer takes part in the handoff. A peer that is reported
    * as failed gets a query too, because the local worker may be the node that was cut off.
    */
-  ask(kind: Question['kind'], nextId: () => number): void {
-    if (this.#state === 'failed' && !this.#isDead) this.#state = 'open';
-    if (this.#state === 'open' && this.takesPart) this.#question = { id: nextId(), kind };
+  query(kind: Query['kind'], nextId: () => number): void {
+    if (this.#state === 'failed' && !this.#isConfirmedDead) this.#state = 'active';
+    if (this.#state === 'active' && this.isParticipant) this.#pendingQuery = { id: nextId(), kind };
   }
 
   /** Stops waiting for the peer to release keys, because the local worker no longer wants them. */
   withdrawClaim(): void {
-    if (this.#question?.kind === 'release') this.#question = undefined;
+    if (this.#pendingQuery?.kind === 'release') this.#pendingQuery = undefined;
   }
 
   /** Records that the local worker has served a key that the peer may have held. */
   recordTakeover(now: number): void {
-    this.#stoodInAt = now;
+    this.#takenOverAt = now;
   }
 
   /** Records that the peer does not share its keys with the local worker. */
-  markUntagged(): void {
-    this.#giveUp('untagged');
+  markNotSharing(): void {
+    this.#giveUp('notSharing');
   }
 
   /**
@@ -260,15 +261,15 @@ export class KeyPeer implements Rival {
    * the local worker stops waiting for the peer.
    */
   recordFailedRequest(hasMajority: boolean): void {
-    if (this.#sight !== 'failed') return;
+    if (this.#gossipState !== 'failed') return;
     this.#giveUp('failed');
-    this.#isDead = hasMajority;
+    this.#isConfirmedDead = hasMajority;
   }
 
   /** Stops waiting for the peer if it has not responded to the pending query at all. */
   giveUpIfUnanswered(): void {
-    if (this.#question && this.#standing?.answers !== this.#question.id)
-      this.#giveUp(this.#sight === 'failed' ? 'failed' : 'unreachable');
+    if (this.#pendingQuery && this.#status?.answers !== this.#pendingQuery.id)
+      this.#giveUp(this.#gossipState === 'failed' ? 'failed' : 'unreachable');
   }
 
   /**
@@ -288,8 +289,8 @@ export class KeyPeer implements Rival {
    * Checks how long the local worker has been waiting for the peer, and gives up on the peer after
    * `MAX_WAIT_MS`. Returns the warning to log, if one is due.
    */
-  followSilence(wantsKeys: boolean, now: number): 'silentPeer' | 'unreachablePeer' | undefined {
-    const isAwaited = this.#question !== undefined || (wantsKeys && this.isReleasing);
+  checkTimeout(wantsKeys: boolean, now: number): 'silentPeer' | 'unreachablePeer' | undefined {
+    const isAwaited = this.#pendingQuery !== undefined || (wantsKeys && this.isReleasing);
     this.#silence = isAwaited ? (this.#silence ?? { since: now, isLogged: false }) : undefined;
     if (this.#silence === undefined || now < this.silenceDueAt) return undefined;
     if (now >= this.#silence.since + MAX_WAIT_MS) {
@@ -305,22 +306,22 @@ export class KeyPeer implements Rival {
    * each such disagreement.
    */
   needsViewSync(waitMs: number, now: number): boolean {
-    this.#syncAt = this.isAheadOfGossip ? (this.#syncAt ?? now + waitMs) : undefined;
+    this.#syncAt = this.contradictsGossip ? (this.#syncAt ?? now + waitMs) : undefined;
     if (now < this.syncDueAt) return false;
     this.#syncAt = Number.POSITIVE_INFINITY;
     return true;
   }
 
   /** Stops waiting for the peer. */
-  #giveUp(state: Exclude<PeerState, 'open'>): void {
+  #giveUp(state: Exclude<PeerState, 'active'>): void {
     this.#state = state;
     this.#claims = false;
-    this.#question = undefined;
+    this.#pendingQuery = undefined;
     this.#silence = undefined;
   }
 }
 
-type PeerState = 'open' | 'unreachable' | 'untagged' | 'failed';
+type PeerState = 'active' | 'unreachable' | 'notSharing' | 'failed';
 
 /** A report of a failure may be out of date if the peer has sent a status within this time. */
 const LATE_GOSSIP_MS = 3_000;

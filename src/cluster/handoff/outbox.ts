@@ -1,20 +1,20 @@
-import { type Standing, wantsKeys } from './standing.ts';
+import { type OwnershipStatus, wantsKeys } from './standing.ts';
 
 /**
  * Decides when to send the local ownership status to one peer: when the status has changed in a way
  * that matters to the peer, and again with backoff after a failure. At most one request is in
  * flight.
  */
-export class Outbox {
-  #last: Standing | undefined;
-  #inFlight: Standing | undefined;
-  #isOutdated = false;
+export class SendSchedule {
+  #lastSent: OwnershipStatus | undefined;
+  #inFlight: OwnershipStatus | undefined;
+  #mustResend = false;
   #failures = 0;
   #retryAt = Number.NEGATIVE_INFINITY;
 
   /** Forces a request even if nothing has changed, to get the peer's status in the response. */
-  refresh(): void {
-    this.#isOutdated = true;
+  forceResend(): void {
+    this.#mustResend = true;
   }
 
   /**
@@ -24,41 +24,45 @@ export class Outbox {
    * unasked, so the periodic request in this case only checks that it is still alive.
    * @param isPeersKey whether a key is moving to the peer, which therefore waits for its release
    */
-  dueAt(next: Standing, isAwaited: boolean, isItsKey: (hash: number) => boolean): number {
-    const last = this.#last;
+  dueAt(next: OwnershipStatus, isAwaited: boolean, isPeersKey: (hash: number) => boolean): number {
+    const last = this.#lastSent;
     if (this.#inFlight) return Number.POSITIVE_INFINITY;
-    const hasNews = last === undefined ? next.phase !== 'idle' : isNews(next, last, isItsKey);
-    if (hasNews || this.#isOutdated) return this.#retryAt;
-    return isAwaited && last ? last.sentAt + REMINDER_MS : Number.POSITIVE_INFINITY;
+    const hasChanged = last === undefined ? next.phase !== 'idle' : isRelevantChange(next, last, isPeersKey);
+    if (hasChanged || this.#mustResend) return this.#retryAt;
+    return isAwaited && last ? last.sentAt + KEEPALIVE_MS : Number.POSITIVE_INFINITY;
   }
 
-  noteRequest(standing: Standing): void {
-    this.#last = standing;
-    this.#inFlight = standing;
-    this.#isOutdated = false;
+  recordRequest(status: OwnershipStatus): void {
+    this.#lastSent = status;
+    this.#inFlight = status;
+    this.#mustResend = false;
   }
 
   /**
    * Records a status that was sent in a response. It counts as delivered, because the peer repeats
    * its request if the response is lost.
    */
-  noteResponse(standing: Standing): void {
-    this.#last = standing;
+  recordResponse(status: OwnershipStatus): void {
+    this.#lastSent = status;
     this.#retryAt = Number.NEGATIVE_INFINITY;
   }
 
   /** Ends the request in flight, and returns the status that it carried. */
-  noteEnd(hasFailed: boolean, now: number): Standing | undefined {
+  finishRequest(hasFailed: boolean, now: number): OwnershipStatus | undefined {
     const request = this.#inFlight;
     this.#inFlight = undefined;
-    this.#isOutdated ||= hasFailed;
-    this.#retryAt = hasFailed ? now + Math.min(FIRST_RETRY_MS * 2 ** this.#failures, REMINDER_MS) : now;
+    this.#mustResend ||= hasFailed;
+    this.#retryAt = hasFailed ? now + Math.min(FIRST_RETRY_MS * 2 ** this.#failures, KEEPALIVE_MS) : now;
     this.#failures = hasFailed ? this.#failures + 1 : 0;
     return request;
   }
 }
 
-function isNews(next: Standing, last: Standing, isItsKey: (hash: number) => boolean): boolean {
+function isRelevantChange(
+  next: OwnershipStatus,
+  last: OwnershipStatus,
+  isPeersKey: (hash: number) => boolean,
+): boolean {
   if (
     next.claims !== last.claims ||
     wantsKeys(next.phase) !== wantsKeys(last.phase) ||
@@ -73,8 +77,8 @@ function isNews(next: Standing, last: Standing, isItsKey: (hash: number) => bool
   // the last such key, or if the key moves to this peer.
   if (last.busy.length === 0) return false;
   const busy = new Set(next.busy);
-  return busy.size === 0 || last.busy.some((hash) => !busy.has(hash) && isItsKey(hash));
+  return busy.size === 0 || last.busy.some((hash) => !busy.has(hash) && isPeersKey(hash));
 }
 
 const FIRST_RETRY_MS = 100;
-const REMINDER_MS = 2_000;
+const KEEPALIVE_MS = 2_000;

@@ -1,4 +1,4 @@
-import type { Share } from './share.ts';
+import type { KeyAssignment } from './share.ts';
 
 /**
  * Tracks which key assignment the application's `onOwnersChange` listeners have processed.
@@ -11,35 +11,35 @@ export class Releases {
    * The last assignment whose listeners have finished. The application has state only for keys in
    * this assignment or in {@link started}.
    */
-  finished: Share;
+  finished: KeyAssignment;
   /** The last assignment whose listeners have started. */
-  latest: Share;
+  started: KeyAssignment;
   #isRunning = false;
   /** Why the listeners will run next. */
-  #due: 'atChange' | 'repeat' | 'stale' = 'atChange';
+  #trigger: 'change' | 'repeat' | 'stale' = 'change';
 
-  constructor(empty: Share) {
+  constructor(empty: KeyAssignment) {
     this.finished = empty;
-    this.latest = empty;
+    this.started = empty;
   }
 
   /** Whether the application's state is stale, and the listeners have not been told yet. */
   get isStale(): boolean {
-    return this.#due === 'stale';
+    return this.#trigger === 'stale';
   }
 
   /** Whether the application has no state for any key. */
   get isEmpty(): boolean {
-    return this.finished.isEmpty && this.latest.isEmpty;
+    return this.finished.isEmpty && this.started.isEmpty;
   }
 
   markStale(): void {
-    this.#due = 'stale';
+    this.#trigger = 'stale';
   }
 
   /** Makes the listeners run once more, even if the assignment has not changed. */
   repeat(): void {
-    if (this.#due === 'atChange') this.#due = 'repeat';
+    if (this.#trigger === 'change') this.#trigger = 'repeat';
   }
 
   /**
@@ -48,17 +48,17 @@ export class Releases {
    * If the listeners run only because of {@link repeat}, `started` remains the same object. That
    * lets the caller skip the listeners that have already seen it.
    */
-  begin(share: Share): boolean {
-    const isSame = !this.isStale && share.equals(this.latest);
-    if (this.#isRunning || (isSame && this.#due === 'atChange')) return false;
-    if (!isSame) this.latest = share;
+  tryStart(assignment: KeyAssignment): boolean {
+    const isSame = !this.isStale && assignment.equals(this.started);
+    if (this.#isRunning || (isSame && this.#trigger === 'change')) return false;
+    if (!isSame) this.started = assignment;
     this.#isRunning = true;
-    this.#due = 'atChange';
+    this.#trigger = 'change';
     return true;
   }
 
-  end(): void {
-    this.finished = this.latest;
+  finish(): void {
+    this.finished = this.started;
     this.#isRunning = false;
   }
 }

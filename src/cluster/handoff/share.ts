@@ -1,9 +1,9 @@
 import { mix } from '../pool/routing/rendezvous.ts';
 import type { Tags } from '../swim/node-info.ts';
-import type { Life } from './standing.ts';
+import type { NodeInstance } from './standing.ts';
 
 /** A worker that competes for keys. */
-export interface Rival extends Life {
+export interface Claimant extends NodeInstance {
   readonly idHash: number;
   readonly tags: Tags;
 }
@@ -12,41 +12,41 @@ export interface Rival extends Life {
  * Whether `one` ranks higher than `other` for a key, by rendezvous hashing. This must agree with
  * `chooseByHash`, which callers use to find the key's owner.
  */
-export function outranks(one: Rival, other: Rival, hash: number): boolean {
+export function outranks(one: Claimant, other: Claimant, hash: number): boolean {
   return one.idHash === other.idHash ? one.nodeId < other.nodeId : mix(hash ^ one.idHash) > mix(hash ^ other.idHash);
 }
 
-interface ShareParts {
+interface AssignmentParts {
   /** False if the local worker takes no keys at all. */
   readonly isOwner: boolean;
   /** The other workers that compete for keys. */
-  readonly rivals: readonly Rival[];
+  readonly claimants: readonly Claimant[];
   /** The keys that their previous owners have not released yet. */
-  readonly withheld: readonly number[];
+  readonly unreleased: readonly number[];
   /** The keys whose handlers are running on the local worker. */
   readonly running: readonly number[];
 }
 
 /** An immutable snapshot of the keys that the local worker owns. A key is given by its hash. */
-export class Share {
+export class KeyAssignment {
   readonly isOwner: boolean;
   /** The keys that the local worker has lost, but keeps until their handlers have ended. */
   readonly busy: ReadonlySet<number>;
-  readonly #self: Rival;
-  readonly #rivals: ReadonlySet<Rival>;
-  readonly #withheld: ReadonlySet<number>;
+  readonly #self: Claimant;
+  readonly #claimants: ReadonlySet<Claimant>;
+  readonly #unreleased: ReadonlySet<number>;
 
-  constructor(self: Rival, { isOwner, rivals, withheld, running }: ShareParts = NO_KEYS) {
+  constructor(self: Claimant, { isOwner, claimants, unreleased, running }: AssignmentParts = NO_KEYS) {
     this.#self = self;
     this.isOwner = isOwner;
-    this.#rivals = new Set(rivals);
-    this.#withheld = new Set(withheld.filter((hash) => this.#wins(hash)));
+    this.#claimants = new Set(claimants);
+    this.#unreleased = new Set(unreleased.filter((hash) => this.#ranksHighest(hash)));
     this.busy = new Set(running.filter((hash) => !this.owns(hash)));
   }
 
   /** Whether new calls for the key may start on the local worker. */
   owns(hash: number): boolean {
-    return this.#wins(hash) && (this.#withheld.size === 0 || !this.#withheld.has(hash));
+    return this.#ranksHighest(hash) && (this.#unreleased.size === 0 || !this.#unreleased.has(hash));
   }
 
   /**
@@ -62,34 +62,34 @@ export class Share {
   }
 
   /** Whether this assignment leaves out every key for which `claimant` ranks higher. */
-  yieldsTo(rival: Rival): boolean {
-    return !this.isOwner || this.#rivals.has(rival);
+  yieldsTo(claimant: Claimant): boolean {
+    return !this.isOwner || this.#claimants.has(claimant);
   }
 
   /**
    * Returns the owner of a key. Returns undefined if there is no worker, or while the key is moving
    * to the local worker.
    */
-  ownerOf(hash: number): Rival | undefined {
+  ownerOf(hash: number): Claimant | undefined {
     if (this.holds(hash)) return this.#self;
-    if (this.#withheld.has(hash)) return undefined;
-    let best: Rival | undefined;
-    for (const rival of this.#rivals) if (best === undefined || outranks(rival, best, hash)) best = rival;
+    if (this.#unreleased.has(hash)) return undefined;
+    let best: Claimant | undefined;
+    for (const claimant of this.#claimants) if (best === undefined || outranks(claimant, best, hash)) best = claimant;
     return best;
   }
 
-  equals(other: Share): boolean {
+  equals(other: KeyAssignment): boolean {
     return (
       this.isOwner === other.isOwner &&
-      isSameSet(this.#rivals, other.#rivals) &&
-      isSameSet(this.#withheld, other.#withheld) &&
+      isSameSet(this.#claimants, other.#claimants) &&
+      isSameSet(this.#unreleased, other.#unreleased) &&
       isSameSet(this.busy, other.busy)
     );
   }
 
-  #wins(hash: number): boolean {
+  #ranksHighest(hash: number): boolean {
     if (!this.isOwner) return false;
-    for (const rival of this.#rivals) if (outranks(rival, this.#self, hash)) return false;
+    for (const claimant of this.#claimants) if (outranks(claimant, this.#self, hash)) return false;
     return true;
   }
 }
@@ -98,4 +98,4 @@ function isSameSet<T>(one: ReadonlySet<T>, other: ReadonlySet<T>): boolean {
   return one.size === other.size && [...one].every((item) => other.has(item));
 }
 
-const NO_KEYS: ShareParts = { isOwner: false, rivals: [], withheld: [], running: [] };
+const NO_KEYS: AssignmentParts = { isOwner: false, claimants: [], unreleased: [], running: [] };

@@ -8,7 +8,7 @@ import type { Tags } from '../swim/node-info.ts';
 import { expectTags } from '../swim/tags.ts';
 
 /** One run of a node. After a restart, the node has the same id and a higher epoch. */
-export interface Life {
+export interface NodeInstance {
   readonly nodeId: string;
   readonly epoch: number;
   readonly address: string;
@@ -18,7 +18,7 @@ export interface Life {
  * What one worker tells a peer about the keys of a service. Each message contains the sender's
  * whole status and replaces the previous message, so messages may be lost or arrive out of order.
  */
-export interface Standing extends Life {
+export interface OwnershipStatus extends NodeInstance {
   /** Increases with each status of the sender. The receiver ignores a status that is not newer. */
   readonly sequence: number;
   /**
@@ -55,7 +55,7 @@ export interface Standing extends Life {
    * The other workers that may hold keys. The list is empty unless the receiver has sent a query
    * with a different `digest`.
    */
-  readonly holders: readonly Life[];
+  readonly holders: readonly NodeInstance[];
 }
 
 /** The state of a worker in the key handoff. `Handoff` lists the transitions. */
@@ -73,13 +73,13 @@ export function wantsKeys(phase: Phase): boolean {
  *
  * @throws Error with the name of the first invalid property
  */
-export function parseStanding(json: unknown): Standing {
+export function parseOwnershipStatus(json: unknown): OwnershipStatus {
   const tags = jsonProperty(json, 'tags') as Tags;
   expectTags(tags);
   const phase = PHASES.find((name) => name === jsonText(json, 'phase'));
   if (phase === undefined) throw new TypeError(`expected phase to be one of ${PHASES.join(', ')}`);
   return {
-    ...parseLife(json),
+    ...parseNodeInstance(json),
     sequence: numberIn(json, 'sequence'),
     tags,
     phase,
@@ -92,11 +92,11 @@ export function parseStanding(json: unknown): Standing {
     stoodInAt: jsonProperty(json, 'stoodInAt') === undefined ? undefined : numberIn(json, 'stoodInAt'),
     sentAt: numberIn(json, 'sentAt'),
     digest: numberIn(json, 'digest'),
-    holders: jsonList(json, 'holders', parseLife),
+    holders: jsonList(json, 'holders', parseNodeInstance),
   };
 }
 
-function parseLife(json: unknown): Life {
+function parseNodeInstance(json: unknown): NodeInstance {
   return { nodeId: jsonText(json, 'nodeId'), epoch: numberIn(json, 'epoch'), address: jsonText(json, 'address') };
 }
 

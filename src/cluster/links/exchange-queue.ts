@@ -33,8 +33,8 @@ interface ExchangeQueueOptions {
 export class ExchangeQueue {
   readonly #options: ExchangeQueueOptions;
   readonly #maxRunning: number;
-  readonly #waiting = new Map<string, Turn>();
-  readonly #running = new Map<string, Turn>();
+  readonly #waiting = new Map<string, QueuedExchange>();
+  readonly #running = new Map<string, QueuedExchange>();
   readonly #pausing = new Map<string, ScheduledTask>();
   #isClosed = false;
 
@@ -48,10 +48,10 @@ export class ExchangeQueue {
    * address before. Such an address is queued separately, so that an address from gossip cannot
    * replace it.
    */
-  add(to: NodeDestination, hasProved = false): void {
-    const place = `${hasProved} ${to.nodeId}`;
-    if (!this.#joinUnderWay(to) && this.#waiting.get(place)?.to.address !== to.address)
-      this.#enqueue({ to, place, repeats: 0, refusals: 0 });
+  add(to: NodeDestination, isVerified = false): void {
+    const queueKey = `${isVerified} ${to.nodeId}`;
+    if (!this.#mergeWithActive(to) && this.#waiting.get(queueKey)?.to.address !== to.address)
+      this.#enqueue({ to, queueKey, repeats: 0, refusals: 0 });
   }
 
   /**
@@ -63,9 +63,9 @@ export class ExchangeQueue {
    */
   addActive(nodes: readonly NodeInfo[]): void {
     const others = nodes.filter(({ isLocal, state }) => !isLocal && isActive(state));
-    const enough = Math.ceil(Math.log(others.length + 1)) + SPARE_EXCHANGES;
-    const told = others.length <= enough ? others : shuffled(others, this.#options.random).slice(0, enough);
-    for (const { nodeId, address } of told) this.add({ nodeId, address });
+    const fanout = Math.ceil(Math.log(others.length + 1)) + EXTRA_FANOUT;
+    const targets = others.length <= fanout ? others : shuffled(others, this.#options.random).slice(0, fanout);
+    for (const { nodeId, address } of targets) this.add({ nodeId, address });
   }
 
   /** Drops the queued exchanges, and starts no new ones. Idempotent. */
@@ -80,66 +80,66 @@ export class ExchangeQueue {
    * Merges a request into an exchange with the same destination that is running or pausing. Returns
    * false if there is no such exchange.
    */
-  #joinUnderWay(to: NodeDestination): boolean {
+  #mergeWithActive(to: NodeDestination): boolean {
     const key = destinationKey(to);
     const running = this.#running.get(key);
-    if (running) running.isAskedAgain = true;
+    if (running) running.isRequestedAgain = true;
     return running !== undefined || this.#pausing.has(key);
   }
 
-  #enqueue(turn: Omit<Turn, 'isAskedAgain'>): void {
+  #enqueue(entry: Omit<QueuedExchange, 'isRequestedAgain'>): void {
     if (this.#isClosed) return;
-    this.#waiting.set(turn.place, { ...turn, isAskedAgain: false });
+    this.#waiting.set(entry.queueKey, { ...entry, isRequestedAgain: false });
     const [oldest = ''] = this.#waiting.keys();
     if (this.#waiting.size > MAX_WAITING) this.#waiting.delete(oldest);
     this.#startWaiting();
   }
 
   /** Queues an exchange again, unless a newer request for the same node is already waiting. */
-  #enqueueAgain(turn: Omit<Turn, 'isAskedAgain'>): void {
-    if (!this.#waiting.has(turn.place)) this.#enqueue(turn);
+  #enqueueAgain(entry: Omit<QueuedExchange, 'isRequestedAgain'>): void {
+    if (!this.#waiting.has(entry.queueKey)) this.#enqueue(entry);
   }
 
   #startWaiting(): void {
-    for (const [place, turn] of this.#waiting) {
+    for (const [queueKey, entry] of this.#waiting) {
       if (this.#running.size >= this.#maxRunning) return;
-      this.#waiting.delete(place);
-      if (this.#joinUnderWay(turn.to)) continue;
-      const key = destinationKey(turn.to);
-      this.#running.set(key, turn);
-      void this.#run(key, turn);
+      this.#waiting.delete(queueKey);
+      if (this.#mergeWithActive(entry.to)) continue;
+      const key = destinationKey(entry.to);
+      this.#running.set(key, entry);
+      void this.#run(key, entry);
     }
   }
 
-  async #run(key: string, turn: Turn): Promise<void> {
-    const { to, repeats, refusals } = turn;
+  async #run(key: string, entry: QueuedExchange): Promise<void> {
+    const { to, repeats, refusals } = entry;
     const pauseMs = await this.#options.exchange(to);
     this.#running.delete(key);
-    if (pauseMs !== undefined && refusals < MAX_REFUSALS) this.#pause(key, pauseMs, turn);
-    else if (turn.isAskedAgain && repeats < MAX_REPEATS)
-      this.#enqueueAgain({ ...turn, repeats: repeats + 1, refusals: 0 });
+    if (pauseMs !== undefined && refusals < MAX_REFUSALS) this.#pause(key, pauseMs, entry);
+    else if (entry.isRequestedAgain && repeats < MAX_REPEATS)
+      this.#enqueueAgain({ ...entry, repeats: repeats + 1, refusals: 0 });
     this.#startWaiting();
   }
 
-  #pause(key: string, pauseMs: number, turn: Turn): void {
+  #pause(key: string, pauseMs: number, entry: QueuedExchange): void {
     if (this.#isClosed) return;
     const resume = (): void => {
       this.#pausing.delete(key);
-      this.#enqueueAgain({ ...turn, refusals: turn.refusals + 1 });
+      this.#enqueueAgain({ ...entry, refusals: entry.refusals + 1 });
     };
     this.#pausing.set(key, this.#options.clock.schedule(pauseMs, resume, { unref: true }));
   }
 }
 
-interface Turn {
+interface QueuedExchange {
   readonly to: NodeDestination;
   /** The key of this exchange in the map of waiting exchanges. */
-  readonly place: string;
+  readonly queueKey: string;
   /** How many exchanges with the same node have run directly before this exchange. */
   readonly repeats: number;
   /** How many times in a row the other node has refused the exchange as busy. */
   readonly refusals: number;
-  isAskedAgain: boolean;
+  isRequestedAgain: boolean;
 }
 
 const MAX_RUNNING = 4;
@@ -149,7 +149,7 @@ const MAX_RUNNING = 4;
  */
 const MAX_WAITING = 256;
 /** A change is sent to this many nodes in addition to `ln n`, so that a node is rarely missed. */
-const SPARE_EXCHANGES = 6;
+const EXTRA_FANOUT = 6;
 /**
  * The maximum number of consecutive exchanges with one node. Even a list of 10,000 members with the
  * longest tags needs fewer, so a node that needs more would never finish.

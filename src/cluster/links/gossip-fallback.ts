@@ -36,8 +36,8 @@ interface GossipFallbackOptions {
 export class GossipFallback {
   readonly #options: GossipFallbackOptions;
   /** The UDP path to each tested member, by node id. */
-  readonly #paths = new Map<string, Path>();
-  readonly #blocked = new Set<Path>();
+  readonly #paths = new Map<string, UdpPath>();
+  readonly #blocked = new Set<UdpPath>();
   readonly #sending = new Set<Promise<void>>();
   #catchUp: ScheduledTask | undefined;
   #isClosed = false;
@@ -81,7 +81,7 @@ export class GossipFallback {
    * Handles a change of a member. Forgets the UDP path to a member that is gone or has restarted.
    * If most known paths are blocked, also tests the path to a new or returning member.
    */
-  noteMember({ nodeId, epoch, state }: Pick<NodeInfo, 'nodeId' | 'epoch' | 'state'>): void {
+  handleMemberChange({ nodeId, epoch, state }: Pick<NodeInfo, 'nodeId' | 'epoch' | 'state'>): void {
     const isMostlyBlocked = 2 * this.#blocked.size > this.#paths.size;
     const known = this.#paths.get(nodeId);
     if (known && (known.node.epoch !== epoch || state === 'left' || (state === 'failed' && !this.#blocked.has(known))))
@@ -128,7 +128,7 @@ export class GossipFallback {
     for (const nodeId of [...this.#paths.keys()]) this.forget(nodeId);
   }
 
-  #pathOf(nodeId: string): Path | undefined {
+  #pathOf(nodeId: string): UdpPath | undefined {
     const node = this.#options.swim.node(nodeId);
     if (this.#isClosed || !this.#options.settings.reliablePing || !node || node.isLocal || node.state === 'left')
       return undefined;
@@ -139,7 +139,7 @@ export class GossipFallback {
   }
 
   /** Tests one UDP path, and schedules the next test if the path is blocked. Never rejects. */
-  async #runTest(path: Path): Promise<void> {
+  async #runTest(path: UdpPath): Promise<void> {
     const { runtime, swim } = this.#options;
     const { nodeId } = path.node;
     path.isTesting = true;
@@ -157,12 +157,12 @@ export class GossipFallback {
     }
   }
 
-  async #testOpen(path: Path): Promise<void> {
+  async #testOpen(path: UdpPath): Promise<void> {
     // First check that the peer supports the fallback. An older release rejects this call. It would
     // ignore the echoes, so its UDP path would wrongly look blocked.
-    await this.#tell(path, 'unknown');
+    await this.#sendState(path, 'unknown');
     if (await this.#isEchoed(path, ECHOES)) return;
-    await this.#tell(path, 'blocked');
+    await this.#sendState(path, 'blocked');
     this.#setState(path, 'blocked');
     if (!this.#blocked.has(path)) return;
     const { swim, runtime } = this.#options;
@@ -174,7 +174,7 @@ export class GossipFallback {
         (!other || (!this.#blocked.has(other) && runtime.clock.now() - other.testedAt > RETEST_MS))
       );
     };
-    for (const { nodeId } of shuffled(swim.nodes().filter(isDue), runtime.random).slice(0, FURTHER_TESTS))
+    for (const { nodeId } of shuffled(swim.nodes().filter(isDue), runtime.random).slice(0, FOLLOW_UP_TESTS))
       this.test(nodeId);
   }
 
@@ -182,17 +182,17 @@ export class GossipFallback {
    * Tests whether a blocked UDP path works again. A failed test includes an RPC call. That keeps
    * the connection open, so that tunneled gossip need not wait for a handshake.
    */
-  async #testBlocked(path: Path): Promise<void> {
+  async #testBlocked(path: UdpPath): Promise<void> {
     if (!(await this.#isEchoed(path, 1))) return;
     this.#setState(path, 'open');
-    await this.#tell(path, 'open');
+    await this.#sendState(path, 'open');
   }
 
   /**
    * Sends up to `count` echo datagrams, and returns whether the peer has replied to any of them.
    * @throws RpcError if the peer does not respond to an RPC call either
    */
-  async #isEchoed(path: Path, count: number): Promise<boolean> {
+  async #isEchoed(path: UdpPath, count: number): Promise<boolean> {
     const echoed = new Deferred<void>();
     const pause = { clock: this.#options.runtime.clock, ms: ECHO_SPACING_MS };
     path.echoed = echoed;
@@ -202,11 +202,11 @@ export class GossipFallback {
     }
     // Waiting for the round trip of a call gives a distant or busy peer time to reply to the
     // echoes.
-    await this.#tell(path, this.#blocked.has(path) ? 'blocked' : 'unknown');
+    await this.#sendState(path, this.#blocked.has(path) ? 'blocked' : 'unknown');
     return (await waitFor(echoed.promise, pause)) === 'done';
   }
 
-  async #tell(path: Path, state: UdpState): Promise<void> {
+  async #sendState(path: UdpPath, state: UdpState): Promise<void> {
     const { calls } = this.#options;
     if (!this.#isCurrent(path)) throw new RpcError('CANCELLED', 'One of the two nodes has left');
     try {
@@ -220,7 +220,7 @@ export class GossipFallback {
     }
   }
 
-  #setState(path: Path, state: 'open' | 'blocked'): void {
+  #setState(path: UdpPath, state: 'open' | 'blocked'): void {
     const isBlocked = state === 'blocked';
     if (
       !this.#isCurrent(path) ||
@@ -245,7 +245,7 @@ export class GossipFallback {
     });
   }
 
-  #scheduleTest(path: Path): void {
+  #scheduleTest(path: UdpPath): void {
     path.nextTest?.cancel();
     if (this.#blocked.has(path))
       path.nextTest = this.#options.runtime.clock.schedule(RETEST_MS, () => this.test(path.node.nodeId), {
@@ -257,17 +257,17 @@ export class GossipFallback {
     this.#options.driver.sendOverUdp(gossipAddress, encodeEcho({ isReply, nodeId: this.#options.nodeId }));
   }
 
-  #calleeOf({ node: { nodeId, address } }: Path): { nodeId: string; address: string; timeoutMs: number } {
+  #calleeOf({ node: { nodeId, address } }: UdpPath): { nodeId: string; address: string; timeoutMs: number } {
     return { nodeId, address, timeoutMs: Math.max(MIN_TIMEOUT_MS, 2 * this.#options.settings.probeTimeoutMs) };
   }
 
-  #isCurrent(path: Path): boolean {
+  #isCurrent(path: UdpPath): boolean {
     return this.#paths.get(path.node.nodeId) === path;
   }
 }
 
 /** The UDP path to a member in one epoch. A member that restarts gets a new path. */
-interface Path {
+interface UdpPath {
   node: NodeInfo;
   /** The number of gossip packets in flight over the RPC connection. */
   packets: number;
@@ -290,7 +290,7 @@ const ECHO_SPACING_MS = 10;
  * paths are blocked, each blocked path reveals more than one other on average, so the tests spread
  * through the cluster.
  */
-const FURTHER_TESTS = 3;
+const FOLLOW_UP_TESTS = 3;
 /**
  * How often a blocked UDP path is tested again. This is shorter than the idle timeout of a
  * connection between nodes, so that the tests keep the connection open.

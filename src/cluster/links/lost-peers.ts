@@ -24,7 +24,7 @@ interface LostPeersOptions {
  */
 export class LostPeers {
   readonly #options: LostPeersOptions;
-  readonly #peers = new Map<string, Peer>();
+  readonly #peers = new Map<string, RememberedPeer>();
   #timer: ScheduledTask | undefined;
 
   constructor(options: LostPeersOptions) {
@@ -44,7 +44,7 @@ export class LostPeers {
    * Remembers a node that has responded at this address and with this epoch, or that the first seed
    * of the local node has listed as alive.
    */
-  note({ nodeId, address, epoch }: NodeDestination & { readonly epoch: number }): void {
+  record({ nodeId, address, epoch }: NodeDestination & { readonly epoch: number }): void {
     keepRecent(this.#peers, { key: nodeId, value: { address, epoch, calls: 0, dueMs: 0 }, limit: MAX_PEERS });
   }
 
@@ -69,7 +69,7 @@ export class LostPeers {
     const { clock, node, exchange } = this.#options;
     const now = clock.now();
     for (const [nodeId, peer] of this.#peers) {
-      if (peer.calls >= MAX_CALLS || peer.dueMs > now || isInSight(node(nodeId), peer.address)) continue;
+      if (peer.calls >= MAX_CALLS || peer.dueMs > now || isListedAt(node(nodeId), peer.address)) continue;
       peer.calls += 1;
       peer.dueMs = now + PAUSE_MS;
       return exchange({ nodeId, address: peer.address });
@@ -77,7 +77,7 @@ export class LostPeers {
   }
 }
 
-interface Peer {
+interface RememberedPeer {
   readonly address: string;
   readonly epoch: number;
   /** How often the peer has been called since its last response. */
@@ -90,7 +90,7 @@ interface Peer {
  * will call it there. The node's state alone is not enough: it may respond to UDP probes while its
  * RPC address was forged.
  */
-function isInSight(node: NodeInfo | undefined, address: string): boolean {
+function isListedAt(node: NodeInfo | undefined, address: string): boolean {
   return node?.address === address && node.state !== 'left';
 }
 

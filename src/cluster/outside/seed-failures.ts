@@ -19,7 +19,7 @@ export class SeedFailures {
    * Records a failure at one address of a seed. A refusal counts as final only when it comes twice
    * in a row, because a starting node listens for a moment before it can serve its member list.
    */
-  note(seed: Seed, label: string, cause: RpcError): void {
+  record(seed: Seed, label: string, cause: RpcError): void {
     const error = explain(cause);
     const failures = this.#bySeed.get(seed) ?? new Map();
     const isFinal = REFUSALS.has(error.code) && failures.get(label)?.error.code === error.code;

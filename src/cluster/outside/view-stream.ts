@@ -26,7 +26,7 @@ export class ViewStream {
   readonly #nodes = new Map<string, ViewedNode>();
   readonly #loads = new Map<string, ViewPart['loads'][number]>();
   #nextReport = new Deferred<readonly Demand[] | undefined>();
-  #unanswered = 0;
+  #silentSeconds = 0;
   #isClosed = false;
 
   constructor(client: Client) {
@@ -46,7 +46,7 @@ export class ViewStream {
     let hasChanged = true;
     for await (const part of this.#client.stream(poolViewMethod, this.#reports())) {
       if (this.#isClosed) return;
-      this.#unanswered = 0;
+      this.#silentSeconds = 0;
       this.#merge(part);
       status = part.status ?? status;
       hasChanged ||= part.nodes.length + part.forgotten.length > 0;
@@ -68,7 +68,7 @@ export class ViewStream {
    * calls instead of reading the clock, so a long stall of this process counts as only one second.
    */
   expectMessage(limit: number): void {
-    if (this.#unanswered++ >= limit)
+    if (this.#silentSeconds++ >= limit)
       this.#client.abort(new RpcError('UNAVAILABLE', `it has not responded for ${limit} s`));
   }
 

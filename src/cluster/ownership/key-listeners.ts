@@ -1,6 +1,6 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { hashText } from '../../base/util/hash-text.ts';
-import type { Rival, Share } from '../handoff/share.ts';
+import type { Claimant, KeyAssignment } from '../handoff/share.ts';
 import type { KeySubscription } from '../pool/pool-host.ts';
 
 /**
@@ -9,11 +9,11 @@ import type { KeySubscription } from '../pool/pool-host.ts';
  */
 export class KeyListeners {
   /** Maps each listener to the last key assignment that it was called with. */
-  readonly #told = new Map<KeySubscription, Share | undefined>();
+  readonly #lastAssignments = new Map<KeySubscription, KeyAssignment | undefined>();
   #scope: KeySubscription | undefined;
 
   get size(): number {
-    return this.#told.size;
+    return this.#lastAssignments.size;
   }
 
   /**
@@ -25,18 +25,20 @@ export class KeyListeners {
   }
 
   add(subscription: KeySubscription): void {
-    this.#told.set(subscription, undefined);
+    this.#lastAssignments.set(subscription, undefined);
     if (this.#scope?.filter === undefined) this.#scope = subscription;
   }
 
   delete(subscription: KeySubscription): void {
-    this.#told.delete(subscription);
+    this.#lastAssignments.delete(subscription);
   }
 
   /** @throws RpcError `INVALID_ARGUMENT` if the listeners and `added` have different filters. */
   expectOneFilter(service: string, added?: KeySubscription): void {
     const filters = new Set(
-      [this.#scope, ...this.#told.keys(), added].flatMap((one) => one?.filter?.description ?? []),
+      [this.#scope, ...this.#lastAssignments.keys(), added].flatMap(
+        (subscription) => subscription?.filter?.description ?? [],
+      ),
     );
     if (filters.size > 1)
       throw new RpcError(
@@ -49,16 +51,16 @@ export class KeyListeners {
    * Runs the listeners that have not seen this assignment yet. Calls `onOwnedKey` whenever a
    * listener looks up a key that the local worker owns. Never rejects.
    */
-  async tell(share: Share, isStale: boolean, onOwn: (hash: number) => void): Promise<void> {
-    const ownerOf = (key: string): Rival | undefined => {
+  async notify(assignment: KeyAssignment, isStale: boolean, onOwnedKey: (hash: number) => void): Promise<void> {
+    const ownerOf = (key: string): Claimant | undefined => {
       const hash = hashText(key);
-      if (share.owns(hash)) onOwn(hash);
-      return share.ownerOf(hash);
+      if (assignment.owns(hash)) onOwnedKey(hash);
+      return assignment.ownerOf(hash);
     };
     const runs: Promise<void>[] = [];
-    for (const subscription of [...this.#told.keys()]) {
-      if (!this.#told.has(subscription) || this.#told.get(subscription) === share) continue;
-      this.#told.set(subscription, share);
+    for (const subscription of [...this.#lastAssignments.keys()]) {
+      if (!this.#lastAssignments.has(subscription) || this.#lastAssignments.get(subscription) === assignment) continue;
+      this.#lastAssignments.set(subscription, assignment);
       runs.push(subscription.tell(ownerOf, isStale));
     }
     await Promise.all(runs);

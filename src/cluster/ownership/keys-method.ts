@@ -1,11 +1,11 @@
 import type { MethodDescriptor } from '../../rpc/wire/method.ts';
 import { type JsonLimits, jsonCodec, jsonProperty, jsonText } from '../../rpc/wire/values/json.ts';
-import { parseStanding, type Standing } from '../handoff/standing.ts';
+import { type OwnershipStatus, parseOwnershipStatus } from '../handoff/standing.ts';
 
 export interface KeysRequest {
   readonly service: string;
   /** The sender's ownership status. The name of this property is on the wire. */
-  readonly standing: Standing;
+  readonly standing: OwnershipStatus;
 }
 
 /**
@@ -18,18 +18,18 @@ const LIMITS: JsonLimits = { maxBytes: 4_194_304, maxKeys: 40_000, maxWidth: 256
  * Exchanges the ownership statuses of two workers. The response has no status if the two workers
  * share no keys of the service.
  */
-export const keysMethod: MethodDescriptor<KeysRequest, Standing | undefined> = {
+export const keysMethod: MethodDescriptor<KeysRequest, OwnershipStatus | undefined> = {
   name: 'rpcnet.cluster.keys',
   kind: 'unary',
   request: jsonCodec(
     (request) => request,
-    (json) => ({ service: jsonText(json, 'service'), standing: parseStanding(jsonProperty(json, 'standing')) }),
+    (json) => ({ service: jsonText(json, 'service'), standing: parseOwnershipStatus(jsonProperty(json, 'standing')) }),
     LIMITS,
   ),
   response: jsonCodec(
     (standing) => ({ standing }),
     (json) =>
-      jsonProperty(json, 'standing') === undefined ? undefined : parseStanding(jsonProperty(json, 'standing')),
+      jsonProperty(json, 'standing') === undefined ? undefined : parseOwnershipStatus(jsonProperty(json, 'standing')),
     LIMITS,
   ),
   fingerprint: '',

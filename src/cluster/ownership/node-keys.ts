@@ -9,8 +9,8 @@ import { hashText } from '../../base/util/hash-text.ts';
 import type { KeyedCall } from '../../rpc/server/keyed-call.ts';
 import { ThrottledLog } from '../../rpc/throttled-log.ts';
 import type { HandoffView } from '../handoff/effects.ts';
-import type { Sight } from '../handoff/key-peer.ts';
-import type { Standing } from '../handoff/standing.ts';
+import type { GossipState } from '../handoff/key-peer.ts';
+import type { OwnershipStatus } from '../handoff/standing.ts';
 import type { HostServer } from '../host-server.ts';
 import type { NodeParts } from '../node-parts.ts';
 import type { ClusterSettings } from '../options.ts';
@@ -21,7 +21,7 @@ import { isServing } from '../pool/routing/worker.ts';
 import type { NodeInfo, Tags } from '../swim/node-info.ts';
 import { KeyListeners } from './key-listeners.ts';
 import { type KeysRequest, keysMethod } from './keys-method.ts';
-import { Presence } from './presence.ts';
+import { ConnectivityMonitor } from './presence.ts';
 import { ServiceKeys } from './service-keys.ts';
 
 interface NodeKeysParts extends Pick<NodeParts, 'swim' | 'link' | 'hub'> {
@@ -40,7 +40,7 @@ export class NodeKeys implements LocalKeys {
   readonly #services = new Map<string, ServiceKeys>();
   readonly #listeners = new Map<string, KeyListeners>();
   #workerFilter: TagFilter = parseTagFilter('role=worker');
-  #presence: Presence | undefined;
+  #connectivity: ConnectivityMonitor | undefined;
   #timer: ScheduledTask | undefined;
   #isOutdated = false;
   #released: Promise<unknown> | undefined;
@@ -59,7 +59,7 @@ export class NodeKeys implements LocalKeys {
     if (this.has(service)) listeners.expectOneFilter(service, subscription);
     listeners.add(subscription);
     this.#services.get(service)?.engine.handleNewListener();
-    this.noteChange();
+    this.recordChange();
     return () => {
       listeners.delete(subscription);
       if (listeners.size === 0 && !this.has(service) && this.#listeners.get(service) === listeners)
@@ -72,7 +72,7 @@ export class NodeKeys implements LocalKeys {
    */
   useWorkerFilter(filter: TagFilter): void {
     this.#workerFilter = filter;
-    this.noteChange();
+    this.recordChange();
   }
 
   /**
@@ -86,18 +86,18 @@ export class NodeKeys implements LocalKeys {
 
   pass(service: string, keyed: KeyedCall): unknown {
     const keys = this.#services.get(service);
-    return keys ? keys.pass(keyed) : keyed.refuse('it has left its cluster');
+    return keys ? keys.dispatch(keyed) : keyed.refuse('it has left its cluster');
   }
 
-  respond({ service, standing }: KeysRequest): Standing | undefined {
-    return this.#services.get(service)?.respond(standing);
+  respond({ service, standing: status }: KeysRequest): OwnershipStatus | undefined {
+    return this.#services.get(service)?.respond(status);
   }
 
   /**
    * Records that the membership may have changed. The state machines are updated a little later, so
    * that an update never happens in the middle of a handler or listener.
    */
-  noteChange(): void {
+  recordChange(): void {
     if (this.#isOutdated || this.#services.size === 0) return;
     this.#isOutdated = true;
     this.#parts.server.runtime.clock.afterInput(() => this.#catchUp());
@@ -110,7 +110,7 @@ export class NodeKeys implements LocalKeys {
   release(graceMs: number): Promise<unknown> | undefined {
     if (this.#services.size === 0 || this.#isStopped || this.#released !== undefined) return this.#released;
     this.#released = Promise.all([...this.#services.values()].map((keys) => keys.release(graceMs)));
-    this.noteChange();
+    this.recordChange();
     for (const service of this.#services.keys()) this.#parts.server.health.hold(service, 'giving up its keys');
     return this.#released;
   }
@@ -119,7 +119,7 @@ export class NodeKeys implements LocalKeys {
   stop(): void {
     this.#isStopped = true;
     this.#timer?.cancel();
-    this.noteChange();
+    this.recordChange();
     for (const keys of this.#services.values()) keys.stop();
   }
 
@@ -131,7 +131,7 @@ export class NodeKeys implements LocalKeys {
 
   #start(service: string): void {
     const { server, settings, link } = this.#parts;
-    const presence = this.#presence ?? this.#watch();
+    const connectivity = this.#connectivity ?? this.#startMonitoring();
     const listeners = this.#listenersOf(service);
     const keys = new ServiceKeys(this.#viewOf(service), {
       service,
@@ -139,49 +139,50 @@ export class NodeKeys implements LocalKeys {
       clock: server.runtime.clock,
       log: new ThrottledLog(server.runtime),
       gossipMs: GOSSIP_ROUNDS * settings.swim.gossipIntervalMs,
-      send: async (to, standing) => link.askOften(to, keysMethod, { service, standing }),
+      send: async (to, status) => link.callKeepingConnection(to, keysMethod, { service, standing: status }),
       syncView: (peer) => link.sync(peer, 'hasMore'),
       catchUp: () => this.#catchUp(),
       // Also check the quorum directly. The server turns read-only only after `partitionGraceMs`,
       // but the handoff stops holding calls sooner than that.
-      isReadOnly: () => settings.readOnlyWithoutQuorum && (server.isReadOnly || presence.reach !== 'majority'),
+      isReadOnly: () => settings.readOnlyWithoutQuorum && (server.isReadOnly || connectivity.quorum !== 'majority'),
     });
     this.#services.set(service, keys);
-    server.serviceMeters.keyWaits.set(service, () => keys.waitingFigures);
-    this.noteChange();
+    server.serviceMeters.keyWaits.set(service, () => keys.waitingStats);
+    this.recordChange();
     listeners.expectOneFilter(service);
   }
 
-  #watch(): Presence {
+  #startMonitoring(): ConnectivityMonitor {
     const { server, settings, swim, hub } = this.#parts;
     const { clock } = server.runtime;
-    const presence = new Presence(swim, settings.swim, clock.now());
-    this.#presence = presence;
+    const connectivity = new ConnectivityMonitor(swim, settings.swim, clock.now());
+    this.#connectivity = connectivity;
     hub.subscribe(
       (event) => {
-        if (event.kind === 'nodeJoined') presence.recordJoin(event.node.nodeId, clock.now());
-        this.noteChange();
+        if (event.kind === 'nodeJoined') connectivity.recordJoin(event.node.nodeId, clock.now());
+        this.recordChange();
       },
       { coalesceMs: 0 },
     );
     const tick = (): void => {
-      this.#timer = clock.schedule(presence.intervalMs, tick, { unref: true });
-      this.#update(presence, clock.now());
+      this.#timer = clock.schedule(connectivity.intervalMs, tick, { unref: true });
+      this.#update(connectivity, clock.now());
     };
     tick();
-    return presence;
+    return connectivity;
   }
 
   #catchUp(): number {
     const now = this.#parts.server.runtime.clock.now();
-    if (this.#presence && (this.#isOutdated || this.#presence.wasAbsent(now))) this.#update(this.#presence, now);
+    if (this.#connectivity && (this.#isOutdated || this.#connectivity.wasAbsent(now)))
+      this.#update(this.#connectivity, now);
     return now;
   }
 
-  #update(presence: Presence, now: number): void {
-    const { reach, lostCount } = presence;
-    const pausedMs = presence.update(now);
-    const isSame = presence.reach === reach && presence.lostCount === lostCount;
+  #update(connectivity: ConnectivityMonitor, now: number): void {
+    const { quorum, lostCount } = connectivity;
+    const pausedMs = connectivity.update(now);
+    const isSame = connectivity.quorum === quorum && connectivity.lostCount === lostCount;
     if (!this.#isOutdated && pausedMs === undefined && isSame) return;
     this.#isOutdated = false;
     for (const [service, { engine }] of this.#services) {
@@ -203,23 +204,29 @@ export class NodeKeys implements LocalKeys {
     // A node that does not announce its services counts as a worker only if the local node does not
     // announce any either. This matches how callers choose workers.
     const isAnnounced = self.services !== undefined;
-    const sightOf = ({ state, tags, services }: NodeInfo): Sight => {
+    const gossipStateOf = ({ state, tags, services }: NodeInfo): GossipState => {
       if (state === 'failed' || state === 'left') return state;
-      if (!(services?.includes(service) ?? !isAnnounced) || !matches(tags)) return 'other';
+      if (!(services?.includes(service) ?? !isAnnounced) || !matches(tags)) return 'unrelated';
       return isServing(tags, service) ? 'ready' : 'unready';
     };
     return {
       self: { ...self, idHash: hashText(self.nodeId) },
-      isReady: sightOf(self) === 'ready' && this.#parts.isMember() && this.#released === undefined,
+      isReady: gossipStateOf(self) === 'ready' && this.#parts.isMember() && this.#released === undefined,
       nodes: new Map(
         others.map((node) => [
           node.nodeId,
-          { nodeId: node.nodeId, epoch: node.epoch, address: node.address, tags: node.tags, sight: sightOf(node) },
+          {
+            nodeId: node.nodeId,
+            epoch: node.epoch,
+            address: node.address,
+            tags: node.tags,
+            gossipState: gossipStateOf(node),
+          },
         ]),
       ),
-      reach: this.#isStopped ? 'majority' : (this.#presence?.reach ?? 'majority'),
-      lostCount: this.#presence?.lostCount ?? 0,
-      heardCount: this.#presence?.heardCount ?? 1,
+      quorum: this.#isStopped ? 'majority' : (this.#connectivity?.quorum ?? 'majority'),
+      lostCount: this.#connectivity?.lostCount ?? 0,
+      respondingCount: this.#connectivity?.respondingCount ?? 1,
       matches,
     };
   }

@@ -1,4 +1,4 @@
-import { isHalf, type Reach } from '../handoff/effects.ts';
+import { hasLostHalf, type QuorumState } from '../handoff/effects.ts';
 import { baseSuspicionMs, type SwimSettings } from '../swim/settings.ts';
 import type { Swim } from '../swim/swim.ts';
 
@@ -7,14 +7,14 @@ import type { Swim } from '../swim/swim.ts';
  * already: the process was paused, the node was suspected, or it no longer reaches a majority. The
  * time limits here are shorter than any SWIM suspicion, so the node notices first.
  */
-export class Presence {
+export class ConnectivityMonitor {
   /** How often {@link update} must be called. */
   readonly intervalMs: number;
-  reach: Reach = 'majority';
+  quorum: QuorumState = 'majority';
   /** How many nodes are silent, suspect, or failed and still counted for the quorum. */
   lostCount = 0;
   /** How many nodes respond, including the local node. */
-  heardCount = 1;
+  respondingCount = 1;
   readonly #swim: Swim;
   readonly #pauseMs: number;
   readonly #silenceMs: number;
@@ -60,15 +60,15 @@ export class Presence {
     this.#refutations = this.#swim.refutations;
     // A paused process could not receive heartbeats, so the silence of other nodes during the pause
     // means nothing. Start measuring it anew.
-    if (pausedMs > 0 && this.reach === 'majority') this.#watchedSince.clear();
+    if (pausedMs > 0 && this.quorum === 'majority') this.#watchedSince.clear();
     this.#watchedSince = new Map(this.#swim.watched().map((nodeId) => [nodeId, this.#watchedSince.get(nodeId) ?? now]));
     for (const nodeId of this.#nextJoinAt.keys())
       if (this.#swim.node(nodeId) === undefined) this.#nextJoinAt.delete(nodeId);
-    this.reach = this.#findReach(now);
+    this.quorum = this.#findQuorumState(now);
     return wasAbsent ? pausedMs : undefined;
   }
 
-  #findReach(now: number): Reach {
+  #findQuorumState(now: number): QuorumState {
     const swim = this.#swim;
     const missed = this.#countLost(swim.partition.missedIds(now).map((nodeId) => swim.node(nodeId) ?? { nodeId }));
     // Heartbeats come from only a few watched nodes, but their silence shows a partition within
@@ -82,10 +82,10 @@ export class Presence {
     const suspected = suspect === 0 ? [] : swim.nodes().filter(({ state }) => state === 'suspect');
     const undecided = this.#countLost([...suspected, ...unsuspected]);
     this.lostCount = undecided + missed;
-    this.heardCount = alive - unsuspected.length;
+    this.respondingCount = alive - unsuspected.length;
     if (missed > 1 && !swim.partition.hasQuorum(now)) return 'minority';
-    if (isHalf(this.#countLost(silent), this.#watchedSince.size + 1 - silent.length)) return 'silent';
-    return undecided > 0 && isHalf(this.lostCount, this.heardCount) ? 'silent' : 'majority';
+    if (hasLostHalf(this.#countLost(silent), this.#watchedSince.size + 1 - silent.length)) return 'uncertain';
+    return undecided > 0 && hasLostHalf(this.lostCount, this.respondingCount) ? 'uncertain' : 'majority';
   }
 
   /**

@@ -3,7 +3,7 @@ import { LinkedList } from '../../base/util/lists.ts';
 import { isPromiseLike } from '../../rpc/server/handler-call.ts';
 import { KEY_MOVED, type KeyedCall } from '../../rpc/server/keyed-call.ts';
 import { MAX_WAIT_MS } from '../handoff/effects.ts';
-import type { Share } from '../handoff/share.ts';
+import type { KeyAssignment } from '../handoff/share.ts';
 
 interface RunningCallsParts {
   readonly clock: Clock;
@@ -23,7 +23,7 @@ export class RunningCalls {
   /**
    * The unary calls that delay the move of their key, each with the timer that limits the delay.
    */
-  readonly #awaited = new Map<KeyedCall, ScheduledTask>();
+  readonly #delayingCalls = new Map<KeyedCall, ScheduledTask>();
 
   constructor(parts: RunningCallsParts) {
     this.#parts = parts;
@@ -56,49 +56,49 @@ export class RunningCalls {
    * Applies a new key assignment. Ends the calls whose keys have moved away, and starts a time
    * limit for each unary call that keeps its key from moving.
    */
-  follow(share: Share): void {
-    for (const keyed of this.#streams) if (!share.holds(keyed.hash)) keyed.call.failNow(KEY_MOVED);
+  applyAssignment(assignment: KeyAssignment): void {
+    for (const keyed of this.#streams) if (!assignment.holds(keyed.hash)) keyed.call.failNow(KEY_MOVED);
     for (const keyed of this.#unary.toArray()) {
-      if (share.owns(keyed.hash)) this.#stopAwaiting(keyed);
-      else if (!share.holds(keyed.hash)) this.#cut(keyed);
-      else if (!this.#awaited.has(keyed)) this.#await(keyed);
+      if (assignment.owns(keyed.hash)) this.#cancelLimit(keyed);
+      else if (!assignment.holds(keyed.hash)) this.#abort(keyed);
+      else if (!this.#delayingCalls.has(keyed)) this.#limitWait(keyed);
     }
   }
 
   /** Ends the unary calls, so that their keys can move. */
-  cutAll(): void {
-    for (const keyed of this.#unary.toArray()) this.#cut(keyed);
+  abortAll(): void {
+    for (const keyed of this.#unary.toArray()) this.#abort(keyed);
   }
 
-  #await(keyed: KeyedCall): void {
+  #limitWait(keyed: KeyedCall): void {
     const { clock, warn } = this.#parts;
     const { call } = keyed;
-    const after = (ms: number, task: () => void): void =>
-      void this.#awaited.set(keyed, clock.schedule(ms, task, { unref: true }));
-    const cutUnlessWanted = (): void => {
-      if (!call.isEnded && Number.isFinite(call.deadlineAt)) return after(SLOW_MS, cutUnlessWanted);
+    const scheduleAfter = (ms: number, task: () => void): void =>
+      void this.#delayingCalls.set(keyed, clock.schedule(ms, task, { unref: true }));
+    const abortUnlessCallerWaits = (): void => {
+      if (!call.isEnded && Number.isFinite(call.deadlineAt)) return scheduleAfter(SLOW_MS, abortUnlessCallerWaits);
       warn('cutHandler', call.method.name);
-      this.#cut(keyed);
+      this.#abort(keyed);
     };
-    after(SLOW_MS, () => {
+    scheduleAfter(SLOW_MS, () => {
       warn('slowHandler', call.method.name);
-      after(MAX_WAIT_MS - SLOW_MS, cutUnlessWanted);
+      scheduleAfter(MAX_WAIT_MS - SLOW_MS, abortUnlessCallerWaits);
     });
   }
 
-  #cut(keyed: KeyedCall): void {
+  #abort(keyed: KeyedCall): void {
     keyed.call.failNow(KEY_MOVED);
     this.#end(keyed);
   }
 
   #end(keyed: KeyedCall): void {
     keyed.list?.remove(keyed);
-    if (this.#awaited.size > 0 && this.#stopAwaiting(keyed)) this.#parts.onKeyFree();
+    if (this.#delayingCalls.size > 0 && this.#cancelLimit(keyed)) this.#parts.onKeyFree();
   }
 
-  #stopAwaiting(keyed: KeyedCall): boolean {
-    this.#awaited.get(keyed)?.cancel();
-    return this.#awaited.delete(keyed);
+  #cancelLimit(keyed: KeyedCall): boolean {
+    this.#delayingCalls.get(keyed)?.cancel();
+    return this.#delayingCalls.delete(keyed);
   }
 }
 

@@ -9,8 +9,8 @@ import type { ThrottledLog } from '../../rpc/throttled-log.ts';
 import { refusedBecause } from '../../rpc/wire/payloads.ts';
 import { type HandoffEffect, type HandoffView, MAX_WAIT_MS } from '../handoff/effects.ts';
 import { Handoff } from '../handoff/handoff.ts';
-import type { Share } from '../handoff/share.ts';
-import type { Life, Standing } from '../handoff/standing.ts';
+import type { KeyAssignment } from '../handoff/share.ts';
+import type { NodeInstance, OwnershipStatus } from '../handoff/standing.ts';
 import type { KeyListeners } from './key-listeners.ts';
 import { RunningCalls } from './running-calls.ts';
 
@@ -20,8 +20,8 @@ interface ServiceKeysParts {
   readonly log: ThrottledLog;
   readonly gossipMs: number;
   readonly listeners: KeyListeners;
-  send(to: Life, standing: Standing): Promise<Standing | undefined>;
-  syncView(peer: Life): void;
+  send(to: NodeInstance, status: OwnershipStatus): Promise<OwnershipStatus | undefined>;
+  syncView(peer: NodeInstance): void;
   /**
    * Tells the state machine about events that it has not seen yet, such as a pause of the process.
    * Returns the current time.
@@ -42,7 +42,7 @@ export class ServiceKeys {
    * The calls that wait for their key, in the order of arrival. Each has its arrival time, and a
    * function that runs or refuses it.
    */
-  readonly #held = new Map<KeyedCall, { readonly since: number; goOn(mayRun: boolean): void }>();
+  readonly #held = new Map<KeyedCall, { readonly since: number; resume(mayRun: boolean): void }>();
   #timer: ScheduledTask | undefined;
   #staleAt = Number.NEGATIVE_INFINITY;
   /** Set once the node leaves. */
@@ -63,7 +63,7 @@ export class ServiceKeys {
   }
 
   /** How many calls wait for their keys, and how long the oldest call has waited. */
-  get waitingFigures(): WaitingFigures {
+  get waitingStats(): WaitingFigures {
     const [oldest] = this.#held.values();
     return { waiting: this.#held.size, longestWaitMs: oldest ? Math.round(this.#parts.clock.now() - oldest.since) : 0 };
   }
@@ -72,7 +72,7 @@ export class ServiceKeys {
    * Runs, holds or refuses a call. Returns the result of the call's handler, or a promise of it.
    * @throws RpcError if the call is refused
    */
-  pass(keyed: KeyedCall): unknown {
+  dispatch(keyed: KeyedCall): unknown {
     const now = this.#parts.catchUp();
     const verdict = this.engine.check(keyed.hash);
     // Shortly after another worker has taken over keys, a call may arrive that a partition has
@@ -84,17 +84,17 @@ export class ServiceKeys {
     const begin = async (mayRun: boolean): Promise<unknown> => this.#begin(keyed, mayRun, this.#parts.clock.now());
     this.#held.set(keyed, {
       since: now,
-      goOn: AsyncResource.bind((mayRun: boolean) => outcome.resolve(begin(mayRun))),
+      resume: AsyncResource.bind((mayRun: boolean) => outcome.resolve(begin(mayRun))),
     });
     keyed.own.whenAborted((error) => this.#held.delete(keyed) && outcome.reject(error));
     if (verdict !== 'hold') this.#parts.clock.afterInput(() => this.#resume(keyed));
     return outcome.promise;
   }
 
-  respond(standing: Standing): Standing | undefined {
+  respond(status: OwnershipStatus): OwnershipStatus | undefined {
     const now = this.#parts.catchUp();
-    this.engine.handleRequest(standing, now);
-    const response = this.engine.respondTo(standing, now);
+    this.engine.handleRequest(status, now);
+    const response = this.engine.respondTo(status, now);
     this.poll();
     return response;
   }
@@ -111,10 +111,10 @@ export class ServiceKeys {
     this.#pollIn(0);
     if ((await waitFor(idle.promise, { clock, ms: graceMs })) === 'done') return;
     if (graceMs > 0) this.#warn('lateRelease', { graceMs });
-    this.#running.cutAll();
+    this.#running.abortAll();
     this.engine.handleDeadline(false, this.#parts.catchUp());
     this.poll();
-    await waitFor(idle.promise, { clock, ms: Math.min(graceMs, LAST_SAVE_MS) });
+    await waitFor(idle.promise, { clock, ms: Math.min(graceMs, FINAL_SAVE_TIMEOUT_MS) });
   }
 
   /** Stops sending status messages and setting timers. */
@@ -143,8 +143,8 @@ export class ServiceKeys {
     // have taken over its keys.
     this.#parts.catchUp();
     const verdict = this.engine.check(keyed.hash);
-    const goOn = this.#held.get(keyed)?.goOn;
-    if (verdict !== 'hold' && this.#held.delete(keyed)) goOn?.(verdict === 'run');
+    const resume = this.#held.get(keyed)?.resume;
+    if (verdict !== 'hold' && this.#held.delete(keyed)) resume?.(verdict === 'run');
   }
 
   #begin(keyed: KeyedCall, mayRun: boolean, now: number): unknown {
@@ -158,18 +158,18 @@ export class ServiceKeys {
           READ_ONLY_PAUSE_MS,
         ),
       );
-    this.engine.noteServed(keyed.hash, safe, now);
+    this.engine.recordServed(keyed.hash, safe, now);
     return this.#running.run(keyed);
   }
 
   #carryOut(effect: HandoffEffect): void {
     switch (effect.kind) {
-      case 'sendStanding':
-        return this.#isStopped ? undefined : void this.#send(effect.to, effect.standing);
+      case 'sendStatus':
+        return this.#isStopped ? undefined : void this.#send(effect.to, effect.status);
       case 'syncView':
         return this.#parts.syncView(effect.peer);
       case 'release':
-        return void this.#tell(effect.share, effect.isStale);
+        return void this.#runListeners(effect.assignment, effect.isStale);
       case 'warn':
         return this.#warn(effect.about, { peer: effect.nodeId });
       default:
@@ -177,33 +177,39 @@ export class ServiceKeys {
     }
   }
 
-  async #send(to: Life, standing: Standing): Promise<void> {
-    const response = await this.#parts.send(to, standing).then(
-      (theirs) => (theirs?.nodeId === to.nodeId ? theirs : ('untagged' as const)),
-      (error: unknown) => (RpcError.from(error).code === 'UNIMPLEMENTED' ? ('untagged' as const) : ('failed' as const)),
+  async #send(to: NodeInstance, status: OwnershipStatus): Promise<void> {
+    const response = await this.#parts.send(to, status).then(
+      (theirs) => (theirs?.nodeId === to.nodeId ? theirs : ('notSharing' as const)),
+      (error: unknown) =>
+        RpcError.from(error).code === 'UNIMPLEMENTED' ? ('notSharing' as const) : ('failed' as const),
     );
     this.engine.handleResponse(to, response, this.#parts.catchUp());
     this.poll();
   }
 
-  async #tell(share: Share, isStale: boolean): Promise<void> {
+  async #runListeners(assignment: KeyAssignment, isStale: boolean): Promise<void> {
     const { clock, listeners } = this.#parts;
     if (isStale) {
       this.#staleAt = clock.now();
       // Refuse the held calls. They may have been delayed in a socket while their retries ran on
       // another worker. A caller that still waits for its call sends it again.
-      for (const [keyed, { goOn }] of this.#held) if (this.#held.delete(keyed)) goOn(false);
+      for (const [keyed, { resume }] of this.#held) if (this.#held.delete(keyed)) resume(false);
     }
-    this.#running.follow(share);
+    this.#running.applyAssignment(assignment);
     // A listener may start a background job for a key that it finds to be local. Like a call, that
     // counts as serving the key, and must be reported to a peer that may still hold it.
-    const told = listeners.tell(share, isStale, (hash) => this.engine.noteServed(hash, true, clock.now()));
+    const listenersDone = listeners.notify(assignment, isStale, (hash) =>
+      this.engine.recordServed(hash, true, clock.now()),
+    );
     const background = {
       schedule: (ms: number, task: () => void): ScheduledTask => clock.schedule(ms, task, { unref: true }),
     };
     const endsWithin = async (ms: number): Promise<boolean> =>
-      (await waitFor(told, { clock: background, ms })) === 'done';
-    if (!(await endsWithin(LISTENER_MS)) && !(this.#leaving && (await endsWithin(this.#leaving.endsAt - clock.now()))))
+      (await waitFor(listenersDone, { clock: background, ms })) === 'done';
+    if (
+      !(await endsWithin(LISTENER_TIMEOUT_MS)) &&
+      !(this.#leaving && (await endsWithin(this.#leaving.endsAt - clock.now())))
+    )
       this.#warn('slowListener', {});
     this.engine.handleReleased();
     this.poll();
@@ -218,8 +224,8 @@ export class ServiceKeys {
   }
 }
 
-const LISTENER_MS = 10_000;
-const LAST_SAVE_MS = 1_000;
+const LISTENER_TIMEOUT_MS = 10_000;
+const FINAL_SAVE_TIMEOUT_MS = 1_000;
 const READ_ONLY_PAUSE_MS = 1_000;
 const NO_QUORUM = 'it reaches no majority of its cluster (readOnlyWithoutQuorum)';
 const HAS_NO_KEYS =
@@ -232,7 +238,7 @@ const WARNINGS = {
     'stopped waiting for a worker that does not respond, so a key may have two owners: check that the workers can reach each other',
   fenced: 'calls for keys wait, because half of the nodes or more do not respond',
   fenceExpired: 'serving keys again without a majority of the nodes: if the others still run, a key has two owners',
-  replaced: 'another worker has served keys of this one, so its state is stale: onOwnersChange gets isStale',
+  takenOver: 'another worker has served keys of this one, so its state is stale: onOwnersChange gets isStale',
   slowHandler:
     'a key cannot move to its new owner, because a handler still runs: check that it awaits no call that leads back to its key',
   cutHandler:

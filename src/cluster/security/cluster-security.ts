@@ -84,7 +84,7 @@ export class ClusterSecurity {
   readonly #closing = new AbortController();
   readonly #broadcast: Broadcast;
   /** The end of the queue of changes. Each rotation or expulsion waits for the previous change. */
-  #last: Promise<unknown> = Promise.resolve();
+  #queueTail: Promise<unknown> = Promise.resolve();
   #isBusy = false;
   #timer: ScheduledTask | undefined;
 
@@ -101,7 +101,7 @@ export class ClusterSecurity {
    * another node keeps replacing them, `CANCELLED` when this node leaves in the meantime.
    */
   async rotateKey(): Promise<SecurityChange> {
-    this.#expectPresent();
+    this.#expectNotLeft();
     if (this.#options.trust.keys?.isConfigured) {
       const message =
         'The gossip key is in the options of the nodes (gossipKey): replace it there, as docs/membership.md describes';
@@ -124,7 +124,7 @@ export class ClusterSecurity {
    * this node leaves in the meantime.
    */
   async expel(nodeId: string, reason = ''): Promise<SecurityChange> {
-    this.#expectPresent();
+    this.#expectNotLeft();
     expectNodeId(nodeId);
     if (nodeId === this.#options.nodeId)
       throw invalidArgument('nodeId', 'the name of another node: call leave() for this one', nodeId);
@@ -132,17 +132,17 @@ export class ClusterSecurity {
     if (typeof reason !== 'string' || reason.length > MAX_REASON_CHARACTERS)
       throw invalidArgument('reason', `a text of at most ${MAX_REASON_CHARACTERS} characters`, reason);
     const { trust } = this.#options;
-    const asked = this.#broadcast.askAll();
+    const memberIds = this.#broadcast.requireConfirmation();
     let change = await this.#expelOnce(nodeId, reason);
     const held = trust.expulsions.find((expulsion) => expulsion.nodeId === nodeId);
     // If the node is no longer expelled now, a peer held a readmission with a higher version, which
     // an attacker may have planted in advance. This node has learned that version, so a second
     // expulsion can exceed it.
-    if (!held?.isExpelled && !held?.isVouchedFor) change = await this.#expelOnce(nodeId, reason);
+    if (!held?.isExpelled && !held?.isConfirmed) change = await this.#expelOnce(nodeId, reason);
     if (!trust.isExpelled(nodeId)) throw readmittedMeanwhile(nodeId);
     // Include nodes that have left in the meantime, because the expelled node can forge leave
     // messages.
-    const unconfirmed = asked.filter((other) => this.#broadcast.mayDoubt(other));
+    const unconfirmed = memberIds.filter((other) => this.#broadcast.isUnconfirmed(other));
     return { ...change, unreached: [...new Set([...change.unreached, ...unconfirmed])].sort() };
   }
 
@@ -154,7 +154,7 @@ export class ClusterSecurity {
    * `CANCELLED` when this node leaves in the meantime.
    */
   async readmit(nodeId: string): Promise<SecurityChange> {
-    this.#expectPresent();
+    this.#expectNotLeft();
     expectNodeId(nodeId);
     if (!this.#options.trust.readmit(nodeId))
       throw new RpcError('NOT_FOUND', `Node ${JSON.stringify(nodeId)} is not expelled`);
@@ -205,7 +205,7 @@ export class ClusterSecurity {
     // decided counted too, a malicious member could fill the list and prevent its own expulsion.
     if (
       isNew &&
-      trust.expulsions.filter(({ isExpelled, isVouchedFor }) => isExpelled && isVouchedFor).length >= MAX_EXPELLED
+      trust.expulsions.filter(({ isExpelled, isConfirmed }) => isExpelled && isConfirmed).length >= MAX_EXPELLED
     )
       throw tooManyExpelled();
     trust.expel(nodeId, reason);
@@ -220,7 +220,7 @@ export class ClusterSecurity {
   async #spreadExpulsions(isNewlyExpelled: boolean): Promise<SecurityChange> {
     const { trust } = this.#options;
     if (trust.keys?.isConfigured || (trust.exposedMs === 0 && !isNewlyExpelled))
-      return this.#next(() => this.#broadcast.send());
+      return this.#enqueue(() => this.#broadcast.send());
     let change = await this.#rotate();
     if (isNewlyExpelled && !trust.hasOwnKey) change = await this.#rotate();
     // A concurrent rotation by another node may have won, and the expelled node may know its key.
@@ -229,10 +229,10 @@ export class ClusterSecurity {
   }
 
   #rotate(): Promise<SecurityChange> {
-    return this.#next(async () => {
-      await this.#driveTo('settled');
+    return this.#enqueue(async () => {
+      await this.#advanceTo('settled');
       this.#options.trust.beginRotation();
-      await this.#driveTo('using');
+      await this.#advanceTo('using');
       return this.#broadcast.send();
     });
   }
@@ -241,14 +241,14 @@ export class ClusterSecurity {
    * Runs a change after the changes queued before it. Afterwards, finishes any key rotation in the
    * background.
    */
-  #next<T>(change: () => Promise<T>): Promise<T> {
-    const result = this.#last.then(() => {
+  #enqueue<T>(change: () => Promise<T>): Promise<T> {
+    const result = this.#queueTail.then(() => {
       this.#expectOpen();
       this.#isBusy = true;
       return change();
     });
-    this.#last = result
-      .then(() => this.#driveTo('settled'))
+    this.#queueTail = result
+      .then(() => this.#advanceTo('settled'))
       .catch((thrown: unknown) => {
         const { code, message } = RpcError.from(thrown);
         if (code !== 'CANCELLED') this.#options.runtime.logger.warn('gossip key rotation failed', { reason: message });
@@ -263,7 +263,7 @@ export class ClusterSecurity {
    * Advances the current key rotation to the given phase. Every node that responds must have
    * completed a step before the next step begins.
    */
-  async #driveTo(phase: KeyPhase): Promise<void> {
+  async #advanceTo(phase: KeyPhase): Promise<void> {
     const { trust, overlapMs, runtime } = this.#options;
     let isChanged = false;
     for (let rounds = 0; this.#isBefore(phase); rounds++) {
@@ -290,14 +290,14 @@ export class ClusterSecurity {
     if (this.#isBusy || trust.keys === undefined || trust.keys.isConfigured) return;
     // All nodes except the node with the lowest name wait longer, by a random factor. So that node
     // acts first, and the others step in one by one only if it does not.
-    const patience = this.#isFirst() ? 1 : 3 + runtime.random.next();
-    const isStuck = trust.unsettledMs > STUCK_MS * patience;
+    const delayFactor = this.#hasLowestName() ? 1 : 3 + runtime.random.next();
+    const isStuck = trust.unsettledMs > STUCK_MS * delayFactor;
     // Back off after each rotation that did not help. While nodes disagree on who is expelled, no
     // key satisfies all of them, and they would keep replacing each other's keys forever.
-    const isExposed = trust.exposedMs > EXPOSED_MS * patience * 2 ** trust.vainRotations;
-    const isOld = keyRotationIntervalMs > 0 && trust.keyAgeMs >= keyRotationIntervalMs * (1 + (patience - 1) / 10);
+    const isExposed = trust.exposedMs > EXPOSED_MS * delayFactor * 2 ** trust.unsuccessfulRotations;
+    const isOld = keyRotationIntervalMs > 0 && trust.keyAgeMs >= keyRotationIntervalMs * (1 + (delayFactor - 1) / 10);
     const change = isStuck
-      ? this.#next(() => this.#driveTo('settled'))
+      ? this.#enqueue(() => this.#advanceTo('settled'))
       : isExposed || isOld
         ? this.#rotate()
         : undefined;
@@ -305,12 +305,12 @@ export class ClusterSecurity {
     change?.catch(() => undefined);
   }
 
-  #isFirst(): boolean {
+  #hasLowestName(): boolean {
     const { members, nodeId } = this.#options;
     return !members().some((member) => member.nodeId < nodeId && member.state === 'alive');
   }
 
-  #expectPresent(): void {
+  #expectNotLeft(): void {
     if (!this.#closing.signal.aborted) return;
     throw new RpcError('FAILED_PRECONDITION', `Node ${this.#options.nodeId} is not in a cluster: it left`);
   }
@@ -330,14 +330,14 @@ class Broadcast {
   #sent: {
     readonly keys: Keyring | undefined;
     readonly expulsions: readonly Expulsion[];
-    readonly lives: Set<string>;
+    readonly instances: Set<string>;
   } = {
     keys: undefined,
     expulsions: [],
-    lives: new Set(),
+    instances: new Set(),
   };
   /** The names of the nodes that are not known to have accepted all confirmed expulsions. */
-  readonly #doubting = new Set<string>();
+  readonly #unconfirmed = new Set<string>();
 
   constructor(options: ClusterSecurityOptions, signal: AbortSignal) {
     this.#options = options;
@@ -345,16 +345,16 @@ class Broadcast {
   }
 
   /** Requires all active nodes to confirm the expulsions again, and returns their names. */
-  askAll(): readonly string[] {
+  requireConfirmation(): readonly string[] {
     const nodeIds = this.#others().map(({ nodeId }) => nodeId);
-    this.#sent = { ...this.#sent, lives: new Set() };
-    for (const nodeId of nodeIds) this.#doubting.add(nodeId);
+    this.#sent = { ...this.#sent, instances: new Set() };
+    for (const nodeId of nodeIds) this.#unconfirmed.add(nodeId);
     return nodeIds;
   }
 
   /** Whether a node has yet to show that it has accepted the expulsions. */
-  mayDoubt(nodeId: string): boolean {
-    return this.#doubting.has(nodeId) && !this.#options.trust.isExpelled(nodeId);
+  isUnconfirmed(nodeId: string): boolean {
+    return this.#unconfirmed.has(nodeId) && !this.#options.trust.isExpelled(nodeId);
   }
 
   /**
@@ -372,23 +372,25 @@ class Broadcast {
       if (this.#signal.aborted) throw leftMeanwhile(nodeId);
       // A response may have brought newer keys or expulsions, which all other nodes need too.
       if (this.#sent.keys !== trust.keys || this.#sent.expulsions !== trust.expulsions) {
-        this.#sent = { keys: trust.keys, expulsions: trust.expulsions, lives: new Set() };
+        this.#sent = { keys: trust.keys, expulsions: trust.expulsions, instances: new Set() };
         tries.clear();
       }
-      const { lives, keys } = this.#sent;
-      const missing = this.#others().filter((member) => !lives.has(lifeOf(member)));
-      const due = missing.filter((member) => (tries.get(lifeOf(member)) ?? 0) < MAX_TRIES);
-      if (due.length === 0 || clock.now() >= endMs) return this.#outcome(lives);
-      for (const member of due) tries.set(lifeOf(member), (tries.get(lifeOf(member)) ?? 0) + 1);
-      for (const member of await this.#push(due, keys, endMs)) lives.add(lifeOf(member));
-      if (due.some((member) => !lives.has(lifeOf(member))))
+      const { instances, keys } = this.#sent;
+      const missing = this.#others().filter((member) => !instances.has(instanceKey(member)));
+      const due = missing.filter((member) => (tries.get(instanceKey(member)) ?? 0) < MAX_TRIES);
+      if (due.length === 0 || clock.now() >= endMs) return this.#outcome(instances);
+      for (const member of due) tries.set(instanceKey(member), (tries.get(instanceKey(member)) ?? 0) + 1);
+      for (const member of await this.#push(due, keys, endMs)) instances.add(instanceKey(member));
+      if (due.some((member) => !instances.has(instanceKey(member))))
         await waitFor(undefined, { clock, ms: RETRY_MS, signal: this.#signal });
     }
   }
 
-  #outcome(lives: ReadonlySet<string>): SecurityChange {
+  #outcome(instances: ReadonlySet<string>): SecurityChange {
     const others = this.#others();
-    const unreached = others.filter((member) => !lives.has(lifeOf(member)) || this.#doubting.has(member.nodeId));
+    const unreached = others.filter(
+      (member) => !instances.has(instanceKey(member)) || this.#unconfirmed.has(member.nodeId),
+    );
     return { confirmed: others.length - unreached.length, unreached: unreached.map(({ nodeId }) => nodeId).sort() };
   }
 
@@ -409,23 +411,23 @@ class Broadcast {
         member = queue.shift()
       ) {
         try {
-          const answer = await push(member);
-          if (!keys || (answer.keys && (answer.keys.isConfigured || compareKeyrings(answer.keys, keys) >= 0)))
+          const response = await push(member);
+          if (!keys || (response.keys && (response.keys.isConfigured || compareKeyrings(response.keys, keys) >= 0)))
             reached.push(member);
-          if (isFollowed(this.#options.trust.expulsions, answer.expulsions)) this.#doubting.delete(member.nodeId);
-          else this.#doubting.add(member.nodeId);
+          if (isFollowed(this.#options.trust.expulsions, response.expulsions)) this.#unconfirmed.delete(member.nodeId);
+          else this.#unconfirmed.add(member.nodeId);
         } catch (thrown) {
           const { message } = RpcError.from(thrown);
           runtime.logger.debug('sending the gossip key to a node failed', { nodeId: member.nodeId, reason: message });
         }
       }
     };
-    await Promise.all(Array.from({ length: PARALLEL }, worker));
+    await Promise.all(Array.from({ length: PARALLEL_PUSHES }, worker));
     return reached;
   }
 }
 
-function lifeOf({ nodeId, epoch }: NodeInfo): string {
+function instanceKey({ nodeId, epoch }: NodeInfo): string {
   return `${epoch} ${nodeId}`;
 }
 
@@ -442,7 +444,7 @@ function keptChanging({ unreached }: SecurityChange): RpcError {
   const advice =
     unreached.length === 0
       ? 'All nodes that answer follow the expulsions: try again, or find that node and expel it'
-      : `Not confirmed by ${unreached.slice(0, MAX_NAMED).join(', ')}${unreached.length > MAX_NAMED ? ' and others' : ''}: to expel a node, call expel() on a second node too`;
+      : `Not confirmed by ${unreached.slice(0, MAX_NAMES_IN_ERROR).join(', ')}${unreached.length > MAX_NAMES_IN_ERROR ? ' and others' : ''}: to expel a node, call expel() on a second node too`;
   return new RpcError(
     'FAILED_PRECONDITION',
     `The gossip key was not replaced, because another node keeps changing it. ${advice}`,
@@ -464,8 +466,8 @@ const MAX_ROTATIONS = 3;
  * while other nodes rotate too. Each step lasts a second or longer.
  */
 const MAX_ROUNDS = 40;
-const MAX_NAMED = 10;
-const PARALLEL = 8;
+const MAX_NAMES_IN_ERROR = 10;
+const PARALLEL_PUSHES = 8;
 const MAX_TRIES = 3;
 const RETRY_MS = 500;
 const SEND_MS = 30_000;

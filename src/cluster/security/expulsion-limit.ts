@@ -3,10 +3,10 @@ import { keepRecent } from '../../base/util/lists.ts';
 import { type Expulsion, MAX_EXPELLED } from './expulsions.ts';
 
 /** The expulsions that a peer has reported, split by whether the local node accepts them. */
-interface Weighed {
-  readonly followed: readonly Expulsion[];
+interface FilteredExpulsions {
+  readonly accepted: readonly Expulsion[];
   /** Expulsions that are not accepted until a second node confirms them, or until the next hour. */
-  readonly doubted: readonly Expulsion[];
+  readonly rejected: readonly Expulsion[];
 }
 
 /** The dependencies of an {@link ExpulsionLimit}. */
@@ -17,7 +17,7 @@ interface ExpulsionLimitOptions {
 }
 
 /** The peer that reports expulsions, and the state of the local node at that time. */
-interface Situation {
+interface ReportContext {
   readonly from: string;
   /** The expulsions and readmissions that the local node has already accepted. */
   readonly known: readonly Expulsion[];
@@ -47,20 +47,20 @@ export class ExpulsionLimit {
   readonly #options: ExpulsionLimitOptions;
   readonly #newUntilMs: number;
   /** For each peer, the decisions that it confirmed in its latest message. */
-  readonly #vouched = new Map<string, readonly Expulsion[]>();
+  readonly #confirmations = new Map<string, readonly Expulsion[]>();
   /**
    * For each peer, the expulsions that it listed at its first contact. Filled only during the local
    * node's first ten minutes.
    */
-  readonly #firstHeld = new Map<string, ReadonlySet<string>>();
+  readonly #firstReports = new Map<string, ReadonlySet<string>>();
   /** The unconfirmed expulsions that were accepted, and that count against the hourly limit. */
-  #taken: readonly Taken[] = [];
+  #counted: readonly CountedExpulsion[] = [];
   /**
    * The versions of the expulsions that were rejected because of the limit, by node id. They are
    * not accepted in the next hour either from a peer that merely passes them on. Otherwise the lies
    * of a malicious member would keep spreading after it is gone.
    */
-  readonly #doubted = new Map<string, number>();
+  readonly #rejectedVersions = new Map<string, number>();
 
   constructor(options: ExpulsionLimitOptions) {
     this.#options = options;
@@ -70,39 +70,39 @@ export class ExpulsionLimit {
   /**
    * Splits the decisions that a peer has reported into those to accept and the rejected expulsions.
    */
-  weigh(told: readonly Expulsion[], situation: Situation): Weighed {
-    const { from, known } = situation;
+  weigh(reported: readonly Expulsion[], context: ReportContext): FilteredExpulsions {
+    const { from, known } = context;
     // Forget the confirmations of expelled nodes. Otherwise any member that turns malicious later
     // would already have the second confirmation that it needs.
-    for (const { nodeId, isExpelled } of known) if (isExpelled) this.#vouched.delete(nodeId);
-    this.#note(from, told);
+    for (const { nodeId, isExpelled } of known) if (isExpelled) this.#confirmations.delete(nodeId);
+    this.#recordReport(from, reported);
     const held = new Map(known.map((expulsion) => [expulsion.nodeId, expulsion]));
-    const followed: Expulsion[] = [];
-    const doubted: Expulsion[] = [];
-    for (const expulsion of told) {
+    const accepted: Expulsion[] = [];
+    const rejected: Expulsion[] = [];
+    for (const expulsion of reported) {
       const own = held.get(expulsion.nodeId);
-      const isVouchedFor = this.#isVouchedFor(expulsion, own);
+      const isConfirmed = this.#isConfirmed(expulsion, own);
       const isNew = expulsion.isExpelled && !own?.isExpelled && expulsion.version >= (own?.version ?? 0);
-      if (isNew && !isVouchedFor && !this.#takeOne(expulsion, situation)) doubted.push(expulsion);
+      if (isNew && !isConfirmed && !this.#tryAccept(expulsion, context)) rejected.push(expulsion);
       // Ignore a readmission of a node that is not listed here. Its only effect would be to make
       // that node harder to expel.
-      else if (isNew || own !== undefined) followed.push({ ...expulsion, isVouchedFor });
+      else if (isNew || own !== undefined) accepted.push({ ...expulsion, isConfirmed });
     }
     // Do not remember rejections while waiting for a seed. Those expulsions are only postponed, and
     // may be accepted later.
-    if (situation.isWaitingForSeed && this.#isNew) return { followed, doubted };
-    for (const { nodeId, version } of doubted)
-      keepRecent(this.#doubted, {
+    if (context.isWaitingForSeed && this.#isNew) return { accepted, rejected };
+    for (const { nodeId, version } of rejected)
+      keepRecent(this.#rejectedVersions, {
         key: nodeId,
-        value: Math.max(version, this.#doubted.get(nodeId) ?? 0),
-        limit: MAX_DOUBTED,
+        value: Math.max(version, this.#rejectedVersions.get(nodeId) ?? 0),
+        limit: MAX_REJECTED,
       });
-    return { followed, doubted };
+    return { accepted, rejected };
   }
 
   /** The nodes that are expelled here only because the first and only peer so far has said so. */
   get unconfirmed(): readonly string[] {
-    return this.#isNew && this.#firstHeld.size === 1 ? this.#taken.map(({ expulsion }) => expulsion.nodeId) : [];
+    return this.#isNew && this.#firstReports.size === 1 ? this.#counted.map(({ expulsion }) => expulsion.nodeId) : [];
   }
 
   /**
@@ -110,61 +110,67 @@ export class ExpulsionLimit {
    * itself, according to the first message of the peer `from`. Returns the nodes that are no longer
    * expelled. Call this before {@link filter}.
    */
-  takeBack(told: readonly Expulsion[], from: string): readonly string[] {
-    if (!this.#isNew || this.#firstHeld.has(from)) return [];
-    const isTold = (name: string): boolean => told.some(({ nodeId, isExpelled }) => isExpelled && nodeId === name);
-    const lies = this.#taken.filter((taken) => isTold(taken.from) && !isTold(taken.expulsion.nodeId));
-    this.#taken = this.#taken.filter((taken) => !lies.includes(taken));
-    return lies.map(({ expulsion }) => expulsion.nodeId);
+  revokeFromExpelledPeer(reported: readonly Expulsion[], from: string): readonly string[] {
+    if (!this.#isNew || this.#firstReports.has(from)) return [];
+    const isReportedExpelled = (name: string): boolean =>
+      reported.some(({ nodeId, isExpelled }) => isExpelled && nodeId === name);
+    const revoked = this.#counted.filter(
+      (counted) => isReportedExpelled(counted.from) && !isReportedExpelled(counted.expulsion.nodeId),
+    );
+    this.#counted = this.#counted.filter((counted) => !revoked.includes(counted));
+    return revoked.map(({ expulsion }) => expulsion.nodeId);
   }
 
   get #isNew(): boolean {
     return this.#options.clock.now() < this.#newUntilMs;
   }
 
-  #note(from: string, told: readonly Expulsion[]): void {
-    if (!this.#isNew) this.#firstHeld.clear();
-    else if (!this.#firstHeld.has(from) && this.#firstHeld.size < MAX_TELLERS)
-      this.#firstHeld.set(from, new Set(told.filter(({ isExpelled }) => isExpelled).map(keyOf)));
-    const vouched = told.filter(({ isVouchedFor }) => isVouchedFor);
-    this.#vouched.delete(from);
-    if (vouched.length > 0) this.#vouched.set(from, vouched);
-    const [oldest] = this.#vouched.keys();
-    if (this.#vouched.size > MAX_TELLERS && oldest !== undefined) this.#vouched.delete(oldest);
+  #recordReport(from: string, reported: readonly Expulsion[]): void {
+    if (!this.#isNew) this.#firstReports.clear();
+    else if (!this.#firstReports.has(from) && this.#firstReports.size < MAX_REPORTERS)
+      this.#firstReports.set(from, new Set(reported.filter(({ isExpelled }) => isExpelled).map(keyOf)));
+    const confirmed = reported.filter(({ isConfirmed }) => isConfirmed);
+    this.#confirmations.delete(from);
+    if (confirmed.length > 0) this.#confirmations.set(from, confirmed);
+    const [oldest] = this.#confirmations.keys();
+    if (this.#confirmations.size > MAX_REPORTERS && oldest !== undefined) this.#confirmations.delete(oldest);
   }
 
   /**
    * Whether the local node, or two peers, confirm this expulsion or readmission. If the local node
    * holds the opposite decision, only confirmations with a newer version count.
    */
-  #isVouchedFor({ nodeId, isExpelled }: Expulsion, held: Expulsion | undefined): boolean {
+  #isConfirmed({ nodeId, isExpelled }: Expulsion, held: Expulsion | undefined): boolean {
     const isHeld = held?.isExpelled === isExpelled;
-    if (isHeld && held.isVouchedFor) return true;
+    if (isHeld && held.isConfirmed) return true;
     const minVersion = held === undefined || isHeld ? 0 : held.version + 1;
     const isSame = (other: Expulsion): boolean =>
       other.nodeId === nodeId && other.isExpelled === isExpelled && other.version >= minVersion;
-    return [...this.#vouched.values()].filter((vouched) => vouched.some(isSame)).length >= VOUCHERS;
+    return (
+      [...this.#confirmations.values()].filter((confirmed) => confirmed.some(isSame)).length >= REQUIRED_CONFIRMATIONS
+    );
   }
 
   /**
    * Decides whether to accept an unconfirmed expulsion, and counts it against the hourly limit. A
    * node never accepts its own expulsion without confirmation.
    */
-  #takeOne(expulsion: Expulsion, { from, known, isWaitingForSeed }: Situation): boolean {
-    const { nodeId, version, isVouchedFor } = expulsion;
+  #tryAccept(expulsion: Expulsion, { from, known, isWaitingForSeed }: ReportContext): boolean {
+    const { nodeId, version, isConfirmed } = expulsion;
     const { clock, isMember } = this.#options;
     if (nodeId === this.#options.nodeId) return false;
-    const taken = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
+    const counted = { expulsion, from, atMs: clock.now(), wasMember: isMember(nodeId) };
     // Unconfirmed expulsions may fill only half of the list, so that confirmed expulsions always
     // fit.
-    if (known.filter((other) => other.isExpelled && !other.isVouchedFor).length >= MAX_EXPELLED) return false;
-    if (this.#isFree(taken)) return true;
-    const isHearsay = !isVouchedFor && version <= (this.#doubted.get(nodeId) ?? -1);
-    if ((isHearsay || (isWaitingForSeed && this.#isNew)) && this.#holdersOf(expulsion) < VOUCHERS) return false;
-    this.#taken = this.#taken.filter((other) => taken.atMs - other.atMs < PERIOD_MS && !this.#isFree(other));
-    const isIntruder = this.#firstHeld.has(nodeId) && this.#holdersOf(expulsion) > VOUCHERS;
-    if (this.#taken.length >= MAX_FOLLOWED + Number(isIntruder)) return false;
-    this.#taken = [...this.#taken, taken];
+    if (known.filter((other) => other.isExpelled && !other.isConfirmed).length >= MAX_EXPELLED) return false;
+    if (this.#isExempt(counted)) return true;
+    const isSecondHand = !isConfirmed && version <= (this.#rejectedVersions.get(nodeId) ?? -1);
+    if ((isSecondHand || (isWaitingForSeed && this.#isNew)) && this.#countReporters(expulsion) < REQUIRED_CONFIRMATIONS)
+      return false;
+    this.#counted = this.#counted.filter((other) => counted.atMs - other.atMs < PERIOD_MS && !this.#isExempt(other));
+    const isExpelledCaller = this.#firstReports.has(nodeId) && this.#countReporters(expulsion) > REQUIRED_CONFIRMATIONS;
+    if (this.#counted.length >= MAX_UNCONFIRMED_PER_PERIOD + Number(isExpelledCaller)) return false;
+    this.#counted = [...this.#counted, counted];
     return true;
   }
 
@@ -173,18 +179,18 @@ export class ExpulsionLimit {
    * contact. The expulsion of a current member is never exempt, because one of the two peers may be
    * malicious, and the other may merely have believed it.
    */
-  #isFree({ expulsion, wasMember }: Taken): boolean {
-    return !wasMember && this.#holdersOf(expulsion) >= VOUCHERS;
+  #isExempt({ expulsion, wasMember }: CountedExpulsion): boolean {
+    return !wasMember && this.#countReporters(expulsion) >= REQUIRED_CONFIRMATIONS;
   }
 
-  #holdersOf(expulsion: Expulsion): number {
+  #countReporters(expulsion: Expulsion): number {
     const key = keyOf(expulsion);
-    return [...this.#firstHeld.values()].filter((held) => held.has(key)).length;
+    return [...this.#firstReports.values()].filter((held) => held.has(key)).length;
   }
 }
 
 /** An expulsion that was accepted although fewer than two nodes had confirmed it. */
-interface Taken {
+interface CountedExpulsion {
   readonly expulsion: Expulsion;
   readonly from: string;
   readonly atMs: number;
@@ -195,9 +201,9 @@ function keyOf({ nodeId, version }: Expulsion): string {
   return `${version} ${nodeId}`;
 }
 
-const VOUCHERS = 2;
+const REQUIRED_CONFIRMATIONS = 2;
 /** How many expulsions a node accepts per hour although fewer than two nodes confirm them. */
-const MAX_FOLLOWED = 2;
+const MAX_UNCONFIRMED_PER_PERIOD = 2;
 const PERIOD_MS = 3_600_000;
 /**
  * How long a node counts as new. This is enough time to meet its cluster. The node cannot wait for
@@ -205,5 +211,5 @@ const PERIOD_MS = 3_600_000;
  */
 const NEW_FOR_MS = 600_000;
 /** The most peers whose reports are remembered. Far fewer take part in expelling one node. */
-const MAX_TELLERS = 256;
-const MAX_DOUBTED = 4_096;
+const MAX_REPORTERS = 256;
+const MAX_REJECTED = 4_096;

@@ -25,7 +25,7 @@ export interface Expulsion {
    * Whether the node that holds this entry confirms it. A node confirms a decision that it has made
    * itself, or that two other nodes confirm.
    */
-  readonly isVouchedFor: boolean;
+  readonly isConfirmed: boolean;
 }
 
 /** Merges two lists. The order of merges does not matter, so all nodes end with the same list. */
@@ -39,9 +39,9 @@ export function mergeExpulsions(a: readonly Expulsion[], b: readonly Expulsion[]
   if (byNode.size <= MAX_KEPT_EXPULSIONS) return [...byNode.values()].sort(newestFirst);
   // The list is too long. Drop readmissions first, because dropping an expulsion would let that
   // node back in. Then drop unconfirmed expulsions, which an attacker can invent with any version.
-  const worthOf = ({ isExpelled, isVouchedFor }: Expulsion): number => (isExpelled ? 1 + Number(isVouchedFor) : 0);
-  const byWorth = [...byNode.values()].sort((x, y) => worthOf(y) - worthOf(x) || newestFirst(x, y));
-  return byWorth.slice(0, MAX_KEPT_EXPULSIONS).sort(newestFirst);
+  const priorityOf = ({ isExpelled, isConfirmed }: Expulsion): number => (isExpelled ? 1 + Number(isConfirmed) : 0);
+  const byPriority = [...byNode.values()].sort((x, y) => priorityOf(y) - priorityOf(x) || newestFirst(x, y));
+  return byPriority.slice(0, MAX_KEPT_EXPULSIONS).sort(newestFirst);
 }
 
 /** Merges two entries about the same node. */
@@ -52,7 +52,7 @@ export function mergeExpulsion(a: Expulsion, b: Expulsion): Expulsion {
     ...winner,
     fingerprints: union(a.fingerprints, b.fingerprints),
     shared: union(a.shared, b.shared),
-    isVouchedFor: winner.isVouchedFor || (loser.isVouchedFor && loser.isExpelled === winner.isExpelled),
+    isConfirmed: winner.isConfirmed || (loser.isConfirmed && loser.isExpelled === winner.isExpelled),
   };
 }
 
@@ -77,7 +77,7 @@ export function findExpulsions(
  */
 export function isFollowed(ours: readonly Expulsion[], theirs: readonly Expulsion[]): boolean {
   const expelled = new Set(theirs.filter(({ isExpelled }) => isExpelled).map(({ nodeId }) => nodeId));
-  return ours.every(({ nodeId, isExpelled, isVouchedFor }) => !isExpelled || !isVouchedFor || expelled.has(nodeId));
+  return ours.every(({ nodeId, isExpelled, isConfirmed }) => !isExpelled || !isConfirmed || expelled.has(nodeId));
 }
 
 /**
@@ -152,7 +152,7 @@ export class CertificateBook {
     this.#ownFingerprint = ownFingerprint;
   }
 
-  note(nodeId: string, fingerprint: string): void {
+  record(nodeId: string, fingerprint: string): void {
     const shown = this.of(nodeId);
     if (nodeId === this.#ownNodeId || shown.at(-1) === fingerprint) return;
     this.#byNode.delete(nodeId);

@@ -41,9 +41,9 @@ export class GossipCipher {
    */
   #keys: InstalledKey[] = [];
   /** The keys in use. The first key encrypts, and all of them decrypt. */
-  #opening: readonly InstalledKey[] = [];
+  #activeKeys: readonly InstalledKey[] = [];
   #session: Buffer = randomBytes(SESSION_BYTES);
-  #ownKey: Buffer | undefined;
+  #sessionKey: Buffer | undefined;
   #counter = 0;
   readonly #refusals: Partial<Record<CipherRefusal, number>> = {};
   /**
@@ -60,7 +60,7 @@ export class GossipCipher {
 
   /** The key that encrypts. */
   get key(): GossipKey | undefined {
-    return this.#opening[0]?.key;
+    return this.#activeKeys[0]?.key;
   }
 
   /** From now on, encrypts with the first of these keys and decrypts with the first two. */
@@ -70,17 +70,17 @@ export class GossipCipher {
     const before = this.key;
     // A duplicate key would have its own replay windows, and accept each datagram twice.
     const different = keys.filter((key, i) => keys.findIndex((other) => isSameKey(other, key)) === i);
-    const used = different.slice(0, OPENING_KEYS).map((key) => this.#remembered(key));
-    this.#opening = used;
+    const used = different.slice(0, MAX_ACTIVE_KEYS).map((key) => this.#findOrInstall(key));
+    this.#activeKeys = used;
     this.#keys = [...used, ...this.#keys.filter((installed) => !used.includes(installed))].slice(
       0,
       MAX_REMEMBERED_KEYS,
     );
     if (!before || !isSameKey(before, sealing))
-      this.#ownKey = deriveSessionKey(sealing, this.#clusterName, this.#session);
+      this.#sessionKey = deriveSessionKey(sealing, this.#clusterName, this.#session);
   }
 
-  #remembered(key: GossipKey): InstalledKey {
+  #findOrInstall(key: GossipKey): InstalledKey {
     return this.#keys.find((installed) => isSameKey(installed.key, key)) ?? { key, sessions: new Map() };
   }
 
@@ -97,7 +97,7 @@ export class GossipCipher {
   sealNotice(packet: Uint8Array): Buffer | undefined {
     const body = Buffer.from(packet.subarray(2, HEADER_BYTES));
     const name = body.toString('latin1', 0, SESSION_BYTES);
-    const highest = Math.max(...this.#opening.map(({ sessions }) => sessions.get(name)?.window.highest ?? -1));
+    const highest = Math.max(...this.#activeKeys.map(({ sessions }) => sessions.get(name)?.window.highest ?? -1));
     if (highest - Number(body.readBigUInt64LE(SESSION_BYTES)) < WINDOW) return undefined;
     body.writeBigUInt64LE(BigInt(Math.min(highest, Number.MAX_SAFE_INTEGER)), SESSION_BYTES);
     return this.#seal(NOTICE, body);
@@ -105,13 +105,13 @@ export class GossipCipher {
 
   #seal(version: number, plaintext: Uint8Array): Buffer | undefined {
     const { key } = this;
-    if (!key || !this.#ownKey) return undefined;
+    if (!key || !this.#sessionKey) return undefined;
     const header = Buffer.allocUnsafe(HEADER_BYTES);
     header[0] = version;
     header[1] = key.id;
     this.#session.copy(header, 2);
     header.writeBigUInt64LE(BigInt(this.#counter++), 10);
-    const cipher = createCipheriv('aes-256-gcm', this.#ownKey, nonceOf(header));
+    const cipher = createCipheriv('aes-256-gcm', this.#sessionKey, nonceOf(header));
     cipher.setAAD(Buffer.concat([header, this.#aadSuffix]));
     const body = cipher.update(plaintext);
     cipher.final();
@@ -139,7 +139,7 @@ export class GossipCipher {
     if (bytes.subarray(2, 2 + SESSION_BYTES).equals(this.#session)) return 'ownEcho';
     let refusal: CipherRefusal = 'unknownKey';
     // Two keys may share an id, so try both.
-    for (const installed of this.#opening) {
+    for (const installed of this.#activeKeys) {
       if (installed.key.id !== packet[1]) continue;
       const outcome = this.#openWith(installed, bytes, now);
       if (typeof outcome !== 'string' || outcome === 'notice') return outcome;
@@ -169,17 +169,17 @@ export class GossipCipher {
     if (!isNotice && !session.window.isFresh(counter)) return 'replayed';
     const plaintext = this.#decrypt(bytes, session.key);
     if (!plaintext) return 'notAuthentic';
-    if (isNotice) return this.#hearNotice(plaintext);
+    if (isNotice) return this.#handleNotice(plaintext);
     session.window.accept(counter);
     remember(installed.sessions, name, session);
     return plaintext;
   }
 
-  #hearNotice(body: Buffer): 'notice' {
+  #handleNotice(body: Buffer): 'notice' {
     const isOwn = body.length >= NOTICE_BYTES && body.subarray(0, SESSION_BYTES).equals(this.#session);
     if (this.key && isOwn && body.readBigUInt64LE(SESSION_BYTES) >= this.#counter) {
       this.#session = randomBytes(SESSION_BYTES);
-      this.#ownKey = deriveSessionKey(this.key, this.#clusterName, this.#session);
+      this.#sessionKey = deriveSessionKey(this.key, this.#clusterName, this.#session);
     }
     return 'notice';
   }
@@ -257,7 +257,7 @@ const TAG_BYTES = 16;
 /** Bytes that encryption adds to a datagram. */
 export const OVERHEAD_BYTES: number = HEADER_BYTES + TAG_BYTES;
 
-const OPENING_KEYS = 2;
+const MAX_ACTIVE_KEYS = 2;
 const MAX_REMEMBERED_KEYS = 4;
 /**
  * The most sessions per key. This exceeds the size of a cluster, so that only sessions of former

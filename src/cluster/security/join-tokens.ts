@@ -26,7 +26,7 @@ export class JoinTokens {
    * Verifies the caller's proof of a join token, and returns this server's proof of the same token.
    * Returns undefined if the caller has proved no token.
    */
-  answer({ peer, metadata }: CallContext): string | undefined {
+  respond({ peer, metadata }: CallContext): string | undefined {
     const proof = metadataText(metadata, JOIN_PROOF_KEY);
     if (proof === undefined || this.#tokens.length === 0) return undefined;
     const fingerprints = this.#fingerprints(peer);
@@ -47,8 +47,8 @@ export function proofFor({ certificate }: Peer, token: string): Metadata {
 }
 
 /** Whether the server's response proves that it has the join token. */
-export function isProofBy({ certificate }: Peer, token: string, answer: string): boolean {
-  return certificate !== undefined && isSame(answer, proofOf(token, 'server', certificate.fingerprint256));
+export function isProofBy({ certificate }: Peer, token: string, response: string): boolean {
+  return certificate !== undefined && isSame(response, proofOf(token, 'server', certificate.fingerprint256));
 }
 
 /** Metadata key of a caller's proof. */

@@ -65,10 +65,10 @@ function writeKeys(writer: ByteWriter, { keys, keyAgeMs }: KeysAndExpulsions): v
 }
 
 function readKeys(reader: ByteReader): Pick<KeysAndExpulsions, 'keys' | 'keyAgeMs'> {
-  const mark = reader.readUint8();
-  if (mark === ABSENT) return NOTHING_TO_SHARE;
-  if (mark !== ROTATING && mark !== CONFIGURED)
-    throw new MalformedBytesError(`expected gossip keys or none, got mark ${mark}`);
+  const keyKind = reader.readUint8();
+  if (keyKind === ABSENT) return NOTHING_TO_SHARE;
+  if (keyKind !== ROTATING && keyKind !== CONFIGURED)
+    throw new MalformedBytesError(`expected gossip keys or none, got mark ${keyKind}`);
   const generation = readLimited(reader, 'generation of a gossip key', MAX_COUNTER);
   const phase = PHASES[reader.readUint8()];
   if (phase === undefined) throw new MalformedBytesError('the phase of a gossip key is unknown');
@@ -77,7 +77,7 @@ function readKeys(reader: ByteReader): Pick<KeysAndExpulsions, 'keys' | 'keyAgeM
   const madeFor = readText(reader, COVER_CHARACTERS);
   const clusterId = readText(reader, 2 * CLUSTER_ID_BYTES);
   return {
-    keys: { clusterId, generation, phase, key, previous, madeFor, isConfigured: mark === CONFIGURED },
+    keys: { clusterId, generation, phase, key, previous, madeFor, isConfigured: keyKind === CONFIGURED },
     keyAgeMs: reader.readVarint(),
   };
 }
@@ -99,7 +99,7 @@ function readKey(reader: ByteReader): GossipKey {
 function writeExpulsion(writer: ByteWriter, expulsion: Expulsion): void {
   writer.writeString(expulsion.nodeId);
   writer.writeVarint(expulsion.version);
-  writer.writeUint8((expulsion.isExpelled ? EXPELLED : 0) | (expulsion.isVouchedFor ? VOUCHED_FOR : 0));
+  writer.writeUint8((expulsion.isExpelled ? EXPELLED : 0) | (expulsion.isConfirmed ? CONFIRMED : 0));
   writer.writeString(expulsion.reason);
   writeTexts(writer, expulsion.fingerprints);
   writeTexts(writer, expulsion.shared);
@@ -113,7 +113,7 @@ function readExpulsion(reader: ByteReader): Expulsion {
     nodeId,
     version,
     isExpelled: (flags & EXPELLED) !== 0,
-    isVouchedFor: (flags & VOUCHED_FOR) !== 0,
+    isConfirmed: (flags & CONFIRMED) !== 0,
     reason: readText(reader, MAX_REASON_CHARACTERS),
     fingerprints: readFingerprints(reader),
     shared: readFingerprints(reader),
@@ -151,7 +151,7 @@ const CONFIGURED = 2;
 
 /** Flags of an expulsion. */
 const EXPELLED = 1;
-const VOUCHED_FOR = 2;
+const CONFIRMED = 2;
 
 /** The highest key generation or expulsion version that is accepted. */
 const MAX_COUNTER: number = 2 ** 48;

@@ -77,7 +77,7 @@ export class TrustStore {
   #expulsions: readonly Expulsion[] = [];
   /** When the set of expelled nodes last changed, which makes a new gossip key necessary. */
   #exposedSinceMs = 0;
-  #vainRotations = 0;
+  #unsuccessfulRotations = 0;
   /**
    * The key that was in use when this node last learned of an expulsion. The expelled node may have
    * a copy of that key, even if the keyring claims to have been created after the expulsion.
@@ -129,8 +129,8 @@ export class TrustStore {
    * How many new keys since the last expulsion or readmission were created for a different set of
    * expelled nodes than this node has. That happens while nodes disagree on who is expelled.
    */
-  get vainRotations(): number {
-    return this.#vainRotations;
+  get unsuccessfulRotations(): number {
+    return this.#unsuccessfulRotations;
   }
 
   /** Whether the newest key comes from a rotation that this node began. */
@@ -161,7 +161,7 @@ export class TrustStore {
    * Returns what to send to a seed that has not been verified yet. That includes no key. Configured
    * keys are sent as hashes, so that the seed can compare them with its own.
    */
-  snapshotForSeed(self: Newcomer): KeysAndExpulsions {
+  snapshotForSeed(self: JoiningNode): KeysAndExpulsions {
     return { ...this.snapshotForCall(), keys: this.#hashedFor(self) };
   }
 
@@ -195,8 +195,8 @@ export class TrustStore {
   }
 
   /** Like {@link expectAgreement}, but for the hashed keys in a join request. */
-  expectAgreementWithNewcomer(hashed: Keyring | undefined, newcomer: Newcomer): void {
-    expectCanTalk(this.#hashedFor(newcomer), hashed);
+  expectAgreementWithJoiningNode(hashed: Keyring | undefined, joiningNode: JoiningNode): void {
+    expectCanTalk(this.#hashedFor(joiningNode), hashed);
   }
 
   /**
@@ -211,17 +211,17 @@ export class TrustStore {
   ): void {
     const formerKey = this.#keys?.key;
     if (theirs.keys) this.expectAgreement(theirs.keys);
-    const told = this.#believable(theirs, from);
-    const lies = this.#limit.takeBack(told, from);
-    if (lies.length > 0) this.#setExpulsions(this.#without(lies));
-    const { followed, doubted } = this.#limit.weigh(told, { from, known: this.#expulsions, isWaitingForSeed });
-    const admitted = followed.filter(({ nodeId }) => !this.isExpelled(nodeId));
-    this.#follow(followed);
+    const reported = this.#plausibleDecisions(theirs, from);
+    const revoked = this.#limit.revokeFromExpelledPeer(reported, from);
+    if (revoked.length > 0) this.#setExpulsions(this.#without(revoked));
+    const { accepted, rejected } = this.#limit.weigh(reported, { from, known: this.#expulsions, isWaitingForSeed });
+    const notYetExpelled = accepted.filter(({ nodeId }) => !this.isExpelled(nodeId));
+    this.#merge(accepted);
     // Adopt the keys only after the expulsions. New keys are passed on at once, and must not reach
     // the node that they were created to exclude.
     this.adoptKeys(theirs);
-    if (admitted.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;
-    if (doubted.length > 0) this.#notify({ kind: 'doubted', nodeIds: doubted.map(({ nodeId }) => nodeId), by: from });
+    if (notYetExpelled.some(({ nodeId }) => this.isExpelled(nodeId))) this.#exposedKey = formerKey;
+    if (rejected.length > 0) this.#notify({ kind: 'doubted', nodeIds: rejected.map(({ nodeId }) => nodeId), by: from });
   }
 
   /**
@@ -230,14 +230,14 @@ export class TrustStore {
    * replaced.
    */
   adoptFromSeed(theirs: KeysAndExpulsions, from: string): void {
-    const told = this.#believable(theirs, from).map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
-    const isExposed = told.some(({ nodeId, isExpelled }) => isExpelled && this.#certificates.of(nodeId).length > 0);
+    const reported = this.#plausibleDecisions(theirs, from).map((expulsion) => ({ ...expulsion, isConfirmed: false }));
+    const isExposed = reported.some(({ nodeId, isExpelled }) => isExpelled && this.#certificates.of(nodeId).length > 0);
     if (isExposed) this.#exposedKey = this.#keys?.key;
     // If an expelled node called this node before the seed responded, it may know the current key,
     // or may even have chosen it. Take the seed's key then, so that the current key cannot become
     // the key of the cluster.
     if (theirs.keys) this.#adoptKeys(theirs.keys, theirs.keyAgeMs, { isForced: isExposed });
-    this.#follow(told);
+    this.#merge(reported);
   }
 
   /**
@@ -256,7 +256,7 @@ export class TrustStore {
   /** Expels a node, or confirms its expulsion if another node has already decided it. */
   expel(nodeId: string, reason: string): void {
     const held = this.#expulsions.find((expulsion) => expulsion.isExpelled && expulsion.nodeId === nodeId);
-    if (held) this.#follow([{ ...held, isVouchedFor: true }]);
+    if (held) this.#merge([{ ...held, isConfirmed: true }]);
     else this.#decide({ nodeId, isExpelled: true, reason });
   }
 
@@ -271,7 +271,7 @@ export class TrustStore {
    * Records that the peer `by` has refused this node as expelled. The refusal is ignored if this
    * node knows a decision about itself that is at least as new, such as its readmission.
    */
-  noteRefusal(expulsion: Pick<Expulsion, 'version' | 'reason'>, by: string): void {
+  recordRefusal(expulsion: Pick<Expulsion, 'version' | 'reason'>, by: string): void {
     const known = this.#expulsions.find(({ nodeId }) => nodeId === this.#options.nodeId);
     if (!known || known.version < expulsion.version) this.#notify({ kind: 'refused', expulsion, by });
   }
@@ -289,18 +289,18 @@ export class TrustStore {
   }
 
   /** Remembers the certificate that an admitted node showed, in case it is expelled later. */
-  noteCertificate(nodeId: string, fingerprint: string): void {
-    this.#certificates.note(nodeId, fingerprint);
+  recordCertificate(nodeId: string, fingerprint: string): void {
+    this.#certificates.record(nodeId, fingerprint);
   }
 
-  #hashedFor({ nodeId, epoch }: Newcomer): Keyring | undefined {
+  #hashedFor({ nodeId, epoch }: JoiningNode): Keyring | undefined {
     const { configured } = this.#options;
     return configured && hashedKeyring(configured, `${epoch} ${nodeId}`);
   }
 
   #decide(decision: Pick<Expulsion, 'nodeId' | 'isExpelled' | 'reason'>): void {
     const version = nextVersion(this.#expulsions, this.#options.clock.wallNow());
-    this.#follow([{ ...decision, version, fingerprints: [], shared: [], isVouchedFor: true }]);
+    this.#merge([{ ...decision, version, fingerprints: [], shared: [], isConfirmed: true }]);
   }
 
   /**
@@ -317,7 +317,7 @@ export class TrustStore {
    * could readmit itself in advance, or expel itself and then choose the new key. Also drops
    * decisions about the operators' name `*`, and impossibly high versions.
    */
-  #believable({ expulsions }: KeysAndExpulsions, from: string): readonly Expulsion[] {
+  #plausibleDecisions({ expulsions }: KeysAndExpulsions, from: string): readonly Expulsion[] {
     return expulsions.filter(
       ({ nodeId, version }) => nodeId !== from && nodeId !== ANY_NODE && version <= this.#maxCounter,
     );
@@ -326,11 +326,11 @@ export class TrustStore {
   /** Returns the list without the unconfirmed expulsions of these nodes. */
   #without(nodeIds: readonly string[]): readonly Expulsion[] {
     return this.#expulsions.filter(
-      ({ nodeId, isExpelled, isVouchedFor }) => !isExpelled || isVouchedFor || !nodeIds.includes(nodeId),
+      ({ nodeId, isExpelled, isConfirmed }) => !isExpelled || isConfirmed || !nodeIds.includes(nodeId),
     );
   }
 
-  #follow(expulsions: readonly Expulsion[]): void {
+  #merge(expulsions: readonly Expulsion[]): void {
     if (expulsions.length > 0) this.#setExpulsions(mergeExpulsions(this.#expulsions, expulsions));
   }
 
@@ -370,7 +370,8 @@ export class TrustStore {
 
   #setKeys(keys: Keyring, ageMs: number): void {
     const { clock, cipher } = this.#options;
-    if (keys.generation !== this.#keys?.generation && keys.madeFor !== coverOf(this.#expulsions)) this.#vainRotations++;
+    if (keys.generation !== this.#keys?.generation && keys.madeFor !== coverOf(this.#expulsions))
+      this.#unsuccessfulRotations++;
     this.#keys = keys;
     this.#phaseSinceMs = clock.now();
     this.#madeAtMs = clock.now() - ageMs;
@@ -379,17 +380,17 @@ export class TrustStore {
 
   #setExpulsions(merged: readonly Expulsion[]): void {
     const before = new Map(this.#expulsions.map((expulsion) => [expulsion.nodeId, expulsion]));
-    const cover = coverOf(this.#expulsions);
+    const previousHash = coverOf(this.#expulsions);
     const completed = merged.map((expulsion) => this.#withCertificates(expulsion));
     if (JSON.stringify(completed) === JSON.stringify(this.#expulsions)) return;
     this.#expulsions = completed;
-    if (coverOf(this.#expulsions) !== cover) this.#exposedSinceMs = this.#options.clock.now();
+    if (coverOf(this.#expulsions) !== previousHash) this.#exposedSinceMs = this.#options.clock.now();
     for (const expulsion of this.#expulsions) {
       const { nodeId, isExpelled } = expulsion;
       const wasExpelled = before.get(nodeId)?.isExpelled;
       before.delete(nodeId);
       if (wasExpelled === isExpelled) continue;
-      this.#vainRotations = 0;
+      this.#unsuccessfulRotations = 0;
       if (isExpelled) this.#notify({ kind: 'expelled', expulsion });
       else if (wasExpelled) this.#notify({ kind: 'readmitted', nodeId });
     }
@@ -413,7 +414,7 @@ export class TrustStore {
 }
 
 /** A node as its join request describes it. */
-interface Newcomer {
+interface JoiningNode {
   readonly nodeId: string;
   readonly epoch: number;
 }

@@ -69,7 +69,7 @@ export class SeedResolver {
     const { names, random } = this.#options;
     if (names === undefined)
       throw new RpcError('UNAVAILABLE', `${seed.text} cannot be looked up: this network has no SRV records`);
-    const records = (await this.#inTime(seed.name, names.services(seed.name))).slice(0, MAX_RECORDS);
+    const records = (await this.#withTimeout(seed.name, names.services(seed.name))).slice(0, MAX_RECORDS);
     const failures: { label: string; error: RpcError }[] = [];
     const tiers: SeedTarget[][] = [];
     for (const priority of [...new Set(records.map((record) => record.priority))].sort((a, b) => a - b)) {
@@ -113,19 +113,19 @@ export class SeedResolver {
 
   #addresses(host: string): Promise<readonly string[]> {
     const { names } = this.#options;
-    return names === undefined ? Promise.resolve([host]) : this.#inTime(host, names.addresses(host));
+    return names === undefined ? Promise.resolve([host]) : this.#withTimeout(host, names.addresses(host));
   }
 
   /**
    * Limits the time of a DNS lookup, so that a silent name server does not hold up the other seeds.
    */
-  async #inTime<T>(name: string, answer: Promise<T>): Promise<T> {
-    if ((await waitFor(answer, { clock: this.#options.clock, ms: LOOKUP_TIMEOUT_MS })) === 'timeout')
+  async #withTimeout<T>(name: string, lookup: Promise<T>): Promise<T> {
+    if ((await waitFor(lookup, { clock: this.#options.clock, ms: LOOKUP_TIMEOUT_MS })) === 'timeout')
       throw new RpcError(
         'UNAVAILABLE',
         `Looking up ${name} took more than ${LOOKUP_TIMEOUT_MS} ms: check the name servers of this machine`,
       );
-    return answer;
+    return lookup;
   }
 }
 
@@ -163,12 +163,12 @@ const MAX_RECORDS = 256;
 export class SeedPresence {
   readonly #addresses = new Map<Seed, readonly string[]>();
   /** Maps a seed's address to the advertised address of the node that last responded there. */
-  readonly #answeredBy = new Map<string, string>();
+  readonly #responders = new Map<string, string>();
 
   /**
    * Stores the addresses of a resolved seed. If the lookup found none, the old addresses are kept.
    */
-  noteResolved({ seed, tiers }: SeedTargets): void {
+  recordResolved({ seed, tiers }: SeedTargets): void {
     if (tiers.some((tier) => tier.length > 0))
       this.#addresses.set(
         seed,
@@ -177,14 +177,14 @@ export class SeedPresence {
   }
 
   /** Records that the node that responded at `address` advertises `nodeAddress`. */
-  noteAnswer(address: string, nodeAddress: string): void {
-    this.#answeredBy.set(address, nodeAddress);
+  recordResponse(address: string, nodeAddress: string): void {
+    this.#responders.set(address, nodeAddress);
   }
 
   /** Forgets which nodes responded at addresses that no seed resolves to any more. */
   forgetOthers(): void {
     const known = new Set([...this.#addresses.values()].flat());
-    for (const address of this.#answeredBy.keys()) if (!known.has(address)) this.#answeredBy.delete(address);
+    for (const address of this.#responders.keys()) if (!known.has(address)) this.#responders.delete(address);
   }
 
   /**
@@ -195,8 +195,8 @@ export class SeedPresence {
   isBehind(seed: Seed, nodeAddress: string): boolean {
     const addresses = this.#addresses.get(seed) ?? [seed.text];
     return (
-      addresses.length <= FEW &&
-      addresses.some((address) => address === nodeAddress || this.#answeredBy.get(address) === nodeAddress)
+      addresses.length <= MAX_WATCHED_ADDRESSES &&
+      addresses.some((address) => address === nodeAddress || this.#responders.get(address) === nodeAddress)
     );
   }
 
@@ -232,8 +232,8 @@ export class SeedPresence {
    * different address than the address that was dialed.
    */
   #isPresent(address: string, present: ReadonlySet<string>): boolean {
-    const answeredBy = this.#answeredBy.get(address);
-    return present.has(address) || (answeredBy !== undefined && present.has(answeredBy));
+    const responder = this.#responders.get(address);
+    return present.has(address) || (responder !== undefined && present.has(responder));
   }
 }
 
@@ -255,7 +255,7 @@ function isIpv6({ address }: SeedTarget): boolean {
   return address.startsWith('[');
 }
 
-const FEW = 8;
+const MAX_WATCHED_ADDRESSES = 8;
 
 /**
  * A seed from the options: `host:port`, where a host name stands for all its addresses, or

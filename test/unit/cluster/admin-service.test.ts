@@ -60,7 +60,7 @@ describe('the report of another node', () => {
   });
 });
 
-describe('the answer to an operator', () => {
+describe('the response to an operator', () => {
   it('leaves out the largest tags if all would not fit', async () => {
     const { network, nodes } = await startNodes(2);
     const { cluster } = at(nodes, 0);
@@ -127,7 +127,7 @@ describe('the services in a view', () => {
 });
 
 describe('a node that asks another one for an operator', () => {
-  it('passes the answer on unread', async () => {
+  it('passes the response on unread', async () => {
     const { network, nodes } = await startNodes(2);
     const client = strangerAs(network, 'operator', 'n0:1000');
     for (const { name } of [viewMethod, reportMethod, settingsMethod, tapMethod]) {
@@ -140,7 +140,7 @@ describe('a node that asks another one for an operator', () => {
   });
 });
 
-describe('an answer that no correct node gives', () => {
+describe('a response that no correct node gives', () => {
   const long = 'x'.repeat(257);
   const many = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i));
   const withKeys = (count: number): object => Object.fromEntries(many(count, (i) => [`t${i}`, '']));
@@ -224,7 +224,7 @@ describe('an answer that no correct node gives', () => {
     it(`is refused with ${what}`, () => assert.throws(() => decode(method, answer), reason));
 });
 
-describe('an answer of another node', () => {
+describe('a response of another node', () => {
   const read = (text: string): unknown => settingsMethod.response.decode(new ByteReader(Buffer.from(text)));
 
   it('is refused when it is too deep to be written again', () => {
@@ -263,7 +263,7 @@ describe('an operator with a certificate of any node', () => {
     for (const node of nodes) assert.deepEqual(aliveAt(node), ['n0', 'n1', 'n2']);
   });
 
-  it('gets long answers too', async () => {
+  it('gets long responses too', async () => {
     const { network } = await startNodes(2, { tags: { notes: 'x'.repeat(5_000) } });
     const client = strangerAs(network, 'operator', 'n1:1000');
     const { nodes } = await network.run(client.unary(viewMethod, '', asOperator));
@@ -313,7 +313,7 @@ describe('an operator with a certificate of any node', () => {
     assert.doesNotMatch(text, /a-secret|"key"|gossipKey|7,7/);
   });
 
-  it('begins a drill, and has the answer before the node hangs', async () => {
+  it('begins a drill, and has the response before the node hangs', async () => {
     const { network } = await startNodes(1);
     const client = strangerAs(network, 'operator', 'n0:1000');
     const drill = (forMs: number): Promise<unknown> =>

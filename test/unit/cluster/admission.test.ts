@@ -24,7 +24,7 @@ describe('nodes of two clusters', () => {
       reason: '',
       fingerprints: [],
       shared: [],
-      isVouchedFor: true,
+      isConfirmed: true,
     };
     const security = { keys: { ...createKeyring(''), generation: 7 }, keyAgeMs: 0, expulsions: [expulsion] };
     const refusal = { code: 'FAILED_PRECONDITION', message: /cluster names differ/ };

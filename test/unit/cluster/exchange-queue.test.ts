@@ -16,7 +16,7 @@ describe('a queue of exchanges', () => {
     assert.deepEqual(begun, ['a', 'b', 'c', 'd', 'e']);
   });
 
-  it('is not held up by one address that does not answer', async () => {
+  it('is not held up by one address that does not respond', async () => {
     const { queue, begun, end } = create();
     queue.add({ nodeId: 'silent', address: 'silent' });
     for (const address of ['a', 'b', 'c', 'd', 'e']) queue.add({ nodeId: address, address });

@@ -29,7 +29,7 @@ const expulsion: fc.Arbitrary<Expulsion> = fc.record(
     reason: fc.constantFrom('', 'stolen'),
     fingerprints,
     shared: fingerprints,
-    isVouchedFor: fc.boolean(),
+    isConfirmed: fc.boolean(),
   },
   { noNullPrototype: true },
 );
@@ -56,12 +56,12 @@ describe('two lists of expelled nodes', () => {
     assert.equal(tied?.isExpelled, true);
   });
 
-  it('do not take a voucher for a readmission as one for the expulsion of the same version', () => {
+  it('do not count the confirmation of a readmission for the expulsion of the same version', () => {
     const [tied] = mergeExpulsions(
-      [entry('a', { isExpelled: false, isVouchedFor: true })],
-      [entry('a', { isVouchedFor: false })],
+      [entry('a', { isExpelled: false, isConfirmed: true })],
+      [entry('a', { isConfirmed: false })],
     );
-    assert.deepEqual([tied?.isExpelled, tied?.isVouchedFor], [true, false]);
+    assert.deepEqual([tied?.isExpelled, tied?.isConfirmed], [true, false]);
   });
 
   it('stay bounded, and forget the oldest', () => {
@@ -125,12 +125,12 @@ describe('an expelled node', () => {
 describe('a book of certificates', () => {
   it('knows what each node showed last, and which certificate several nodes show, this one included', () => {
     const book = new CertificateBook('me', () => 'MINE');
-    book.note('a', 'OLD');
-    book.note('a', 'A');
-    book.note('b', 'SAME');
-    book.note('c', 'SAME');
+    book.record('a', 'OLD');
+    book.record('a', 'A');
+    book.record('b', 'SAME');
+    book.record('c', 'SAME');
     assert.deepEqual(book.of('a'), ['OLD', 'A']);
-    for (let i = 0; i < 9; i++) book.note('d', `D${i}`);
+    for (let i = 0; i < 9; i++) book.record('d', `D${i}`);
     assert.deepEqual(book.of('d'), ['D5', 'D6', 'D7', 'D8']);
     assert.equal(book.isShownByOther('A', 'a'), false);
     assert.equal(book.isShownByOther('SAME', 'b'), true);
@@ -146,7 +146,7 @@ function entry(nodeId: string, fields: Partial<Expulsion>): Expulsion {
     reason: '',
     fingerprints: [],
     shared: [],
-    isVouchedFor: false,
+    isConfirmed: false,
     ...fields,
   };
 }

@@ -10,7 +10,7 @@ import type { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { TestNetwork } from '../../../src/testing.ts';
 
 describe('a rotation of the gossip key', () => {
-  it('ends even if a forger keeps inventing thousands of nodes that never answer', async () => {
+  it('ends even if a forger keeps inventing thousands of nodes that never respond', async () => {
     const { clock, security, members, trust, until } = make();
     for (let i = 0; i < 3_000; i++) members.push(member(`ghost${i}`));
     const added = setGhosts(clock, members);

@@ -7,7 +7,7 @@ import { Server } from '../../../src/node/server.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('a node that stopped', () => {
-  it('is found failed although its server still answers', async () => {
+  it('is found failed although its server still responds', async () => {
     const network = new TestCluster();
     const a = await network.besideStopped();
     assert.equal(a.cluster.node('b')?.state, 'failed');

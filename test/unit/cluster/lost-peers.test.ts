@@ -52,13 +52,13 @@ describe('nodes without a live seed find each other again', () => {
 });
 
 describe('a peer that seems alive at another address', () => {
-  it('is called where it has answered', () => {
+  it('is called where it has responded', () => {
     const clock = new FakeClock();
     const called: string[] = [];
     const node = (nodeId: string) => ({ nodeId, state: 'alive', address: 'a:1' }) as NodeInfo;
     const peers = new LostPeers({ clock, node, exchange: ({ address }) => called.push(address) });
     peers.start();
-    for (const nodeId of ['a', 'b']) peers.note({ nodeId, address: `${nodeId}:1`, epoch: 1 });
+    for (const nodeId of ['a', 'b']) peers.record({ nodeId, address: `${nodeId}:1`, epoch: 1 });
     clock.advance(30_000);
     assert.deepEqual(called, ['b:1']);
   });
@@ -75,7 +75,7 @@ describe('a node that really left', () => {
       exchange: () => calledAtMs.push(clock.now() - startMs),
     });
     peers.start();
-    peers.note({ nodeId: 'a', address: 'a:1', epoch: 1 });
+    peers.record({ nodeId: 'a', address: 'a:1', epoch: 1 });
     clock.advance(600_000);
     assert.deepEqual(calledAtMs, [5_000, 65_000, 125_000]);
   });

@@ -92,7 +92,7 @@ describe('a node with a certificate of its own', () => {
   it('cannot bar the certificate of another one by saying that an expelled node used it', async () => {
     const { network } = await startNamed();
     const client = new Client('gateway:1000', { runtime: hostOf(network, 'thief', 'thief') });
-    const lie = { nodeId: 'nobody', version: 1, isExpelled: true, reason: 'a lie', shared: [], isVouchedFor: true };
+    const lie = { nodeId: 'nobody', version: 1, isExpelled: true, reason: 'a lie', shared: [], isConfirmed: true };
     const security = { ...NOTHING_TO_SHARE, expulsions: [{ ...lie, fingerprints: ['memory:late'] }] };
     await network.run(
       client

@@ -9,40 +9,40 @@ import { FakeClock } from '../../../src/testing/fake-clock.ts';
 import { TestCluster, type TestNode } from '../../support/test-cluster.ts';
 
 describe('what calls tell of other nodes', () => {
-  it('counts an answer only for the life that gave it', () => {
+  it('counts a response only for the node instance that sent it', () => {
     const { contacts, told } = create(7);
-    contacts.noteContact('n', 6);
+    contacts.recordContact('n', 6);
     assert.deepEqual(told, []);
-    contacts.noteContact('n', 7);
+    contacts.recordContact('n', 7);
     assert.deepEqual(told, ['contact n']);
   });
 
-  it('counts an answer of nobody in particular, and none of a node that is not known', () => {
+  it('counts a response of nobody in particular, and none of a node that is not known', () => {
     const { contacts, told } = create(7);
-    contacts.noteContact('n', undefined);
-    contacts.noteContact('other', undefined);
+    contacts.recordContact('n', undefined);
+    contacts.recordContact('other', undefined);
     assert.deepEqual(told, ['contact n']);
   });
 
-  it('passes a few of very many on, and each first one of a new life', () => {
+  it('passes a few of very many on, and each first one of a new node instance', () => {
     const { contacts, told, clock, setEpoch } = create(7);
     for (let i = 0; i < 1_000; i++) {
-      contacts.noteContact('n', 7);
+      contacts.recordContact('n', 7);
       clock.advance(1);
     }
     assert.equal(told.length, 5);
     setEpoch(8);
-    contacts.noteContact('n', 8);
+    contacts.recordContact('n', 8);
     assert.equal(told.length, 6);
   });
 
   it('holds a node for connected until the last connection to it is closed', () => {
     const { contacts, told } = create(7);
-    for (const isOpen of [true, true, false]) contacts.noteConnection('n', isOpen);
+    for (const isOpen of [true, true, false]) contacts.recordConnection('n', isOpen);
     assert.deepEqual(told, ['connected n']);
-    contacts.noteConnection('n', false);
-    contacts.noteConnection('n', false);
-    contacts.noteConnection('n', true);
+    contacts.recordConnection('n', false);
+    contacts.recordConnection('n', false);
+    contacts.recordConnection('n', true);
     assert.deepEqual(told, ['connected n', 'disconnected n', 'connected n']);
   });
 });

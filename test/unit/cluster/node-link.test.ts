@@ -18,7 +18,7 @@ import { Client } from '../../../src/rpc/client/client.ts';
 import { TestCluster } from '../../support/test-cluster.ts';
 import { callerKnowing, callerNamed } from '../../support/test-nodes.ts';
 
-describe('a newcomer to a cluster whose view does not fit one answer', () => {
+describe('a joining node to a cluster whose view does not fit one response', () => {
   /** The milliseconds after its join until it knows all; the others have their addresses from `addressOf`. */
   const untilAllIsKnown = async (addressOf: (nodeId: string) => string): Promise<number> => {
     const network = new TestCluster();
@@ -47,7 +47,7 @@ describe('a newcomer to a cluster whose view does not fit one answer', () => {
     assert.ok(tookMs <= 150, `${tookMs} ms`);
   });
 
-  it('asks the seed when another member does not answer', async () => {
+  it('asks the seed when another member does not respond', async () => {
     const tookMs = await untilAllIsKnown((nodeId) => `${nodeId}:1`);
     assert.ok(tookMs <= 3_300, `${tookMs} ms`);
   });
@@ -78,7 +78,7 @@ describe('a node that is asked by very many at once', () => {
     assert.ok(refused !== 'served' && refused?.code === 'FAILED_PRECONDITION', String(refused));
   });
 
-  it('takes 128 newcomers in, also while as many exchanges as may be are under way', async () => {
+  it('takes 128 joining nodes in, also while as many exchanges as may be are under way', async () => {
     const network = new TestCluster();
     const seed = await network.node('seed');
     const syncs = ask(network, 40, (stranger, i) => sync(stranger, member(`s${i}`)));
@@ -90,7 +90,7 @@ describe('a node that is asked by very many at once', () => {
   });
 });
 
-describe('a newcomer whose seed is slow', () => {
+describe('a joining node whose seed is slow', () => {
   it('joins over the connection that an earlier attempt asked for', async () => {
     const network = new TestCluster();
     await network.node('seed');
@@ -116,7 +116,7 @@ describe('a newcomer whose seed is slow', () => {
     assert.equal(connects, 1);
   });
 
-  it('has joined when a member exchanges views with it, though no answer to its own join came', async () => {
+  it('has joined when a member exchanges views with it, though no response to its own join came', async () => {
     const network = new TestCluster();
     const seed = await network.node('seed');
     seed.server.registerMethod({

@@ -20,14 +20,14 @@ describe('a node that closes with no call in flight', () => {
     assert.ok((await timeOf(network, server.close())) < 1_500);
   });
 
-  it('does not stay for its goodbye when all others leave too', async () => {
+  it('does not stay for its leave message when all others leave too', async () => {
     const network = new TestCluster();
     const nodes = [await network.node('a'), await network.node('b', { seeds: ['a:1000'] })];
     await network.advance(2_000);
     assert.ok((await timeOf(network, Promise.all(nodes.map(({ server }) => server.close())))) < 500);
   });
 
-  it('waits for a client whose answer is still on its way', async () => {
+  it('waits for a client whose response is still on its way', async () => {
     const network = new TestCluster();
     const { server } = await network.worker('worker', []);
     const answer = new Client('worker:1000', { runtime: network.host('client') }).callRaw('W.slow', Buffer.from('200'));

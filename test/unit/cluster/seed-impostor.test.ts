@@ -41,7 +41,7 @@ describe('a server at the address of a seed that `authorize` does not accept', (
     assert.equal(new Set([...gossipKey, ...sent].map((secret) => Buffer.from(secret).toString('hex'))).size, 6);
   });
 
-  it('cannot pass its answer off as that of the real seed, which is reached while the call is under way', async () => {
+  it('cannot pass its response off as that of the real seed, which is reached while the call is under way', async () => {
     const network = new TestCluster();
     const runtime = network.host('n1');
     const client = { ca: 'ca', whenDisconnected: 'fail' } as const;

@@ -33,7 +33,7 @@ describe('joining through seeds', () => {
     await joined;
   });
 
-  it('names the seeds that were asked and have not answered when the time is up first', async () => {
+  it('names the seeds that were asked and have not responded when the time is up first', async () => {
     const rpc = new FakeRpc();
     const joiner = new SeedJoiner({ runtime: rpc.runtime, join: () => new Promise(() => undefined) });
     joiner.seeds = expectSeeds(['a:1']);
@@ -47,7 +47,7 @@ describe('joining through seeds', () => {
     assert.deepEqual(joiner.failures, ['a:1: no answer yet']);
   });
 
-  it('fails with DEADLINE_EXCEEDED when a seed answered and the join still was not done', async () => {
+  it('fails with DEADLINE_EXCEEDED when a seed responded and the join still was not done', async () => {
     const { joiner, rpc } = create({ 'a:1': new RpcError('DEADLINE_EXCEEDED', 'too slow') });
     const joined = assert.rejects(joiner.firstJoin(1_000), { code: 'DEADLINE_EXCEEDED' });
     await joiner.round();
@@ -81,7 +81,7 @@ describe('joining through seeds', () => {
   it('still waits for the word of another seed after it has begun the cluster', async () => {
     const [withOther, alone] = [create({ 'a:1': self, 'b:1': silent }), create({ 'a:1': self })];
     await Promise.all([withOther.joiner.round(), alone.joiner.round()]);
-    assert.deepEqual([withOther.joiner.isUnanswered, alone.joiner.isUnanswered], [true, false]);
+    assert.deepEqual([withOther.joiner.isWaitingForSeed, alone.joiner.isWaitingForSeed], [true, false]);
   });
 
   it('rechecks an address that is not the own one of its node, once for each round', async () => {
@@ -272,7 +272,7 @@ describe('a seed given by name', () => {
     await joined;
   });
 
-  it('lets a node leave itself out by who answers, not by address', async () => {
+  it('lets a node leave itself out by who responds, not by address', async () => {
     const { joiner, rpc } = create({ '10.0.0.1:1': silent, '10.0.0.2:1': self }, ['seed:1'], twoNodes);
     const joined = joiner.firstJoin(1_000);
     await joiner.round();
@@ -311,7 +311,7 @@ describe('a seed given by name', () => {
     assert.deepEqual(asked, []);
   });
 
-  it('is left out when the node that answered there is there under another address', async () => {
+  it('is left out when the node that responded there is there under another address', async () => {
     const { joiner, asked } = create({}, ['10.0.0.7:1']);
     await joiner.round();
     await joiner.round(new Set(['inner-10.0.0.7:1']));

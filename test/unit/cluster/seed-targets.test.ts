@@ -49,7 +49,7 @@ describe('what a seed stands for', () => {
     assert.match(failures[0]?.error.message ?? '', /no SRV records/);
   });
 
-  it('is a failure after five seconds when no name server answers', async () => {
+  it('is a failure after five seconds when no name server responds', async () => {
     const clock = new FakeClock();
     const resolver = new SeedResolver({ clock, random, names: { addresses: () => never, services: () => never } });
     const found = Promise.all([resolver.find(seed('a:1')), resolver.find(seed('srv:_a._tcp.b'))]);

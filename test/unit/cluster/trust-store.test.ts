@@ -37,7 +37,7 @@ describe('keys of another side of the cluster', () => {
       reason: '',
       fingerprints: [],
       shared: [],
-      isVouchedFor: true,
+      isConfirmed: true,
     };
     node.trust.adopt({ ...NOTHING_TO_SHARE, keys, expulsions: [expulsion] }, 'other');
     assert.deepEqual(node.told, ['bad expelled', 'foreign']);
@@ -95,7 +95,7 @@ describe('a counter', () => {
       reason: '',
       fingerprints: [],
       shared: [],
-      isVouchedFor: true,
+      isConfirmed: true,
     };
     node.trust.adopt({ keys: theirs, keyAgeMs: 0, expulsions: [expulsion] }, 'other');
     assert.notEqual(node.trust.keys, theirs);
@@ -115,7 +115,7 @@ describe('a counter', () => {
     const [victim, other] = [make(), make()];
     const keys = victim.trust.ensureKeys();
     other.trust.adopt(victim.trust.snapshot(), 'victim');
-    const expulsion = { nodeId: 'x', isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const expulsion = { nodeId: 'x', isExpelled: true, reason: '', fingerprints: [], shared: [], isConfirmed: true };
     const now = victim.clock.wallNow();
     for (const count of [10_000, 20_000, now, now + 10_000, now + 20_000])
       victim.trust.adopt(
@@ -137,7 +137,7 @@ describe('a counter', () => {
     assert.equal(node.trust.keys, undefined);
   });
 
-  it('of the cluster that a newcomer joins is believed', () => {
+  it('of the cluster that a new node joins is believed', () => {
     const node = make();
     const theirs = { ...createKeyring(''), generation: 500_000 };
     node.trust.adopt({ ...NOTHING_TO_SHARE, keys: theirs }, 'other');
@@ -146,9 +146,9 @@ describe('a counter', () => {
 });
 
 describe('an expulsion', () => {
-  it('that two nodes vouch for is kept when the first seed has filled the list with higher versions', () => {
+  it('that two nodes confirm is kept when the first seed has filled the list with higher versions', () => {
     const { trust } = make();
-    const entry = { version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+    const entry = { version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isConfirmed: true };
     const madeUp = Array.from({ length: 256 }, (_, index) => ({ ...entry, nodeId: `a${index}`, version: 1_000 }));
     trust.adoptFromSeed({ ...NOTHING_TO_SHARE, expulsions: madeUp }, 'bad');
     for (const from of ['one', 'two'])
@@ -165,13 +165,13 @@ describe('an expulsion', () => {
       reason: '',
       fingerprints: [],
       shared: [],
-      isVouchedFor: true,
+      isConfirmed: true,
     };
     trust.adoptFromSeed({ ...NOTHING_TO_SHARE, expulsions: [entry] }, 'bad');
     assert.equal(trust.isExpelled('*'), false);
   });
 
-  it('that two nodes vouch for is followed when one member has sent made-up ones for days', () => {
+  it('that two nodes confirm is accepted when one member has sent made-up ones for days', () => {
     const { trust, clock } = make();
     const tell = (from: string, nodeId: string): void => {
       const expulsion = {
@@ -181,7 +181,7 @@ describe('an expulsion', () => {
         reason: '',
         fingerprints: [],
         shared: [],
-        isVouchedFor: true,
+        isConfirmed: true,
       };
       trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [expulsion] }, from);
     };
@@ -197,9 +197,9 @@ describe('an expulsion', () => {
   it('notifies once, includes known certificates, and needs a new key', () => {
     const node = make();
     node.trust.ensureKeys();
-    node.trust.noteCertificate('b', 'B');
-    node.trust.noteCertificate('c', 'POOL');
-    node.trust.noteCertificate('d', 'POOL');
+    node.trust.recordCertificate('b', 'B');
+    node.trust.recordCertificate('c', 'POOL');
+    node.trust.recordCertificate('d', 'POOL');
     for (const nodeId of ['b', 'c']) node.trust.expel(nodeId, 'why');
     node.trust.adopt(node.trust.snapshot(), 'other');
     assert.deepEqual(node.told, ['b expelled', 'c expelled']);
@@ -219,7 +219,7 @@ describe('an expulsion', () => {
       reason: '',
       fingerprints: [],
       shared: [],
-      isVouchedFor: true,
+      isConfirmed: true,
     };
     node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [expulsion] }, 'a');
     assert.deepEqual(node.told, ['me doubted'], 'one node could make it up');
@@ -227,10 +227,10 @@ describe('an expulsion', () => {
     assert.deepEqual(node.told, ['me doubted', 'me expelled']);
   });
 
-  it('of a third node in an hour waits for a second node that vouches for it, or for the next hour', () => {
+  it('of a third node in an hour waits for a second node that confirms it, or for the next hour', () => {
     const node = make();
     const expulsions = ['a', 'b', 'c', 'd'].map((nodeId) => {
-      return { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+      return { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isConfirmed: true };
     });
     const hear = (from: string, ...told: typeof expulsions): void =>
       node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: told }, from);
@@ -238,7 +238,7 @@ describe('an expulsion', () => {
     hear('x', ...expulsions);
     assert.deepEqual(node.told.splice(0), ['a expelled', 'b expelled', 'c,d doubted']);
     const [, , c, d] = expulsions as [never, never, (typeof expulsions)[0], (typeof expulsions)[0]];
-    hear('y', { ...c, isVouchedFor: false });
+    hear('y', { ...c, isConfirmed: false });
     assert.deepEqual(node.told.splice(0), ['c doubted'], 'it only passes on what x said');
     hear('z', c);
     assert.deepEqual(node.told.splice(0), ['c expelled']);
@@ -247,10 +247,10 @@ describe('an expulsion', () => {
     assert.deepEqual(node.told, ['d expelled']);
   });
 
-  it('has no voucher in a node that was expelled since', () => {
+  it('is not confirmed by a node that was expelled since', () => {
     const { trust, clock } = make();
     const expulsions = ['a', 'b', 'c', 'd'].map((nodeId) => {
-      return { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+      return { nodeId, version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isConfirmed: true };
     });
     clock.advance(600_000);
     trust.adopt({ ...NOTHING_TO_SHARE, expulsions }, 'x');
@@ -261,7 +261,7 @@ describe('an expulsion', () => {
 
   it('that two nodes held when a new node met them counts against the limit only if it is about a member', () => {
     const node = make();
-    const entry = { version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: false };
+    const entry = { version: 1, isExpelled: true, reason: '', fingerprints: [], shared: [], isConfirmed: false };
     const hear = (from: string, ...names: string[]): void =>
       node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: names.map((nodeId) => ({ ...entry, nodeId })) }, from);
     for (const from of ['x', 'y']) hear(from, 'a', 'b', 'c', 'member1', 'member2', 'member3');
@@ -280,7 +280,7 @@ describe('an expulsion', () => {
 
   it('does not bar a certificate that this node uses itself', () => {
     const node = make();
-    node.trust.noteCertificate('b', 'MINE');
+    node.trust.recordCertificate('b', 'MINE');
     node.trust.expel('b', '');
     assert.deepEqual(barredBy(node.trust, 'MINE'), []);
   });
@@ -294,7 +294,7 @@ describe('an expulsion', () => {
       reason: '',
       fingerprints: [],
       shared: [],
-      isVouchedFor: false,
+      isConfirmed: false,
     };
     node.trust.adopt({ ...NOTHING_TO_SHARE, expulsions: [old] }, 'other');
     const newer = Array.from({ length: 256 }, (_, i) => ({
@@ -306,7 +306,7 @@ describe('an expulsion', () => {
     node.trust.adoptFromSeed(
       {
         ...NOTHING_TO_SHARE,
-        expulsions: newer.map((one) => ({ ...one, fingerprints: [], shared: [], isVouchedFor: true })),
+        expulsions: newer.map((one) => ({ ...one, fingerprints: [], shared: [], isConfirmed: true })),
       },
       'seed',
     );
@@ -323,7 +323,7 @@ describe('an expulsion', () => {
       reason: '',
       fingerprints: [],
       shared: [],
-      isVouchedFor: true,
+      isConfirmed: true,
     };
     newcomer.trust.adoptFromSeed({ ...NOTHING_TO_SHARE, expulsions: [planted] }, 'seed');
     other.trust.expel('seed', '');

@@ -7,21 +7,21 @@ import { FakeClock } from '../../../src/testing/fake-clock.ts';
 describe('datagrams that cannot be read', () => {
   it('cause one exchange a second, with the member at their address', () => {
     const { clock, watch, asked } = make();
-    for (let i = 0; i < 100; i++) watch.note('a:2');
+    for (let i = 0; i < 100; i++) watch.record('a:2');
     assert.deepEqual(asked, ['a:1']);
     clock.advance(1_000);
-    watch.note('b:2');
-    watch.note('a:2');
+    watch.record('b:2');
+    watch.record('a:2');
     assert.deepEqual(asked, ['a:1', 'b:1']);
   });
 
   it('from this node, a departed one or an unknown address cause no exchange, and at most twenty searches a second', () => {
     const { clock, watch, asked, looks } = make();
-    for (const from of ['me:2', 'gone:2', 'x:9']) for (let i = 0; i < 50; i++) watch.note(from);
+    for (const from of ['me:2', 'gone:2', 'x:9']) for (let i = 0; i < 50; i++) watch.record(from);
     assert.deepEqual(asked, []);
     assert.equal(looks(), 20);
     clock.advance(1_000);
-    watch.note('a:2');
+    watch.record('a:2');
     assert.deepEqual(asked, ['a:1']);
   });
 });

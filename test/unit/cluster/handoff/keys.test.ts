@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
-import { parseStanding } from '../../../../src/cluster/handoff/standing.ts';
+import { parseOwnershipStatus } from '../../../../src/cluster/handoff/standing.ts';
 import { keysMethod } from '../../../../src/cluster/ownership/keys-method.ts';
 import { NODE_ID_KEY } from '../../../../src/cluster/security/peer-guard.ts';
 import { HttpGateway } from '../../../../src/http.ts';
@@ -137,7 +137,7 @@ describe('ownerOf in defineService', () => {
   });
 });
 
-describe('a standing', () => {
+describe('an ownership status', () => {
   const numbers = { epoch: 1, sequence: 1, question: 1, toEpoch: 1, answers: 0, sentAt: 0, digest: 0 };
   const standing = {
     ...numbers,
@@ -152,13 +152,13 @@ describe('a standing', () => {
   };
 
   it('needs each of its properties, in its type', () => {
-    assert.deepEqual(parseStanding({ ...standing, later: 1 }), { ...standing, stoodInAt: undefined });
+    assert.deepEqual(parseOwnershipStatus({ ...standing, later: 1 }), { ...standing, stoodInAt: undefined });
     for (const name of Object.keys(standing))
       for (const value of [undefined, [null]])
-        assert.throws(() => parseStanding({ ...standing, [name]: value }), Error, name);
+        assert.throws(() => parseOwnershipStatus({ ...standing, [name]: value }), Error, name);
   });
 
-  it('is taken only from the member that it names', async () => {
+  it('is accepted only from the member that it names', async () => {
     const rooms = await RoomsCluster.start('a');
     const send = (subjectNames, name) => {
       const client = new Client('a:1', { runtime: rooms.network.host('x', { commonName: 'x', subjectNames }) });
