@@ -1,16 +1,17 @@
 /*
- * Where things stand in the picture of who calls whom. Callers are to the left of those they call,
- * and boxes of a role stand together. Lines run only through the space between boxes: one that
- * passes a column goes over it.
+ * Positions the boxes of the diagram "Who calls whom", as a layered graph drawing. Callers are
+ * placed to the left of the nodes that they call, and the boxes of one role are kept together.
+ * Lines never cross a box: a line that skips a column passes above that column.
  */
 
 /**
- * A node, the callers outside the cluster, or all nodes of a role.
+ * A box in the diagram. It represents one node, all callers outside the cluster, or all nodes of a
+ * role.
  *
  * @typedef {object} Box
  * @property {string} id
- * @property {string} role the heading above it, which is the `group` of its nodes
- * @property {number} width where there is room for it
+ * @property {string} role the heading above the box, which is the `group` of its nodes
+ * @property {number} width the preferred width, which is reduced if space is short
  * @property {(width: number) => number} height
  */
 
@@ -24,35 +25,41 @@
  */
 
 /**
+ * The computed positions of all boxes, headings and columns.
+ *
  * @typedef {object} Arrangement
  * @property {ReadonlyMap<string, Place>} places by the id of the box
  * @property {readonly { role: string, x: number, y: number, width: number }[]} labels
- * @property {readonly { left: number, right: number, over: number }[]} columns `over`: where lines
- * pass it
- * @property {number} width more than there is, when boxes would be too narrow to read
+ * @property {readonly { left: number, right: number, over: number }[]} columns `over` is the y
+ * coordinate at which lines pass above the column
+ * @property {number} width exceeds the available width if boxes would otherwise be too narrow to
+ * read
  * @property {number} height
  */
 
 /**
+ * Assigns each box to a column, and computes its position and size.
+ *
  * @param {readonly Box[]} boxes
  * @param {readonly (readonly [from: string, to: string])[]} relations which role calls which
- * @param {{ width: number, gap: number }} space in all, and between boxes above each other
+ * @param {{ width: number, gap: number }} space the available width, and the vertical gap between
+ * boxes
  * @returns {Arrangement}
  */
 export function arrange(boxes, relations, space) {
   const { gap } = space;
   const columns = columnsOf(boxes, relations);
-  const wanted = columns.map((roles) => Math.max(...roles.flat().map((box) => box.width)));
-  const sum = wanted.reduce((total, each) => total + each, 0);
+  const preferredWidths = columns.map((roles) => Math.max(...roles.flat().map((box) => box.width)));
+  const sum = preferredWidths.reduce((total, each) => total + each, 0);
   const distances = columns.length - 1;
-  const least = Math.min(MIN_SPACE, 0.1 * space.width);
-  const scale = Math.max(MIN_SCALE, Math.min(1, (space.width - distances * least) / sum));
-  const width = Math.max(space.width, scale * sum + distances * least);
-  const widths = wanted.map((each) => Math.floor(each * scale));
+  const minDistance = Math.min(MIN_COLUMN_DISTANCE, 0.1 * space.width);
+  const scale = Math.max(MIN_SCALE, Math.min(1, (space.width - distances * minDistance) / sum));
+  const width = Math.max(space.width, scale * sum + distances * minDistance);
+  const widths = preferredWidths.map((each) => Math.floor(each * scale));
   const heights = columns.map((roles, column) => heightOf(roles, { width: widths[column] ?? 0, gap }));
   const tallest = Math.max(...heights);
   const free = width - widths.reduce((total, each) => total + each, 0);
-  const distance = distances === 0 ? 0 : Math.min(free / distances, MAX_SPACE);
+  const distance = distances === 0 ? 0 : Math.min(free / distances, MAX_COLUMN_DISTANCE);
   /** @type {Map<string, Place>} */
   const places = new Map();
   /** @type {{ role: string, x: number, y: number, width: number }[]} */
@@ -62,12 +69,12 @@ export function arrange(boxes, relations, space) {
   let x = (free - distance * distances) / 2;
   for (const [column, roles] of columns.entries()) {
     const columnWidth = /** @type {number} */ (widths[column]);
-    let y = OVER + (tallest - /** @type {number} */ (heights[column])) / 2;
-    sides.push({ left: x, right: x + columnWidth, over: y - OVER / 2 });
+    let y = SPACE_ABOVE_COLUMN + (tallest - /** @type {number} */ (heights[column])) / 2;
+    sides.push({ left: x, right: x + columnWidth, over: y - SPACE_ABOVE_COLUMN / 2 });
     for (const group of roles) {
       const role = group[0]?.role ?? '';
       if (role !== '') labels.push({ role, x, y, width: columnWidth });
-      y += role === '' ? 0 : LABEL;
+      y += role === '' ? 0 : LABEL_HEIGHT;
       for (const box of group) {
         const height = box.height(columnWidth);
         places.set(box.id, { column, x, y, width: columnWidth, height });
@@ -77,11 +84,11 @@ export function arrange(boxes, relations, space) {
     }
     x += columnWidth + distance;
   }
-  return { places, labels, columns: sides, width, height: tallest + 2 * OVER };
+  return { places, labels, columns: sides, width, height: tallest + 2 * SPACE_ABOVE_COLUMN };
 }
 
 /**
- * The boxes of each column by role.
+ * Returns the columns from left to right. Each column lists its boxes, grouped by role.
  *
  * @param {readonly Box[]} boxes
  * @param {readonly (readonly [string, string])[]} relations
@@ -96,7 +103,8 @@ function columnsOf(boxes, relations) {
 }
 
 /**
- * How many calls lead to each role, at most. Calls in a circle count only up to where it closes.
+ * Returns the depth of each role, which is the length of the longest chain of calls that leads to
+ * the role. If calls form a cycle, the call that closes the cycle is ignored.
  *
  * @param {readonly string[]} roles
  * @param {readonly (readonly [string, string])[]} relations
@@ -104,23 +112,23 @@ function columnsOf(boxes, relations) {
 function depthsOf(roles, relations) {
   const others = relations.filter(([from, to]) => from !== to && roles.includes(from) && roles.includes(to));
   const depths = new Map(roles.map((role) => [role, others.length === 0 ? roles.indexOf(role) : 0]));
-  const open = new Set();
+  const visited = new Set();
   /** @type {string[]} */
   const done = [];
   /** @type {(readonly [string, string])[]} */
   const forward = [];
   const visit = (/** @type {string} */ role) => {
-    open.add(role);
+    visited.add(role);
     for (const relation of others.filter(([from]) => from === role)) {
       const [, to] = relation;
-      if (open.has(to) && !done.includes(to)) continue;
+      if (visited.has(to) && !done.includes(to)) continue;
       forward.push(relation);
-      if (!open.has(to)) visit(to);
+      if (!visited.has(to)) visit(to);
     }
     done.push(role);
   };
   const called = new Set(others.map(([, to]) => to));
-  for (const role of [...roles.filter((each) => !called.has(each)), ...roles]) if (!open.has(role)) visit(role);
+  for (const role of [...roles.filter((each) => !called.has(each)), ...roles]) if (!visited.has(role)) visit(role);
   for (const role of done.reverse())
     for (const [from, to] of forward)
       if (from === role) depths.set(to, Math.max(depths.get(to) ?? 0, (depths.get(from) ?? 0) + 1));
@@ -133,15 +141,15 @@ function depthsOf(roles, relations) {
  */
 function heightOf(roles, { width, gap }) {
   const ofGroup = (/** @type {readonly Box[]} */ group) =>
-    group.reduce((sum, box) => sum + box.height(width) + gap, -gap) + (group[0]?.role === '' ? 0 : LABEL);
+    group.reduce((sum, box) => sum + box.height(width) + gap, -gap) + (group[0]?.role === '' ? 0 : LABEL_HEIGHT);
   return roles.reduce((sum, group) => sum + ofGroup(group) + GROUP_GAP, -GROUP_GAP);
 }
 
-/** Above each column, for lines that pass it. */
-const OVER = 28;
-const LABEL = 24;
+/** The space above each column for the lines that skip the column, in pixels. */
+const SPACE_ABOVE_COLUMN = 28;
+const LABEL_HEIGHT = 24;
 const GROUP_GAP = 28;
-const MIN_SPACE = 90;
+const MIN_COLUMN_DISTANCE = 90;
 const MIN_SCALE = 0.5;
-/** Longer lines are hard to follow. */
-const MAX_SPACE = 340;
+/** The largest distance between two columns, in pixels. Longer lines are hard to follow. */
+const MAX_COLUMN_DISTANCE = 340;

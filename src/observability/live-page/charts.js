@@ -3,17 +3,17 @@ import { agoText, countText, msText, shareText, waitingText } from './figures.js
 import { html, nothing, svg } from './lit-html.js';
 
 /**
- * The rate of the calls that enter, at one moment.
+ * One data point of the charts: the rate of the calls that enter the cluster at one moment.
  *
  * @typedef {Rate & { faultShare: number, atMs: number, waitingCalls: number }} Moment
  */
 
 /**
- * The last two minutes: calls a second, failures, and how long calls take.
+ * Renders the charts of the last two minutes: calls per second, failures and latency.
  *
- * @param {readonly Moment[]} history the latest last
- * @param {number | undefined} pointedAtMs the moment under the pointer
- * @param {(atMs: number | undefined) => void} point called when the pointer moves to another one
+ * @param {readonly Moment[]} history the data points, oldest first
+ * @param {number | undefined} pointedAtMs the time under the mouse pointer
+ * @param {(atMs: number | undefined) => void} point called when the pointer moves to another time
  */
 export function charts(history, pointedAtMs, point) {
   const latest = history.at(-1);
@@ -66,20 +66,22 @@ function unfinishedText({ inFlight, waitingCalls }) {
 }
 
 /**
+ * Renders one chart as SVG.
+ *
  * @param {{ history: readonly Moment[], nowMs: number, shown: Moment, isPointed: boolean, point:
  * (atMs: number | undefined) => void }} view
  * @param {readonly { of: (moment: Moment) => number, kind: string }[]} lines
- * @param {{ least: number, text: (value: number) => string }} scale `least`: the smallest height of
- * the scale
+ * @param {{ least: number, text: (value: number) => string }} scale `least` is the smallest value
+ * that the top of the y axis may have
  */
 function plot({ history, nowMs, shown, isPointed, point }, lines, { least, text }) {
   const peak = Math.max(...history.flatMap((moment) => lines.map(({ of }) => of(moment))));
-  const top = niceAbove(Math.max(least, peak));
-  const xOf = (/** @type {Moment} */ { atMs }) => WIDTH - ((nowMs - atMs) / SHOWN_MS) * WIDTH;
+  const top = roundUpToNiceNumber(Math.max(least, peak));
+  const xOf = (/** @type {Moment} */ { atMs }) => WIDTH - ((nowMs - atMs) / HISTORY_MS) * WIDTH;
   const yOf = (/** @type {number} */ value) => HEIGHT - (value / top) * HEIGHT;
   const onMove = (/** @type {PointerEvent} */ event) => {
     const { left, width } = /** @type {SVGElement} */ (event.currentTarget).getBoundingClientRect();
-    point(nowMs - SHOWN_MS * (1 - (event.clientX - left) / width));
+    point(nowMs - HISTORY_MS * (1 - (event.clientX - left) / width));
   };
   const paths = lines.map(({ of, kind }) => {
     const line = history
@@ -103,7 +105,7 @@ function plot({ history, nowMs, shown, isPointed, point }, lines, { least, text 
 }
 
 /**
- * Whether nothing is known of the time between two moments.
+ * Whether data is missing between two data points, so that the line must not connect them.
  *
  * @param {Moment | undefined} before
  * @param {Moment} after
@@ -113,15 +115,15 @@ function isGap(before, after) {
 }
 
 /**
- * The next number that reads well: 1, 2 or 5 and zeros. So the scale seldom changes.
+ * Rounds up to 1, 2 or 5 times a power of ten, so that the scale of a chart seldom changes.
  *
  * @param {number} value
  */
-function niceAbove(value) {
+function roundUpToNiceNumber(value) {
   const power = 10 ** Math.floor(Math.log10(value));
   return power * /** @type {number} */ ([1, 2, 5, 10].find((step) => step * power >= value * 0.999));
 }
 
-export const SHOWN_MS = 120_000;
+export const HISTORY_MS = 120_000;
 const WIDTH = 240;
 const HEIGHT = 48;

@@ -1,4 +1,4 @@
-/* Numbers as people read them. The spaces in them do not break. */
+/* Formats numbers for display. A non-breaking space separates a number from its unit. */
 
 /** @param {number} value */
 export function countText(value) {
@@ -7,7 +7,8 @@ export function countText(value) {
 }
 
 /**
- * How much is called: a second, or right now if those are calls that take long.
+ * Formats the calls per second. If almost no calls end but some are running, as with long streams,
+ * the text shows the number of calls in flight instead.
  *
  * @param {{ callsPerSecond: number, inFlight: number }} calls
  */

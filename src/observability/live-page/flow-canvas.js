@@ -2,23 +2,24 @@
 import { callsOf } from './routes.js';
 
 /**
- * A dot on its way along a line: a call, or several if there are many.
+ * An animated dot that travels along a line. It represents one call, or several at high rates.
  *
  * @typedef {object} Dot
- * @property {number} at how far it has come, in pixels
- * @property {number} side from -1 to 1 across the line
+ * @property {number} at the distance that the dot has travelled, in pixels
+ * @property {number} side the dot's offset across the width of the line, from -1 to 1
  * @property {boolean} isFailed
  */
 import { FAILING_SHARE } from './states.js';
 
 /**
- * A line as it is drawn now: it moves to its route within a moment.
+ * The current state of a drawn line. When its route changes, the line moves smoothly to the new
+ * position and thickness.
  *
  * @typedef {object} Line
  * @property {Route} route
  * @property {Float32Array} points
  * @property {number} thickness
- * @property {number} dueMs until the next dot
+ * @property {number} dueMs the time until the next dot starts
  * @property {Dot[]} dots
  */
 
@@ -40,16 +41,16 @@ export class FlowCanvas {
   #drawnAt = 0;
   #linesDrawnAt = 0;
   #areLinesDone = false;
-  #wantsStillness = matchMedia('(prefers-reduced-motion: reduce)');
+  #reducedMotionQuery = matchMedia('(prefers-reduced-motion: reduce)');
 
-  /** @param {HTMLElement} element with two canvases */
+  /** @param {HTMLElement} element contains two canvases, one for the lines and one for the dots */
   constructor(element) {
     const [lines, dots] = [...element.querySelectorAll('canvas')].map((canvas) => canvas.getContext('2d'));
     if (!lines || !dots) throw new Error('this browser cannot draw');
     this.element = element;
     this.#lineContext = lines;
     this.#dotContext = dots;
-    for (const query of [this.#wantsStillness, matchMedia('(prefers-color-scheme: dark)')])
+    for (const query of [this.#reducedMotionQuery, matchMedia('(prefers-color-scheme: dark)')])
       query.addEventListener('change', () => this.#redraw());
   }
 
@@ -73,7 +74,7 @@ export class FlowCanvas {
   }
 
   /**
-   * Has the lines of one box stand out, if it has any.
+   * Highlights the lines of one box by fading all other lines. A box without lines fades nothing.
    *
    * @param {string | undefined} id
    */
@@ -91,15 +92,15 @@ export class FlowCanvas {
   /** @param {number} now */
   #draw(now) {
     this.#frame = 0;
-    const isStill = this.#wantsStillness.matches;
-    if (!this.#areLinesDone && (isStill || now - this.#linesDrawnAt > LINES_EVERY_MS)) {
-      const elapsedMs = isStill ? Number.POSITIVE_INFINITY : now - this.#linesDrawnAt;
+    const isMotionReduced = this.#reducedMotionQuery.matches;
+    if (!this.#areLinesDone && (isMotionReduced || now - this.#linesDrawnAt > LINE_REDRAW_INTERVAL_MS)) {
+      const elapsedMs = isMotionReduced ? Number.POSITIVE_INFINITY : now - this.#linesDrawnAt;
       this.#linesDrawnAt = now;
       this.#drawLines(elapsedMs);
     }
-    this.#drawDots(isStill ? undefined : Math.min(now - this.#drawnAt, 100));
+    this.#drawDots(isMotionReduced ? undefined : Math.min(now - this.#drawnAt, 100));
     this.#drawnAt = now;
-    const isBusy = !isStill && this.#lines.size > 0;
+    const isBusy = !isMotionReduced && this.#lines.size > 0;
     if (isBusy || !this.#areLinesDone) this.#frame = requestAnimationFrame((next) => this.#draw(next));
   }
 
@@ -110,7 +111,7 @@ export class FlowCanvas {
     const part = 1 - Math.exp(-elapsedMs / 180);
     this.#areLinesDone = true;
     for (const line of this.#lines.values()) {
-      if (approach(line, part)) this.#areLinesDone = false;
+      if (moveTowardsRoute(line, part)) this.#areLinesDone = false;
       const isFailing = line.route.faultShare >= FAILING_SHARE;
       context.globalAlpha = this.#isFaded(line.route) ? 0.06 : isFailing ? 0.45 : 0.2;
       context.strokeStyle = isFailing ? failures : calls;
@@ -121,7 +122,7 @@ export class FlowCanvas {
     }
   }
 
-  /** @param {number | undefined} elapsedMs undefined: nothing may move */
+  /** @param {number | undefined} elapsedMs undefined if the user prefers reduced motion */
   #drawDots(elapsedMs) {
     const { calls, failures } = clear(this.#dotContext);
     if (elapsedMs === undefined) return;
@@ -157,7 +158,7 @@ function resize(canvas, { width, height }) {
 }
 
 /**
- * Returns the colors of the page as it is now.
+ * Clears a canvas, and returns the colors of the page's current light or dark theme.
  *
  * @param {CanvasRenderingContext2D} context
  */
@@ -170,12 +171,13 @@ function clear(context) {
 }
 
 /**
- * Moves a line a part of the way to its route. Returns whether it is still on its way.
+ * Moves a line towards its route by the fraction `part` of the remaining distance. Returns whether
+ * the line still has to move further.
  *
  * @param {Line} line
  * @param {number} part
  */
-function approach(line, part) {
+function moveTowardsRoute(line, part) {
   const { points, route } = line;
   let distance = Math.abs(route.thickness - line.thickness);
   line.thickness += (route.thickness - line.thickness) * part;
@@ -203,7 +205,8 @@ function moveDots(line, elapsedMs) {
 }
 
 /**
- * Adds a dot beside the middle of its line, or takes it away when it has arrived.
+ * Adds a dot to the canvas path at its current position, or removes the dot if it has reached the
+ * end of its line.
  *
  * @param {CanvasRenderingContext2D} context
  * @param {Line} line
@@ -229,17 +232,18 @@ function addDot(context, line, dot) {
 }
 
 /**
- * One for each call while they are few. More calls are more dots, but never a blur.
+ * Returns how many dots start on a line each second. At low rates there is one dot per call. Beyond
+ * that the number grows logarithmically, so that the dots stay distinct.
  *
- * @param {number} calls within a second
+ * @param {number} calls the number of calls per second
  */
 function dotsPerSecond(calls) {
-  // A node may report anything, and with a negative or infinite rate dots would be added without
-  // end.
+  // Clamp the rate, because a node may report any number. A negative or infinite rate would make
+  // the loop that adds dots run forever.
   return 3 * Math.log1p(Math.min(Math.max(calls, 0), 1e9) / 3);
 }
 
 const RADIUS = 2.1;
-/** Pixels in a millisecond. */
+/** The speed of the dots, in pixels per millisecond. */
 const SPEED = 0.15;
-const LINES_EVERY_MS = 50;
+const LINE_REDRAW_INTERVAL_MS = 50;

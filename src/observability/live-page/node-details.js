@@ -5,11 +5,11 @@ import { isSidecar, servedText, stateOf, stateText } from './states.js';
 import { methodTable } from './tables.js';
 
 /**
- * All that is known of a node.
+ * Renders the panel with the details of one node.
  *
  * @param {Overview} overview
  * @param {string} nodeId
- * @param {(nodeId: string) => void} select shows another node, or none
+ * @param {(nodeId: string) => void} select switches to another node; an empty id closes the panel
  */
 export function nodeDetails({ nodes, flows, isLarge }, nodeId, select) {
   const node = nodes.find((each) => each.nodeId === nodeId);

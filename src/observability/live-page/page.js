@@ -1,27 +1,28 @@
 /** @import { Overview } from '../monitoring/overview.ts' */
 /** @import { Moment } from './charts.js' */
-import { charts, SHOWN_MS } from './charts.js';
+import { charts, HISTORY_MS } from './charts.js';
 import { timeText, waitingText } from './figures.js';
 import { html, nothing, render } from './lit-html.js';
 import { nodeDetails } from './node-details.js';
 import { Picture } from './picture.js';
 import { serviceTable } from './services.js';
-import { stateOf, troubleOf } from './states.js';
+import { stateOf, workerProblemOf } from './states.js';
 import { followOverviews } from './stream.js';
 import { methodTable, nodeTable } from './tables.js';
 
 /*
- * The page of a running cluster. The server sends an overview once a second; each one is rendered
- * as a whole, and lit-html changes what differs.
+ * The entry point of the live page, which shows a running cluster. The server sends an overview
+ * once a second. The whole page is rendered from each overview, and lit-html updates only the DOM
+ * nodes that have changed.
  */
 
 /** @type {Overview | undefined} */
 let overview;
-/** Why there is no new overview; empty while they come. */
-let trouble = '';
+/** The reason why no new overviews arrive. Empty while they do arrive. */
+let connectionProblem = '';
 let needsToken = false;
-// In the part of the address that browsers do not send. It is removed at once, so that it is in no
-// history.
+// The token is in the URL's fragment, which browsers do not send to the server. The fragment is
+// removed at once, so that the token does not stay in the browser's history.
 let token = new URLSearchParams(location.hash.slice(1)).get('token') ?? '';
 if (token !== '') history.replaceState(null, '', location.pathname);
 /** @type {readonly Moment[]} */
@@ -29,26 +30,26 @@ let moments = [];
 /** @type {number | undefined} */
 let pointedAtMs;
 let selected = '';
-let wanted = '';
+let query = '';
 const picture = new Picture(select);
 
 void followOverviews({
   token: () => token,
   onMessage(message) {
-    if ('problem' in message) trouble = message.problem;
+    if ('problem' in message) connectionProblem = message.problem;
     else {
-      trouble = '';
+      connectionProblem = '';
       overview = message;
       moments = [...moments, { ...message.total, waitingCalls: message.waitingCalls, atMs: message.atMs }].filter(
-        ({ atMs }) => atMs > message.atMs - SHOWN_MS,
+        ({ atMs }) => atMs > message.atMs - HISTORY_MS,
       );
-      picture.see(message);
+      picture.update(message);
     }
     needsToken = false;
     show();
   },
-  onTrouble({ status, text }) {
-    trouble = text || 'The connection is lost.';
+  onError({ status, text }) {
+    connectionProblem = text || 'The connection is lost.';
     needsToken = status === 401;
     show();
   },
@@ -56,7 +57,7 @@ void followOverviews({
 addEventListener('resize', show);
 
 function show() {
-  render(needsToken ? tokenForm() : overview === undefined ? start() : page(overview), document.body);
+  render(needsToken ? tokenForm() : overview === undefined ? startScreen() : page(overview), document.body);
   const element = /** @type {HTMLElement | null} */ (document.querySelector('.picture'));
   if (element !== null && picture.draw(element)) show();
 }
@@ -77,22 +78,23 @@ function select(nodeId) {
 function page(now) {
   const { nodes, services, methods, events, seenBy } = now;
   const { state, text } = summaryOf(now);
-  document.title = trouble !== '' ? 'Not connected – RpcNet' : state === 'alive' ? 'RpcNet' : `${text} – RpcNet`;
+  document.title =
+    connectionProblem !== '' ? 'Not connected – RpcNet' : state === 'alive' ? 'RpcNet' : `${text} – RpcNet`;
   const point = (/** @type {number | undefined} */ atMs) => {
     pointedAtMs = atMs;
     show();
   };
   const search = (/** @type {string} */ part) => {
-    wanted = part;
+    query = part;
     show();
   };
   return html`
     <header class="top">
       <img src="icon.svg" alt="" /><h1>RpcNet</h1>
       <p class="state ${state}" role="status">${text}</p>
-      ${trouble === '' ? html`<p class="source">${seenBy === '' ? '' : `as ${seenBy} sees it`}</p>` : html`<p class="trouble" role="alert">${trouble} Trying again.</p>`}
+      ${connectionProblem === '' ? html`<p class="source">${seenBy === '' ? '' : `as ${seenBy} sees it`}</p>` : html`<p class="trouble" role="alert">${connectionProblem} Trying again.</p>`}
     </header>
-    <main class=${trouble === '' ? '' : 'stale'}>
+    <main class=${connectionProblem === '' ? '' : 'stale'}>
       ${serviceTable(services)}
       <div class="now"><section class="who">
         <h2>Who calls whom</h2>
@@ -108,7 +110,7 @@ function page(now) {
         </section>
       </div></div>
       <div class="tables"><section><h2>Methods</h2>${methodTable(methods)}</section>
-      <section><h2>Nodes</h2>${nodeTable(nodes, { wanted, search, select })}</section></div>
+      <section><h2>Nodes</h2>${nodeTable(nodes, { query, search, select })}</section></div>
     </main>
     ${selected === '' ? nothing : nodeDetails(now, selected, select)}`;
 }
@@ -119,18 +121,21 @@ function eventItem({ atMs, kind, text }) {
 }
 
 /**
- * How the cluster is, in a few words.
+ * Summarizes the health of the cluster in a few words for the page's headline.
  *
  * @param {Overview} overview
  */
 function summaryOf({ nodes, hasQuorum, seenBy }) {
   if (!hasQuorum) return { state: 'failed', text: `Most of the cluster cannot be reached` };
   const inState = (/** @type {string} */ state) => nodes.filter((node) => stateOf(node) === state);
-  const troubles = ['failing', 'failed', 'suspect', 'sick'].filter((state) => inState(state).length > 0);
-  if (troubles.length > 0)
-    return { state: troubles[0], text: troubles.map((state) => troubleText(inState(state), state)).join(', ') };
+  const problemStates = ['failing', 'failed', 'suspect', 'sick'].filter((state) => inState(state).length > 0);
+  if (problemStates.length > 0)
+    return {
+      state: problemStates[0],
+      text: problemStates.map((state) => problemText(inState(state), state)).join(', '),
+    };
   const affected = inState('affected');
-  if (affected.length > 0) return { state: 'affected', text: `${troubleText(affected, 'affected')} by failed calls` };
+  if (affected.length > 0) return { state: 'affected', text: `${problemText(affected, 'affected')} by failed calls` };
   const alive = nodes.filter(({ state }) => state === 'alive');
   if (seenBy === '') return { state: 'alive', text: 'This server is in no cluster' };
   return { state: 'alive', text: alive.length === 1 ? '1 node, alive' : `${alive.length} nodes, all alive` };
@@ -140,13 +145,13 @@ function summaryOf({ nodes, hasQuorum, seenBy }) {
  * @param {Overview['nodes']} nodes
  * @param {string} state the state that they share
  */
-function troubleText(nodes, state) {
+function problemText(nodes, state) {
   const workers = nodes.every(({ modelServer }) => modelServer) ? 'model servers' : 'workers';
   const who =
     nodes.length === 1
       ? nodes[0]?.label
       : `${nodes.length} ${state === 'sick' || state === 'failing' ? workers : 'nodes'}`;
-  return `${who} ${state === 'sick' ? [...new Set(nodes.map(troubleOf))].sort().join(' or ') : state}`;
+  return `${who} ${state === 'sick' ? [...new Set(nodes.map(workerProblemOf))].sort().join(' or ') : state}`;
 }
 
 /** @param {Overview} overview */
@@ -157,8 +162,8 @@ function hintFor({ flows, seenBy, nodes, waitingCalls }) {
   return html`<p class="hint">No calls right now.${alone}</p>`;
 }
 
-function start() {
-  return html`<p class="start">${trouble === '' ? 'Looking at the cluster…' : `${trouble} Trying again.`}</p>`;
+function startScreen() {
+  return html`<p class="start">${connectionProblem === '' ? 'Looking at the cluster…' : `${connectionProblem} Trying again.`}</p>`;
 }
 
 function tokenForm() {

@@ -6,20 +6,23 @@ import { callsText, countText, msText, waitingText } from './figures.js';
 import { FlowCanvas } from './flow-canvas.js';
 import { html, nothing } from './lit-html.js';
 import { Relations } from './relations.js';
-import { mostAtOneSide, routesOf } from './routes.js';
+import { maxCallsAtOneSide, routesOf } from './routes.js';
 import { servedText, stateOf, stateText } from './states.js';
 
-/** Who calls whom. Up to 60 nodes have a box each; more are cells in the box of their group. */
+/**
+ * The diagram "Who calls whom". With up to 60 nodes, each node has its own box. In a larger
+ * cluster, each node is a small cell in the box of its group.
+ */
 export class Picture {
   /** @type {FlowCanvas | undefined} */
   #canvas;
   #width = 0;
   #relations = new Relations();
   #maxCalls = 0;
-  /** The size of a cell with the space around it. */
-  #cell = 0;
+  /** The size of one node's cell in pixels, including the space around the cell. */
+  #cellSize = 0;
   /** @type {Pick<Overview, 'nodes' | 'flows' | 'isLarge' | 'outside'>} */
-  #seen = { nodes: [], flows: [], isLarge: false, outside: { callers: 0, waitingCalls: 0 } };
+  #overview = { nodes: [], flows: [], isLarge: false, outside: { callers: 0, waitingCalls: 0 } };
   /** @type {Arrangement | undefined} */
   #arrangement;
   /** @type {readonly Route[]} */
@@ -32,26 +35,26 @@ export class Picture {
   }
 
   /**
-   * To be called with each new overview.
+   * Updates the diagram's data. The page calls this method with each new overview.
    *
    * @param {Overview} overview
    */
-  see(overview) {
+  update(overview) {
     const { nodes, isLarge, outside } = overview;
     const flows = overview.groupFlows ?? overview.flows;
     const sorted = [...nodes].sort((a, b) => compare(a.group, b.group) || compare(a.label, b.label));
     const groups = new Map(isLarge ? [] : nodes.map(({ nodeId, group }) => [nodeId, group]));
-    this.#seen = { nodes: sorted, flows, isLarge, outside };
-    this.#relations.note(flows.map(({ from, to }) => [groups.get(from) ?? from, groups.get(to) ?? to]));
-    this.#maxCalls = Math.max(mostAtOneSide(flows), 0.97 * this.#maxCalls);
+    this.#overview = { nodes: sorted, flows, isLarge, outside };
+    this.#relations.record(flows.map(({ from, to }) => [groups.get(from) ?? from, groups.get(to) ?? to]));
+    this.#maxCalls = Math.max(maxCallsAtOneSide(flows), 0.97 * this.#maxCalls);
   }
 
-  /** @param {string} selected a node */
+  /** @param {string} selected the id of the selected node, or empty */
   template(selected) {
-    const { nodes, isLarge, flows, outside } = this.#seen;
+    const { nodes, isLarge, flows, outside } = this.#overview;
     const { places, labels, width, height } = this.#arrange(nodes, isLarge);
     const lowest = Math.min(...[...places.values()].map((place) => place.height), 60);
-    const thicknessOfOne = Math.min(MAX_THICKNESS_OF_ONE, (0.65 * lowest) / this.#maxCalls);
+    const thicknessOfOne = Math.min(MAX_THICKNESS_PER_CALL, (0.65 * lowest) / this.#maxCalls);
     this.#routes = routesOf(flows, /** @type {Arrangement} */ (this.#arrangement), thicknessOfOne);
     const byId = new Map(nodes.map((node) => [node.nodeId, node]));
     const boxes = [...places].map(([id, place]) => {
@@ -85,18 +88,18 @@ export class Picture {
   }
 
   /**
-   * To be called after the template was rendered. Returns whether there is another width, so that
-   * it must be rendered again.
+   * Draws the lines after the template has been rendered. Returns true if the available width has
+   * changed, in which case the caller must render the template again.
    *
    * @param {HTMLElement} element
    */
   draw(element) {
     if (this.#canvas?.element !== element) this.#canvas = new FlowCanvas(element);
     const width = element.clientWidth;
-    const isOther = width !== this.#width;
+    const hasWidthChanged = width !== this.#width;
     this.#width = width;
-    if (!isOther && this.#arrangement !== undefined) this.#canvas.show(this.#routes, this.#arrangement);
-    return isOther;
+    if (!hasWidthChanged && this.#arrangement !== undefined) this.#canvas.show(this.#routes, this.#arrangement);
+    return hasWidthChanged;
   }
 
   /**
@@ -104,8 +107,8 @@ export class Picture {
    * @param {boolean} isLarge
    */
   #arrange(nodes, isLarge) {
-    const relations = this.#relations.sure();
-    const hasCallers = this.#seen.outside.callers > 0;
+    const relations = this.#relations.confirmed();
+    const hasCallers = this.#overview.outside.callers > 0;
     const hasClients = hasCallers || relations.some(([from]) => from === OUTSIDE);
     /** @type {Box[]} */
     const outside = hasClients
@@ -114,29 +117,30 @@ export class Picture {
     /** @type {Arrangement | undefined} */
     let arrangement;
     for (const { height, gap, cell } of isLarge ? CELLS : SIZES) {
-      this.#cell = cell;
+      this.#cellSize = cell;
       const boxes = isLarge
         ? roleBoxes(nodes, cell)
         : nodes.map((node) => ({
             id: node.nodeId,
             role: node.group,
             width: node.modelServer ? 220 : 172,
-            height: () => ((node.modelServer || servedText(node)) && height >= 40 ? height + SERVED_HEIGHT : height),
+            height: () =>
+              (node.modelServer || servedText(node)) && height >= 40 ? height + SERVICES_LINE_HEIGHT : height,
           }));
       arrangement = arrange([...outside, ...boxes], relations, { width: this.#width || 800, gap });
-      if (arrangement.height <= (isLarge ? 0.8 : 1) * GOOD_HEIGHT) break;
+      if (arrangement.height <= (isLarge ? 0.8 : 1) * PREFERRED_MAX_HEIGHT) break;
     }
     this.#arrangement = /** @type {Arrangement} */ (arrangement);
     return this.#arrangement;
   }
 
-  /** @param {readonly NodeOverview[]} nodes of one group */
+  /** @param {readonly NodeOverview[]} nodes the nodes of one group */
   #cells(nodes) {
     const rateOf = (/** @type {NodeOverview} */ node) => (node.sent ?? node).callsPerSecond;
     const most = Math.max(...nodes.map(rateOf), 0.1);
     const calls = nodes.reduce((sum, node) => sum + rateOf(node), 0);
     return html`<p>${countText(calls)}/s</p>
-      <div class="cells" .style=${`--cell: ${this.#cell}px`}>${nodes.map((node) => {
+      <div class="cells" .style=${`--cell: ${this.#cellSize}px`}>${nodes.map((node) => {
         const level = Math.ceil((3 * rateOf(node)) / most);
         return html`<i class="${stateOf(node)} level-${level}" title=${titleOf(node)} @click=${() => this.#select(node.nodeId)}></i>`;
       })}</div>`;
@@ -160,17 +164,18 @@ function clients(flows, { callers, waitingCalls }) {
 function nodeBox(node) {
   const state = stateOf(node);
   const served = node.modelServer || servedText(node) ? html`<span class="models">${servedText(node)}</span>` : nothing;
-  return html`<b title=${titleOf(node)}>${cutInMiddle(node.label)}</b>${served}<p>${state === 'alive' || state === 'affected' ? nodeFigures(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
+  return html`<b title=${titleOf(node)}>${cutInMiddle(node.label)}</b>${served}<p>${state === 'alive' || state === 'affected' ? nodeStatistics(node) : html`<span class="why">${stateText(node)}</span>`}</p>`;
 }
 
 /**
- * The names of replicas differ at the end, so the stylesheet shortens only the part before it.
+ * Splits a name into two spans, of which the stylesheet truncates only the first. The end stays
+ * visible, because that is where the names of replicas differ.
  *
  * @param {string} name
  */
 function cutInMiddle(name) {
   const characters = [...name];
-  const end = characters.splice(-KEPT_CHARACTERS);
+  const end = characters.splice(-KEPT_SUFFIX_LENGTH);
   return html`<span class="cut">${characters.join('')}</span><span>${end.join('')}</span>`;
 }
 
@@ -180,13 +185,14 @@ function titleOf(node) {
 }
 
 /** @param {NodeOverview} node */
-function nodeFigures(node) {
+function nodeStatistics(node) {
   const { callsPerSecond, inFlight, p99Ms, waitingCalls, slotShare, sent } = node;
   const calls = callsText(sent ?? node);
   const warning = waitingCalls > 0 ? waitingText(waitingCalls) : slotShare === 1 ? 'full' : '';
   if (warning === '')
     return html`<span>${calls}</span><span class="time">${callsPerSecond === 0 ? nothing : msText(p99Ms)}</span>`;
-  // A narrow box has space for only one of them.
+  // A narrow box cannot fit both the call rate and the warning, so the stylesheet hides the rate
+  // there.
   return html`${callsPerSecond + inFlight === 0 && !sent ? nothing : html`<span class="time">${calls}</span>`}<span class="warn">${warning}</span>`;
 }
 
@@ -222,11 +228,11 @@ function compare(a, b) {
   return a.localeCompare(b, 'en', { numeric: true });
 }
 
-/** The id and the role of all callers that are in no cluster. */
+/** The id and the role of the box that represents all callers outside the cluster. */
 const OUTSIDE = '';
 /**
- * Heights of boxes and of the gaps between them. The picture uses the first size with which it is
- * not too high.
+ * The possible heights of boxes and of the gaps between them, largest first. The diagram uses the
+ * first size with which it does not become too tall.
  */
 const SIZES = [
   { height: 58, gap: 12, cell: 0 },
@@ -235,10 +241,13 @@ const SIZES = [
   { height: 16, gap: 3, cell: 0 },
 ];
 /** The height of the line with a node's services or models, which only the largest boxes have. */
-const SERVED_HEIGHT = 18;
+const SERVICES_LINE_HEIGHT = 18;
 const CELLS = [18, 16, 14, 12, 10, 8].map((cell) => ({ height: 0, gap: 28, cell }));
 /** Caps the thickness that one call adds to a line, so that a few calls do not look like many. */
-const MAX_THICKNESS_OF_ONE = 1.5;
-/** The length of the random suffix of a Kubernetes pod's name. */
-const KEPT_CHARACTERS = 5;
-const GOOD_HEIGHT = 640;
+const MAX_THICKNESS_PER_CALL = 1.5;
+/**
+ * How many characters at the end of a node's name are never truncated. This is the length of the
+ * random suffix in a Kubernetes pod's name.
+ */
+const KEPT_SUFFIX_LENGTH = 5;
+const PREFERRED_MAX_HEIGHT = 640;

@@ -1,48 +1,60 @@
 /**
- * @typedef {readonly [from: string, to: string]} Relation Two roles. The empty one stands for
- * callers outside the cluster.
+ * A calling role and a called role. An empty role represents the callers outside the cluster.
+ *
+ * @typedef {readonly [from: string, to: string]} Relation
  */
 
 /**
- * Which role calls which. Once a relation is sure it stays, so that nothing in the picture moves
- * when the calls pause.
+ * Tracks which role calls which. A confirmed relation is never forgotten, so that the boxes in the
+ * diagram do not move when calls pause.
  */
 export class Relations {
-  /** @type {Map<string, number>} How often in a row each was seen. */
-  #times = new Map();
+  /**
+   * For each relation, the number of consecutive overviews in which it has appeared.
+   *
+   * @type {Map<string, number>}
+   */
+  #streaks = new Map();
   /** @type {Map<string, Relation>} */
-  #sure = new Map();
+  #confirmed = new Map();
 
   /**
-   * To be called with each new overview. Members report their calls, so those are believed at once.
-   * Outside calls are inferred from what no member reports, and must appear in several overviews in
-   * a row.
+   * Records the relations of a new overview. Members report their own calls, so their relations are
+   * confirmed at once. Calls from outside are only inferred, from served calls that no member
+   * reports having made, so they must appear in several consecutive overviews.
    *
    * @param {readonly Relation[]} relations
    */
-  note(relations) {
-    const calledByMembers = new Set([...this.sure(), ...relations].flatMap(([from, to]) => (from === '' ? [] : [to])));
-    const before = this.#times;
-    this.#times = new Map();
+  record(relations) {
+    const calledByMembers = new Set(
+      [...this.confirmed(), ...relations].flatMap(([from, to]) => (from === '' ? [] : [to])),
+    );
+    const before = this.#streaks;
+    this.#streaks = new Map();
     for (const relation of relations) {
       const [from, to] = relation;
       const key = relation.join('\n');
       const times = (before.get(key) ?? 0) + 1;
-      this.#times.set(key, times);
-      if (from !== '' || times >= (calledByMembers.has(to) ? SURE_BESIDE_MEMBERS : SURE)) this.#sure.set(key, relation);
+      this.#streaks.set(key, times);
+      if (from !== '' || times >= (calledByMembers.has(to) ? OVERVIEWS_TO_CONFIRM_WITH_MEMBERS : OVERVIEWS_TO_CONFIRM))
+        this.#confirmed.set(key, relation);
     }
   }
 
   /** @returns {readonly Relation[]} */
-  sure() {
-    return [...this.#sure.values()];
+  confirmed() {
+    return [...this.#confirmed.values()];
   }
 }
 
-/** Nodes report at different moments, so calls may seem to come from elsewhere for a second. */
-const SURE = 3;
 /**
- * The first and last calls of a member that joins or leaves are in no report, and stay in the rates
- * for up to four overviews.
+ * The number of consecutive overviews needed to confirm calls from outside. Nodes report at
+ * different moments, so a member's calls can briefly appear to come from outside.
  */
-const SURE_BESIDE_MEMBERS = 6;
+const OVERVIEWS_TO_CONFIRM = 3;
+/**
+ * The higher threshold for a role that members also call. The first calls of a joining member and
+ * the last calls of a leaving member are in no report, so they look like calls from outside for up
+ * to four overviews.
+ */
+const OVERVIEWS_TO_CONFIRM_WITH_MEMBERS = 6;

@@ -12,18 +12,19 @@
  */
 
 /**
- * The line for them.
+ * The line that represents the calls between two boxes. `points` holds alternating x and y
+ * coordinates.
  *
- * @typedef {Calls & { thickness: number, points: Float32Array }} Route `points`: x and y in turns
+ * @typedef {Calls & { thickness: number, points: Float32Array }} Route
  */
 
 /**
- * Finds a way for each line. Lines are as thick as their calls are many, and lie beside each other
- * where they meet a box.
+ * Computes the path of each line. A line's thickness is proportional to its number of calls. Lines
+ * that meet the same side of a box are stacked, so that they do not overlap there.
  *
  * @param {readonly Calls[]} flows
  * @param {Arrangement} arrangement
- * @param {number} thicknessOfOne for one call
+ * @param {number} thicknessOfOne the thickness in pixels that one call adds to a line
  * @returns {readonly Route[]}
  */
 export function routesOf(flows, arrangement, thicknessOfOne) {
@@ -74,7 +75,8 @@ export function routesOf(flows, arrangement, thicknessOfOne) {
 }
 
 /**
- * How many calls go on within a second. A stream may last longer than that.
+ * Returns the number of calls that are active during one second. Calls in flight are included,
+ * because a stream may run for a long time without ending.
  *
  * @param {Pick<Calls, 'callsPerSecond' | 'inFlight'>} flow
  */
@@ -83,11 +85,12 @@ export function callsOf({ callsPerSecond, inFlight }) {
 }
 
 /**
- * The most calls that meet at one side of a box: they share its height.
+ * Returns the largest number of calls that enter or leave any one box. The lines for those calls
+ * must fit into the box's height together.
  *
  * @param {readonly Calls[]} flows
  */
-export function mostAtOneSide(flows) {
+export function maxCallsAtOneSide(flows) {
   /** @type {Map<string, number>} */
   const sums = new Map();
   for (const flow of flows)
@@ -96,8 +99,10 @@ export function mostAtOneSide(flows) {
 }
 
 /**
+ * Returns the points of one line, as alternating x and y coordinates.
+ *
  * @param {{ from: Place, to: Place, start: number, end: number, passed: readonly number[] }} line
- * `passed`: the height at which it passes each column
+ * `passed` holds the y coordinate at which the line passes above each column
  * @param {Arrangement} arrangement
  */
 function pointsOf({ from, to, start, end, passed }, { columns }) {
@@ -117,20 +122,20 @@ function pointsOf({ from, to, start, end, passed }, { columns }) {
     const sides = columns[column];
     const over = passed[column];
     if (sides === undefined || over === undefined) break;
-    addCurve(points, sweep([x, y], [near(sides), over]));
+    addCurve(points, horizontalCurve([x, y], [near(sides), over]));
     [x, y] = [far(sides), over];
   }
-  addCurve(points, sweep([x, y], [step > 0 ? to.x : to.x + to.width, end]));
+  addCurve(points, horizontalCurve([x, y], [step > 0 ? to.x : to.x + to.width, end]));
   return Float32Array.from(points);
 }
 
 /**
- * A curve that begins and ends level.
+ * Returns the control points of a Bézier curve that is horizontal at both ends.
  *
  * @param {readonly [number, number]} from
  * @param {readonly [number, number]} to
  */
-function sweep([x, y], [toX, toY]) {
+function horizontalCurve([x, y], [toX, toY]) {
   const middle = (x + toX) / 2;
   return [x, y, middle, y, middle, toY, toX, toY];
 }
@@ -142,8 +147,8 @@ function sweep([x, y], [toX, toY]) {
  * @param {readonly number[]} curve
  */
 function addCurve(points, [ax = 0, ay = 0, bx = 0, by = 0, cx = 0, cy = 0, dx = 0, dy = 0]) {
-  for (let i = 0; i <= STEPS; i++) {
-    const t = i / STEPS;
+  for (let i = 0; i <= CURVE_SEGMENTS; i++) {
+    const t = i / CURVE_SEGMENTS;
     const u = 1 - t;
     const [a, b, c, d] = [u ** 3, 3 * u * u * t, 3 * u * t * t, t ** 3];
     points.push(a * ax + b * bx + c * cx + d * dx, a * ay + b * by + c * cy + d * dy);
@@ -168,4 +173,4 @@ function add(lists, key, item) {
 }
 
 const MIN_THICKNESS = 1.5;
-const STEPS = 24;
+const CURVE_SEGMENTS = 24;

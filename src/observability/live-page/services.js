@@ -3,7 +3,8 @@ import { countText, msText, shareText } from './figures.js';
 import { html, nothing } from './lit-html.js';
 
 /**
- * How full each service is. A long list is cut, and then has those with waiting calls first.
+ * Renders the table that shows the utilization of each service. A long list is truncated, and is
+ * then sorted so that services with waiting calls come first.
  *
  * @param {readonly ServiceOverview[]} services
  */

@@ -2,26 +2,26 @@
 import { agoText } from './figures.js';
 
 /**
- * The state of a node as the page shows it: one that should answer and does not is `silent`, and
- * one with a {@link troubleOf} is `failing` or `sick`. One that only passes on the faults of the
- * nodes that it calls is `affected`.
+ * Returns the state that the page shows for a node. An alive node that does not respond is
+ * `silent`. A node for which {@link workerProblemOf} finds a problem is `failing` or `sick`. A node
+ * that only passes on the faults of the nodes that it calls is `affected`.
  *
  * @param {NodeOverview} node
  */
 export function stateOf(node) {
   if (node.state !== 'alive') return node.state;
   if (node.isSilent) return 'silent';
-  const trouble = troubleOf(node);
-  if (trouble !== undefined) return trouble === 'failing' ? 'failing' : 'sick';
+  const problem = workerProblemOf(node);
+  if (problem !== undefined) return problem === 'failing' ? 'failing' : 'sick';
   return node.faultShare >= FAILING_SHARE ? 'affected' : 'alive';
 }
 
 /**
- * What is wrong with a worker although its node is alive.
+ * Returns what is wrong with a worker whose node is alive, or undefined if the worker is healthy.
  *
  * @param {NodeOverview} node
  */
-export function troubleOf({ modelServer, avoidedBy, ownFaultShare }) {
+export function workerProblemOf({ modelServer, avoidedBy, ownFaultShare }) {
   if (modelServer !== undefined && modelServer.condition !== 'ready') return modelServer.condition;
   if (ownFaultShare >= FAILING_SHARE) return 'failing';
   return avoidedBy > 0 ? 'avoided' : undefined;
@@ -32,12 +32,13 @@ export function stateText(node) {
   const state = stateOf(node);
   if (state === 'silent') return 'no answer';
   if (state === 'failing' || state === 'affected') return state;
-  if (state === 'sick') return [troubleOf(node), node.modelServer?.reason].filter(Boolean).join(': ');
+  if (state === 'sick') return [workerProblemOf(node), node.modelServer?.reason].filter(Boolean).join(': ');
   return state === 'alive' || node.seenMsAgo === undefined ? state : `${state} ${agoText(node.seenMsAgo)}`;
 }
 
 /**
- * Whether the process of a node is a sidecar, and so not the model server that the page names.
+ * Whether a node's process statistics belong to a sidecar, and not to the model server whose
+ * address the page shows for the node.
  *
  * @param {Pick<NodeOverview, 'modelServer' | 'process'>} node
  */
@@ -45,12 +46,12 @@ export function isSidecar({ modelServer, process }) {
   return modelServer?.address !== undefined && process !== undefined;
 }
 
-/** The share of faults at which a node or a line is red. */
+/** The share of calls with server faults from which a node or a line is drawn in red. */
 export const FAILING_SHARE = 0.05;
 
 /**
- * What a node serves: the models of a model server, or else its services. Empty if it has none, or
- * does not say.
+ * Returns the models of a model server, or the services of any other node. The text is empty if the
+ * node has none or does not announce them.
  *
  * @param {NodeOverview} node
  */

@@ -1,42 +1,42 @@
 /** @import { OverviewMessage } from '../monitoring/live-overview.ts' */
 
 /**
- * Reads the overviews that the server sends, and begins again whenever they end.
+ * Reads the stream of overviews from the server, and reconnects whenever the stream ends or fails.
  *
  * @param {object} listener
- * @param {() => string} listener.token needed where the page is open to other machines
+ * @param {() => string} listener.token returns the token that other machines need for the data
  * @param {(message: OverviewMessage) => void} listener.onMessage
- * @param {(trouble: { status: number, text: string }) => void} listener.onTrouble status 0: the
- * server could not be reached
+ * @param {(failure: { status: number, text: string }) => void} listener.onError called with status
+ * 0 if the server could not be reached or the stream ended
  * @returns {Promise<never>}
  */
-export async function followOverviews({ token, onMessage, onTrouble }) {
+export async function followOverviews({ token, onMessage, onError }) {
   for (;;) {
     const attempt = new AbortController();
-    let timer = setTimeout(() => attempt.abort(), SILENCE_MS);
+    let timer = setTimeout(() => attempt.abort(), IDLE_TIMEOUT_MS);
     try {
       const headers = token() === '' ? undefined : { authorization: `Bearer ${token()}` };
-      // A relative address works behind a proxy with a path of its own too.
+      // The URL is relative, so that the page also works behind a proxy that adds a path prefix.
       const response = await fetch('api/stream', { signal: attempt.signal, ...(headers && { headers }) });
       if (response.ok && response.body) {
         for await (const data of eventsIn(response.body)) {
           clearTimeout(timer);
-          timer = setTimeout(() => attempt.abort(), SILENCE_MS);
+          timer = setTimeout(() => attempt.abort(), IDLE_TIMEOUT_MS);
           onMessage(JSON.parse(data));
         }
-        onTrouble({ status: 0, text: '' });
-      } else onTrouble({ status: response.status, text: await response.text() });
+        onError({ status: 0, text: '' });
+      } else onError({ status: response.status, text: await response.text() });
     } catch {
-      onTrouble({ status: 0, text: '' });
+      onError({ status: 0, text: '' });
     }
     clearTimeout(timer);
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+    await new Promise((resolve) => setTimeout(resolve, RECONNECT_DELAY_MS));
   }
 }
 
 /**
- * The data of server-sent events. `EventSource` cannot send a token, and does not say why it
- * failed.
+ * Parses server-sent events, and yields the data of each. `EventSource` is not used, because it
+ * cannot send a token and does not report why it failed.
  *
  * @param {ReadableStream<Uint8Array>} body
  */
@@ -51,6 +51,6 @@ async function* eventsIn(body) {
   }
 }
 
-/** A server that has nothing to tell for so long is gone. */
-const SILENCE_MS = 10_000;
-const PAUSE_MS = 1_000;
+/** If the server sends nothing for this long, the page assumes that the connection is dead. */
+const IDLE_TIMEOUT_MS = 10_000;
+const RECONNECT_DELAY_MS = 1_000;

@@ -19,25 +19,26 @@ export function methodTable(methods) {
 }
 
 /**
- * Nodes in trouble come first. A long list is cut, and can be searched.
+ * Renders the table of nodes, with unhealthy nodes first. A long list is truncated and gets a
+ * search field.
  *
  * @param {readonly NodeOverview[]} nodes
- * @param {{ wanted: string, search: (text: string) => void, select: (nodeId: string) => void }}
- * options `wanted`: a part of a name, service or tag
+ * @param {{ query: string, search: (text: string) => void, select: (nodeId: string) => void }}
+ * options `query` is the text to find in a node's name, services or tags
  */
-export function nodeTable(nodes, { wanted, search, select }) {
+export function nodeTable(nodes, { query, search, select }) {
   const found = nodes.filter(({ nodeId, label, services = [], tags }) =>
-    [nodeId, label, ...services, ...Object.entries(tags).flat()].join(' ').includes(wanted),
+    [nodeId, label, ...services, ...Object.entries(tags).flat()].join(' ').includes(query),
   );
   const rank = (/** @type {NodeOverview} */ node) => STATE_ORDER.indexOf(stateOf(node));
-  // Rounded, so that the rows do not change places every second.
+  // The failure share is rounded for sorting, so that the rows do not change places every second.
   const failures = (/** @type {NodeOverview} */ node) => Math.round(node.failedShare);
   const sorted = [...found].sort(
     (a, b) => rank(a) - rank(b) || failures(b) - failures(a) || a.label.localeCompare(b.label, 'en', { numeric: true }),
   );
   const field =
     nodes.length > MAX_ROWS
-      ? html`<input type="search" placeholder="Find by name, service or tag" aria-label="Find nodes by name, service or tag" .value=${wanted}
+      ? html`<input type="search" placeholder="Find by name, service or tag" aria-label="Find nodes by name, service or tag" .value=${query}
           @input=${(/** @type {InputEvent} */ event) => search(/** @type {HTMLInputElement} */ (event.target).value)} />`
       : nothing;
   const rest = found.length - MAX_ROWS;

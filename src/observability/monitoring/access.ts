@@ -3,29 +3,36 @@ import type { IncomingHttpHeaders } from 'node:http';
 import { isIP } from 'node:net';
 import { parseAddress } from '../../base/util/address.ts';
 
-/** What a request says about its sender. */
-export interface Visitor {
+/** The parts of an HTTP request that identify its sender. */
+export interface RequestSender {
   /** The IP address that the connection comes from. */
   readonly ip: string | undefined;
   readonly headers: IncomingHttpHeaders;
 }
 
-/** Who may see the page and its data. */
+/** The settings that decide who may see the live page and its data. */
 export interface AccessOptions {
   readonly token?: string | undefined;
   readonly allowedHosts?: readonly string[] | undefined;
 }
 
 /**
- * Why a request for the page or its data is refused; undefined when it is served.
+ * Access control for the live page. Returns the reason to refuse a request for the page or its
+ * data, or undefined if the request may be served.
  *
- * - The `Host` must be `localhost`, an IP address or an allowed name. Otherwise any web page could
- *   read a port on loopback, by a name of its own that leads there.
- * - From this machine everything is served. What a proxy passes on is not from this machine.
- * - Others need the token for the data. The page itself has none, so that a browser can load it
- *   before it knows the token.
+ * - The `Host` header must be `localhost`, an IP address or an allowed name. Otherwise any website
+ *   could read a loopback port by pointing its own host name at it (DNS rebinding).
+ * - Requests from this machine need no token. A request that a proxy has forwarded does not count
+ *   as coming from this machine.
+ * - Other machines are refused unless a token is configured, and must send that token to read the
+ *   data. The page's static files contain no data and need no token, so that a browser can load the
+ *   page and then ask the user for the token.
  */
-export function refusalOf(path: string, { ip = '', headers }: Visitor, options: AccessOptions): Refusal | undefined {
+export function refusalOf(
+  path: string,
+  { ip = '', headers }: RequestSender,
+  options: AccessOptions,
+): AccessRefusal | undefined {
   const host = hostOf(headers.host ?? '');
   if (host !== 'localhost' && isIP(host) === 0 && !options.allowedHosts?.some((name) => name.toLowerCase() === host))
     return {
@@ -39,11 +46,13 @@ export function refusalOf(path: string, { ip = '', headers }: Visitor, options: 
       status: 403,
       text: 'The page is only for this machine: use kubectl port-forward or an SSH tunnel, or set a token',
     };
-  if (!path.startsWith('/api/') || isSame(headers.authorization ?? '', `Bearer ${options.token}`)) return undefined;
+  if (!path.startsWith('/api/') || equalsInConstantTime(headers.authorization ?? '', `Bearer ${options.token}`))
+    return undefined;
   return { status: 401, text: 'The token is missing or wrong: send it as Authorization: Bearer' };
 }
 
-export interface Refusal {
+/** The HTTP status and text with which a request for the live page is refused. */
+export interface AccessRefusal {
   readonly status: number;
   readonly text: string;
 }
@@ -56,13 +65,16 @@ function hostOf(header: string): string {
 
 const PROXY_HEADERS = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via'];
 
-/** Not all of 127.0.0.0/8: the sidecar of Istio passes on what others send from 127.0.0.6. */
+/**
+ * Accepts only 127.0.0.1 and ::1, not all of 127.0.0.0/8, because Istio's sidecar proxy forwards
+ * requests from other machines with the source address 127.0.0.6.
+ */
 function isLoopback(ip: string): boolean {
   return ip === '::1' || /^(?:::ffff:)?127\.0\.0\.1$/.test(ip);
 }
 
-/** Takes the same time wherever the texts differ. */
-function isSame(one: string, other: string): boolean {
+/** Compares two strings in constant time, so that response times do not reveal the token. */
+function equalsInConstantTime(one: string, other: string): boolean {
   const [first, second] = [one, other].map((text) => createHash('sha256').update(text).digest());
   return timingSafeEqual(first as Buffer, second as Buffer);
 }

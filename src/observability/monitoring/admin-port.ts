@@ -15,23 +15,24 @@ import type { MonitoredServer } from './metrics.ts';
 import { prometheusText } from './prometheus-text.ts';
 import { ScrapeTargets } from './scrape-targets.ts';
 
-/** Where a server answers probes and Prometheus. */
+/** Options of the admin port, which serves health probes, Prometheus metrics and the live page. */
 export interface AdminOptions {
   /**
-   * `host:port` for HTTP. With port 0 the system chooses one. Use `127.0.0.1` unless others must
-   * reach it.
+   * The `host:port` on which to listen for HTTP. With port 0, the system chooses a free port. Use
+   * `127.0.0.1` unless other machines must reach the port.
    */
   readonly address: string;
   /**
-   * What others than this machine must show to see the page's data. Default: they do not see the
-   * page at all.
+   * The token that other machines must send to see the data of the live page. Default: other
+   * machines cannot see the page at all.
    *
-   * The page asks for it, or takes it from `http://10.0.0.1:9700/#token=…`, which browsers do not
-   * send.
+   * The page asks the user for the token, or reads it from the URL's fragment, as in
+   * `http://10.0.0.1:9700/#token=…`. Browsers do not send the fragment to the server.
    */
   readonly token?: string;
   /**
-   * Names by which the page may be opened, besides `localhost` and IP addresses. Default: none.
+   * Host names under which the live page may be opened, in addition to `localhost` and IP
+   * addresses. Default: none.
    *
    * Other names are refused, because any website could point its own name at this port and read the
    * page (DNS rebinding).
@@ -40,20 +41,22 @@ export interface AdminOptions {
 }
 
 /**
- * The HTTP port of a server for probes, Prometheus and the page. It only answers `GET`, and nothing
- * that it does changes the server.
+ * A server's HTTP port for health probes, Prometheus metrics and the live page. The port accepts
+ * only `GET` requests, and no request changes the server.
  *
- * This folder is loaded by `server.enableAdmin()` and by `rpcnet/admin`, and by nothing else.
+ * The port's code is loaded only by `server.enableAdmin()` and by `rpcnet/admin`.
  */
 export class AdminPort {
-  /** `host:port` with the real port. */
+  /**
+   * The `host:port` on which the port listens. If port 0 was requested, this has the chosen port.
+   */
   readonly address: string;
   readonly #server: MonitoredServer;
   readonly #page: LivePage;
   readonly #targets: ScrapeTargets;
   readonly #http: HttpServer;
   readonly #stopCounting: readonly (() => void)[];
-  #largeMetrics: { readonly bytes: Buffer; readonly until: number } | undefined;
+  #cachedMetrics: { readonly bytes: Buffer; readonly until: number } | undefined;
 
   private constructor(server: MonitoredServer, options: AdminOptions, http: HttpServer) {
     const { address, port } = http.address() as AddressInfo;
@@ -63,15 +66,20 @@ export class AdminPort {
     this.#targets = new ScrapeTargets(server, this.address);
     this.#http = http;
     this.#stopCounting = [server.meter.turnOn(), server.runtime.meter.turnOn()];
-    // Only the port keeps the process alive: Prometheus never closes its connection.
+    // Prometheus never closes its connection, so open connections must not keep the process alive.
+    // Only the listening socket does.
     http.on('connection', (socket) => socket.unref());
     http.on(
       'request',
-      oneAtATime((request, response) => this.#answer(request, response)),
+      oneAtATime((request, response) => this.#respond(request, response)),
     );
   }
 
-  /** @throws RpcError as `Server.enableAdmin`. @internal */
+  /**
+   * Validates the options and starts listening.
+   * @throws RpcError as `Server.enableAdmin`.
+   * @internal
+   */
   static async open(server: MonitoredServer, options: AdminOptions, exclusive = false): Promise<AdminPort> {
     expectNames('', options, { address: true, token: true, allowedHosts: true });
     if (!parseAddress(options.address))
@@ -88,7 +96,10 @@ export class AdminPort {
     this.#http.unref();
   }
 
-  /** Resolves when the port is free. The server does this itself when it has closed. Idempotent. */
+  /**
+   * Closes the port, and resolves when its address is free again. The server calls this method
+   * itself after it has closed. Idempotent.
+   */
   async close(): Promise<void> {
     for (const stop of this.#stopCounting) stop();
     const closed = new Deferred<void>();
@@ -102,18 +113,18 @@ export class AdminPort {
   }
 
   /**
-   * Large ones are made at most once a second: that takes long, and many connections may ask at
-   * once.
+   * Returns the body for `/metrics`. A large body is cached for one second, because it takes long
+   * to build and many connections may request it at the same time.
    */
   #metrics(): Buffer {
     const { clock } = this.#server.runtime;
-    if (this.#largeMetrics !== undefined && clock.now() < this.#largeMetrics.until) return this.#largeMetrics.bytes;
+    if (this.#cachedMetrics !== undefined && clock.now() < this.#cachedMetrics.until) return this.#cachedMetrics.bytes;
     const bytes = Buffer.from(prometheusText(this.#server));
-    this.#largeMetrics = bytes.length > LARGE_METRICS_BYTES ? { bytes, until: clock.now() + 1_000 } : undefined;
+    this.#cachedMetrics = bytes.length > LARGE_METRICS_BYTES ? { bytes, until: clock.now() + 1_000 } : undefined;
     return bytes;
   }
 
-  #answer(request: IncomingMessage, response: ServerResponse): void {
+  #respond(request: IncomingMessage, response: ServerResponse): void {
     const path = pathOf(request);
     if (request.method !== 'GET') return reply(response, 405, 'Only GET is answered here');
     switch (path) {
@@ -128,21 +139,22 @@ export class AdminPort {
         response.end(this.#metrics());
         return;
       case '/sd':
-        return void this.#answerDiscovery(request, response);
+        return void this.#respondToDiscovery(request, response);
       default:
         return void this.#page.answer(request, response);
     }
   }
 
   /**
-   * Prometheus replaces all its targets with each list that it gets, and keeps them after an error.
-   * So a node that does not know its cluster must not send one.
+   * Serves `/sd`, the HTTP service discovery of Prometheus. Prometheus replaces all its targets
+   * with each list that it receives, but keeps them after an error. A node that does not know its
+   * cluster therefore responds with 503 instead of an incomplete list.
    */
-  async #answerDiscovery(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #respondToDiscovery(request: IncomingMessage, response: ServerResponse): Promise<void> {
     if (this.#server.lifecycleObstacles.length === 0) await this.#targets.refresh();
     const { lifecycleObstacles } = this.#server;
     if (lifecycleObstacles.length > 0) {
-      // The next request may then reach another node behind the same name.
+      // Closing the connection lets the next request reach another node behind the same host name.
       response.setHeader('connection', 'close');
       return reply(response, 503, lifecycleObstacles.join('\n'));
     }
@@ -163,7 +175,10 @@ async function listen(address: string, exclusive: boolean): Promise<HttpServer> 
 
 const LARGE_METRICS_BYTES = 131_072;
 
-/** What the page of a server shows: its cluster, or the server alone while it is in none. */
+/**
+ * Returns the data source for a server's live page: the server's cluster, or only the server itself
+ * while it is not in a cluster.
+ */
 function sourceOf(server: MonitoredServer): OverviewSource {
   const callsMade = new CallMeter();
   const { clock } = server.runtime;
@@ -171,7 +186,7 @@ function sourceOf(server: MonitoredServer): OverviewSource {
   return {
     async status() {
       if (server.cluster !== undefined) return withDirectServers(server.cluster).status();
-      const alone = {
+      const standaloneNode = {
         nodeId: nodeId(),
         state: 'alive',
         address: nodeId(),
@@ -179,7 +194,7 @@ function sourceOf(server: MonitoredServer): OverviewSource {
         tags: {},
         load: server.inFlight,
       } as const;
-      return { seenBy: '', nodes: [alone], hasQuorum: true, timeMs: clock.wallNow(), events: [] };
+      return { seenBy: '', nodes: [standaloneNode], hasQuorum: true, timeMs: clock.wallNow(), events: [] };
     },
     report: async (of) =>
       server.cluster ? withDirectServers(server.cluster).report(of) : reportOf(server, nodeId(), callsMade),

@@ -8,18 +8,18 @@ import { MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
 import type { DurationBucket } from '../../rpc/meters/call-meter.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
 
-/** How often something is called, and how that goes. */
+/** The throughput, failure share and latency of a set of calls. */
 export interface Rate {
   readonly callsPerSecond: number;
-  /** From 0 to 1. */
+  /** The share of the calls that failed, from 0 to 1. */
   readonly failedShare: number;
-  /** Half of the calls took at most about so long; 0 without calls. */
+  /** The approximate median duration of the calls, or 0 if there were no calls. */
   readonly p50Ms: number;
   readonly p99Ms: number;
   readonly inFlight: number;
 }
 
-/** The calls of a method at a node, between two reports. */
+/** The rate at which one node served one method between two of its reports. */
 export interface CallRate extends Rate {
   readonly method: string;
   readonly nodeId: string;
@@ -33,26 +33,29 @@ export interface ServedCalls {
   readonly count: number;
   readonly failed: number;
   /**
-   * The failures that point to the server, such as `INTERNAL`, and not to the request, such as
-   * `NOT_FOUND`.
+   * The number of failures whose code blames the server, such as `INTERNAL`, and not the request,
+   * such as `NOT_FOUND`.
    */
   readonly faults: number;
-  readonly durations: readonly SimilarCalls[];
+  readonly durations: readonly DurationGroup[];
   readonly inFlight: number;
 }
 
-/** Calls that took about `ms` each. */
-interface SimilarCalls {
+/** A histogram bucket: `count` calls that took about `ms` milliseconds each. */
+interface DurationGroup {
   readonly ms: number;
   readonly count: number;
 }
 
-/** What a node served between two of its reports. Methods without a call are left out. */
+/**
+ * Returns the calls that a node served between two of its reports, by method. Methods without
+ * finished or running calls are omitted.
+ */
 export function servedBetween(before: CallReport, after: CallReport): readonly ServedCalls[] {
   const methodsBefore = new Map(before.methods.map((method) => [method.name, method]));
   return after.methods.flatMap((method) => {
     const earlier = methodsBefore.get(method.name);
-    const durations = newDurations(earlier, method);
+    const durations = durationsBetween(earlier, method);
     const count = durations.reduce((sum, bucket) => sum + bucket.count, 0);
     if (count === 0 && method.active === 0) return [];
     const seconds = (after.atMs - before.atMs) / 1_000;
@@ -64,16 +67,16 @@ export function servedBetween(before: CallReport, after: CallReport): readonly S
   });
 }
 
-/** Calls of one method from one node to another. */
-export interface MadeRate extends Pick<Rate, 'callsPerSecond' | 'inFlight' | 'failedShare'> {
+/** The rate at which one node calls one method of another node. */
+export interface OutgoingRate extends Pick<Rate, 'callsPerSecond' | 'inFlight' | 'failedShare'> {
   readonly from: string;
   readonly to: string;
   readonly method: string;
   readonly faultShare: number;
 }
 
-/** The calls that a node made between two of its reports. */
-export function madeBetween(first: CallReport, last: CallReport): readonly MadeRate[] {
+/** Returns the rates of the outgoing calls that a node made between two of its reports. */
+export function outgoingRatesBetween(first: CallReport, last: CallReport): readonly OutgoingRate[] {
   const ms = last.atMs - first.atMs;
   const earlier = new Map(first.made.map((calls) => [keyOf(calls), calls]));
   return last.made.flatMap((calls) => {
@@ -98,24 +101,26 @@ export function madeBetween(first: CallReport, last: CallReport): readonly MadeR
 }
 
 /**
- * Every failed run of a model server is a fault, whatever its code. So is every failure at a node
- * that does not tell them apart.
+ * Returns how many of the failed calls were the server's fault. For a model server, every failure
+ * counts, whatever its code. The same applies if the reporting node is of an older version that
+ * does not count faults separately.
  */
 function faultsOf(method: string, counts: Pick<MadeCalls, 'failed' | 'faults'> | undefined): number {
   return (serviceOf(method) === MODEL_SERVICE ? counts?.failed : (counts?.faults ?? counts?.failed)) ?? 0;
 }
 
-/** The share of the calls that ended with a fault, from 0 to 1. */
+/** Returns the share of the calls that failed through the server's fault, from 0 to 1. */
 export function faultShareOf(calls: readonly ServedCalls[]): number {
   const count = sumOf(calls, (served) => served.count);
   return count === 0 ? 0 : sumOf(calls, ({ faults }) => faults) / count;
 }
 
+/** Returns a map key for the pair of a called node and a method. */
 export function keyOf({ to, method }: Pick<MadeCalls, 'to' | 'method'>): string {
   return `${to}\n${method}`;
 }
 
-/** The rate of several calls together. */
+/** Combines several sets of served calls into one rate. */
 export function rateOf(calls: readonly ServedCalls[]): Rate {
   const sum = (valueIn: (served: ServedCalls) => number): number =>
     calls.reduce((total, served) => total + valueIn(served), 0);
@@ -131,8 +136,8 @@ export function rateOf(calls: readonly ServedCalls[]): Rate {
 }
 
 /**
- * The rate of each method that a node served between two of its reports. `correct` adds what other
- * nodes know of the calls.
+ * Returns the rate of each method that a node served between two of its reports. `correct` can
+ * adjust the node's own counts first, for example to add failures that only its callers have seen.
  */
 export function ratesBetween(
   before: CallReport,
@@ -145,10 +150,11 @@ export function ratesBetween(
 }
 
 /**
- * The calls that ended since. Each bucket stands for the mean of its calls, or for its bound if
- * their total time is unknown.
+ * Returns the durations of the calls that ended between two reports, by subtracting the earlier
+ * histogram from the later one. A bucket's duration is the mean of its calls, or the bucket's upper
+ * bound if the report has no sum of durations.
  */
-function newDurations(before: MethodReport | undefined, after: MethodReport): readonly SimilarCalls[] {
+function durationsBetween(before: MethodReport | undefined, after: MethodReport): readonly DurationGroup[] {
   const buckets = new Map<number, { readonly count: number; readonly sumMs: number }>();
   const add = ({ upToMs, count, sumMs = count * upToMs }: DurationBucket, sign: number): void => {
     const known = buckets.get(upToMs) ?? { count: 0, sumMs: 0 };
@@ -159,7 +165,11 @@ function newDurations(before: MethodReport | undefined, after: MethodReport): re
   return [...buckets.values()].flatMap(({ count, sumMs }) => (count > 0 ? [{ ms: sumMs / count, count }] : []));
 }
 
-/** Long calls are in both lists, so they are taken out of the first one. */
+/**
+ * Returns the buckets of both histograms of a method. A long call is counted in `longDurations` and
+ * also in the last bucket of `durations`, so an extra bucket with a negative count cancels the
+ * duplicates.
+ */
 function allBuckets({ durations, longDurations = [] }: MethodReport): readonly DurationBucket[] {
   return [
     ...durations,
@@ -168,7 +178,7 @@ function allBuckets({ durations, longDurations = [] }: MethodReport): readonly D
   ];
 }
 
-function percentile(durations: readonly SimilarCalls[], rank: number): number {
+function percentile(durations: readonly DurationGroup[], rank: number): number {
   let seen = 0;
   for (const { ms, count } of durations) {
     seen += count;

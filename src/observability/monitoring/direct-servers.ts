@@ -1,11 +1,14 @@
-// The model servers that a gateway calls without a sidecar are no nodes. Its page shows them as if
-// they were, from its own counts.
+// A gateway can call a model server directly, without a sidecar. Such a "direct server" is not a
+// cluster node and sends no reports. The gateway's live page shows it as a node anyway, using the
+// gateway's own counters.
 import type { CallReport, NodeStatus } from '../../cluster/admin/admin-protocol.ts';
 import { methodReport, serviceReport } from '../../cluster/admin/admin-report.ts';
 import type { ClusterMembership } from '../../cluster/cluster-membership.ts';
 import type { OverviewSource } from './live-overview.ts';
 
-/** Returns what a node's page shows: its cluster, and its direct servers. */
+/**
+ * Returns a data source for the live page that lists the cluster's nodes and the direct servers.
+ */
 export function withDirectServers(cluster: ClusterMembership): OverviewSource {
   const { inspector, server, callsMade, runtime } = cluster;
   const { directServers } = server.serviceMeters;
@@ -40,5 +43,7 @@ export function withDirectServers(cluster: ClusterMembership): OverviewSource {
   };
 }
 
-/** The page shows no process for the id 0. */
+/**
+ * A placeholder for a direct server's unknown process. The live page hides a process with pid 0.
+ */
 const NO_PROCESS = { pid: 0, uptimeMs: 0, busyMs: 0, memoryBytes: 0, connections: 0, nodeVersion: '' };

@@ -2,8 +2,8 @@ import { createServer, type Server as HttpServer } from 'node:http';
 import { AddressCounts } from '../../base/util/address-counts.ts';
 
 /**
- * Creates an HTTP server for short requests without a body. It limits connections and waiting
- * times.
+ * Creates an HTTP server for short requests without a body, with timeouts and with limits on the
+ * number of connections.
  */
 export function createHttpServer(): HttpServer {
   const timeouts = {
@@ -20,14 +20,14 @@ export function createHttpServer(): HttpServer {
     if (perAddress.of(host) >= MAX_CONNECTIONS_PER_ADDRESS) return void socket.destroy();
     socket.once('close', perAddress.add(host));
   });
-  // Accepting can fail at any time, when the process has too many open files. The client sees an
-  // error.
+  // Accepting a connection fails when the process has too many open files. The client sees the
+  // failure, and this listener prevents it from crashing the process.
   http.on('error', () => undefined);
   return http;
 }
 
 const MAX_CONNECTIONS = 512;
-/** One client must leave connections for health probes. */
+/** Prevents one client from using up all connections, which would lock out health probes. */
 const MAX_CONNECTIONS_PER_ADDRESS = 64;
 const REQUEST_TIMEOUT_MS = 10_000;
 const IDLE_TIMEOUT_MS = 60_000;

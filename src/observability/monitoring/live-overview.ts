@@ -3,37 +3,46 @@ import type { Clock } from '../../base/interfaces/environment.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
 import type { CallReport } from '../../cluster/admin/admin-protocol.ts';
 import { isActive } from '../../cluster/swim/node-info.ts';
-import { activityBetween, type NodeActivity, type Overview, overviewOf, type SeenNodes } from './overview.ts';
+import { activityBetween, type ClusterSnapshot, type NodeActivity, type Overview, overviewOf } from './overview.ts';
 
-/** What the page gets once a second: an overview, or why there is none. */
+/**
+ * The message that the live page receives once a second: an overview, or the reason why none could
+ * be built.
+ */
 export type OverviewMessage = Overview | { readonly problem: string };
 
-/** Where an overview comes from: a node of a cluster, a client that asks one, or a server alone. */
+/**
+ * Provides the data for an overview. The source is a cluster node, a client connected to such a
+ * node, or a standalone server.
+ */
 export interface OverviewSource {
-  status(): Promise<SeenNodes>;
+  status(): Promise<ClusterSnapshot>;
   report(nodeId: string): Promise<CallReport>;
 }
 
 /**
- * Asks the nodes of a cluster once a second while the page is open somewhere, and not at all
- * otherwise.
+ * Polls the nodes of a cluster for their reports once a second, and builds an overview from them.
+ * Polling runs only while the live page is open in at least one browser.
  */
 export class LiveOverview {
   readonly #source: OverviewSource;
   readonly #clock: Clock;
   readonly #listeners = new Set<(message: OverviewMessage) => void>();
-  /** The last few of each node, the oldest first. */
-  readonly #reports = new Map<string, readonly KeptReport[]>();
-  /** What each node did between them. */
+  /** The most recent reports of each node, oldest first, by node id. */
+  readonly #reports = new Map<string, readonly StoredReport[]>();
+  /** What each node did between its oldest and its newest stored report, by node id. */
   readonly #activities = new Map<string, NodeActivity>();
-  /** Nodes that have not answered the last question yet. */
-  readonly #asked = new Set<string>();
-  /** Nodes that could not be asked. */
-  readonly #silent = new Set<string>();
-  /** Where to go on in a list that is too long or too slow for one round. */
-  #next = 0;
+  /** The nodes with a report request in flight. */
+  readonly #pendingNodes = new Set<string>();
+  /** The nodes whose last report request failed. */
+  readonly #unresponsiveNodes = new Set<string>();
+  /**
+   * The index of the node at which the next polling round starts. One round may not reach all nodes
+   * if the cluster is large or responds slowly.
+   */
+  #nextNodeIndex = 0;
   #latest: OverviewMessage | undefined;
-  #isLooking = false;
+  #isPolling = false;
 
   constructor(source: OverviewSource, clock: Clock) {
     this.#source = source;
@@ -44,108 +53,129 @@ export class LiveOverview {
   watch(listener: (message: OverviewMessage) => void): () => void {
     this.#listeners.add(listener);
     if (this.#latest !== undefined) listener(this.#latest);
-    if (!this.#isLooking) void this.#look();
+    if (!this.#isPolling) void this.#poll();
     return () => void this.#listeners.delete(listener);
   }
 
-  async #look(): Promise<void> {
-    this.#isLooking = true;
-    // A rate needs two reports of a node, so the first overview comes a little later.
-    await this.#lookOnce();
+  async #poll(): Promise<void> {
+    this.#isPolling = true;
+    // A rate needs two reports from a node, so this first round only collects a baseline.
+    await this.#pollOnce();
     for (let pauseMs = FIRST_PAUSE_MS; this.#listeners.size > 0; ) {
       const pause = new Deferred<void>();
       this.#clock.schedule(Math.max(0, pauseMs), pause.resolve, { unref: true });
       await pause.promise;
       const startedAt = this.#clock.now();
-      this.#latest = await this.#lookOnce();
+      this.#latest = await this.#pollOnce();
       for (const listener of this.#listeners) listener(this.#latest);
-      pauseMs = EVERY_MS - (this.#clock.now() - startedAt);
+      pauseMs = POLL_INTERVAL_MS - (this.#clock.now() - startedAt);
     }
     this.#reports.clear();
     this.#activities.clear();
     this.#latest = undefined;
-    this.#isLooking = false;
+    this.#isPolling = false;
   }
 
-  async #lookOnce(): Promise<OverviewMessage> {
+  async #pollOnce(): Promise<OverviewMessage> {
     try {
       const status = await this.#source.status();
       const active = status.nodes.flatMap(({ nodeId, state }) => (isActive(state) ? [nodeId] : []));
-      await this.#askNodes(active);
-      // Not even the one that knows the others.
-      if (active.every((nodeId) => this.#silent.has(nodeId)))
+      await this.#fetchReports(active);
+      // No node responds, not even the node that supplied the member list.
+      if (active.every((nodeId) => this.#unresponsiveNodes.has(nodeId)))
         throw new RpcError('UNAVAILABLE', `${status.seenBy} does not answer.`);
-      return overviewOf(status, this.#activities, this.#silent);
+      return overviewOf(status, this.#activities, this.#unresponsiveNodes);
     } catch (error) {
       return { problem: RpcError.from(error).message };
     }
   }
 
-  /** Asks a few nodes at a time. One that takes long may answer later. */
-  async #askNodes(nodeIds: readonly string[]): Promise<void> {
+  /**
+   * Requests reports from the nodes, a few at a time. The round ends after a timeout, but a
+   * response that arrives later is still stored for the next overview.
+   */
+  async #fetchReports(nodeIds: readonly string[]): Promise<void> {
     const active = new Set(nodeIds);
-    for (const known of [this.#reports, this.#activities, this.#silent])
+    for (const known of [this.#reports, this.#activities, this.#unresponsiveNodes])
       for (const nodeId of known.keys()) if (!active.has(nodeId)) known.delete(nodeId);
-    const queue = [...nodeIds.slice(this.#next), ...nodeIds.slice(0, this.#next)].slice(0, MAX_ASKED);
+    const queue = [...nodeIds.slice(this.#nextNodeIndex), ...nodeIds.slice(0, this.#nextNodeIndex)].slice(
+      0,
+      MAX_NODES_PER_ROUND,
+    );
     const planned = queue.length;
     const askNext = async (): Promise<void> => {
       for (let next = queue.shift(); next !== undefined; next = queue.shift())
-        if (!this.#asked.has(next)) await this.#ask(next);
+        if (!this.#pendingNodes.has(next)) await this.#fetchReport(next);
     };
-    const all = Promise.all(Array.from({ length: ASKED_AT_ONCE - this.#asked.size }, askNext));
-    await waitFor(all, { clock: this.#clock, ms: PATIENCE_MS });
-    this.#next = (this.#next + planned - queue.length) % Math.max(1, nodeIds.length);
+    const all = Promise.all(Array.from({ length: MAX_CONCURRENT_REQUESTS - this.#pendingNodes.size }, askNext));
+    await waitFor(all, { clock: this.#clock, ms: ROUND_TIMEOUT_MS });
+    this.#nextNodeIndex = (this.#nextNodeIndex + planned - queue.length) % Math.max(1, nodeIds.length);
     queue.length = 0;
   }
 
-  async #ask(nodeId: string): Promise<void> {
-    this.#asked.add(nodeId);
+  async #fetchReport(nodeId: string): Promise<void> {
+    this.#pendingNodes.add(nodeId);
     try {
-      const answer = await this.#source.report(nodeId);
+      const response = await this.#source.report(nodeId);
       const before = this.#reports.get(nodeId) ?? [];
-      const hasRestarted = (before.at(-1)?.process.uptimeMs ?? 0) > answer.process.uptimeMs;
-      // A node must not speak for another one.
-      const report = cutToFit({ ...answer, nodeId }, this.#roomFor(nodeId));
-      // Otherwise the next rate would count all calls since the start.
-      const hasMore = report.cuts < (before.at(-1)?.cuts ?? 0);
-      const reports = [...(hasRestarted || hasMore ? [] : before.slice(1 - MAX_REPORTS)), report];
+      const hasRestarted = (before.at(-1)?.process.uptimeMs ?? 0) > response.process.uptimeMs;
+      // Overwrite the id in the response, so that a node cannot report in another node's name.
+      const report = truncateToFit({ ...response, nodeId }, this.#sizeBudgetFor(nodeId));
+      // If this report is less truncated than the previous one, the earlier reports are discarded.
+      // They lack some counters, so a rate based on them would count all calls since the node
+      // started.
+      const isLessTruncated = report.truncationLevel < (before.at(-1)?.truncationLevel ?? 0);
+      const reports = [...(hasRestarted || isLessTruncated ? [] : before.slice(1 - MAX_REPORTS)), report];
       this.#reports.set(nodeId, reports);
       this.#activities.set(nodeId, activityBetween(reports[0] ?? report, report));
-      this.#silent.delete(nodeId);
+      this.#unresponsiveNodes.delete(nodeId);
     } catch (error) {
-      // The membership finds out why; the page only shows that there are no figures. A node that is
-      // asked too much is not silent.
-      if (RpcError.from(error).code !== 'RESOURCE_EXHAUSTED') this.#silent.add(nodeId);
+      // The page only shows that the node has no statistics; finding the cause is left to the
+      // failure detector. `RESOURCE_EXHAUSTED` means that the node is responsive but gets too many
+      // requests.
+      if (RpcError.from(error).code !== 'RESOURCE_EXHAUSTED') this.#unresponsiveNodes.add(nodeId);
     } finally {
-      this.#asked.delete(nodeId);
+      this.#pendingNodes.delete(nodeId);
     }
   }
 
-  /** The node that is asked can make up thousands of others, and answer for each. */
-  #roomFor(nodeId: string): number {
-    let room = MAX_SIZE;
+  /**
+   * Returns the size that this node's report may have. All reports share one budget, because the
+   * node that relays them could invent thousands of members and return a large report for each.
+   */
+  #sizeBudgetFor(nodeId: string): number {
+    let budget = MAX_SIZE;
     for (const [other, reports] of this.#reports)
-      if (other !== nodeId) room -= reports.reduce((most, { size }) => Math.max(most, size), 0);
-    return Math.min(room, MAX_SIZE / 4);
+      if (other !== nodeId) budget -= reports.reduce((most, { size }) => Math.max(most, size), 0);
+    return Math.min(budget, MAX_SIZE / 4);
   }
 }
 
-interface KeptReport extends CallReport {
+interface StoredReport extends CallReport {
   readonly size: number;
   /**
-   * 1: without the calls that its node made. 2: also without those that it served, and its
-   * services.
+   * How much was removed to fit the size budget. 0: nothing. 1: the node's outgoing calls. 2: also
+   * the calls that the node served, and its services.
    */
-  readonly cuts: number;
+  readonly truncationLevel: number;
 }
 
-function cutToFit(report: CallReport, room: number, cuts = 0): KeptReport {
-  const cut = { ...report, made: cuts < 1 ? report.made : [], ...(cuts < 2 ? {} : { methods: [], services: [] }) };
+function truncateToFit(report: CallReport, budget: number, truncationLevel = 0): StoredReport {
+  const cut = {
+    ...report,
+    made: truncationLevel < 1 ? report.made : [],
+    ...(truncationLevel < 2 ? {} : { methods: [], services: [] }),
+  };
   const size = sizeOf(cut);
-  return size <= room || cuts === 2 ? { ...cut, size, cuts } : cutToFit(report, room, cuts + 1);
+  return size <= budget || truncationLevel === 2
+    ? { ...cut, size, truncationLevel }
+    : truncateToFit(report, budget, truncationLevel + 1);
 }
 
-/** What it costs to show a report, in characters of JSON or their equivalent in work. */
+/**
+ * Estimates the cost of showing a report. The unit is one character of JSON, and processing time is
+ * converted to the same unit.
+ */
 function sizeOf({ methods, made, services = [] }: CallReport): number {
   const served = methods.reduce(
     (sum, { name, durations, longDurations = [] }) =>
@@ -164,15 +194,20 @@ function sizeOf({ methods, made, services = [] }: CallReport): number {
   return made.reduce((sum, { to, method }) => sum + 50 + JSON.stringify(to + method).length, served + rows);
 }
 
-/** Room for about 40,000 methods, or 300,000 pairs of a method and a node that is called. */
+/**
+ * The size budget for the reports of all nodes. It is enough for about 40,000 methods, or 300,000
+ * pairs of a method and a called node.
+ */
 const MAX_SIZE = 30_000_000;
-const EVERY_MS = 1_000;
+const POLL_INTERVAL_MS = 1_000;
 const FIRST_PAUSE_MS = 300;
-/** Rates are those of the last three seconds: steady enough to read. */
+/** Four reports span three seconds, which keeps the displayed rates steady enough to read. */
 const MAX_REPORTS = 4;
-/** In a larger cluster, the nodes take turns. */
-const MAX_ASKED = 100;
-/** Fewer than a node answers. */
-const ASKED_AT_ONCE = 4;
-/** How long an overview waits for nodes that do not answer. */
-const PATIENCE_MS = 700;
+/**
+ * The most nodes that one round polls. A larger cluster is polled round-robin over several rounds.
+ */
+const MAX_NODES_PER_ROUND = 100;
+/** Stays below the number of concurrent requests that the relaying node accepts. */
+const MAX_CONCURRENT_REQUESTS = 4;
+/** How long a polling round waits for responses before the overview is built without them. */
+const ROUND_TIMEOUT_MS = 700;

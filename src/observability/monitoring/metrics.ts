@@ -15,23 +15,26 @@ import {
 import { isFailedStatus, type ModelUsage } from '../../rpc/meters/model-usage.ts';
 import { resolveRuntime } from '../../rpc/runtime.ts';
 
-/** One metric. Its name and attributes follow OpenTelemetry. */
+/** The definition of a metric. Names and attributes follow the conventions of OpenTelemetry. */
 export interface Metric {
   readonly name: string;
   readonly kind: 'counter' | 'gauge' | 'histogram';
-  /** `s`, `By` or `1`, or what is counted in braces. */
+  /** `s` for seconds, `By` for bytes, `1` for no unit, or the counted thing in braces: `{call}`. */
   readonly unit: string;
   readonly description: string;
 }
 
-/** A value of a metric. */
+/** The value of a metric for one combination of attributes. */
 export interface MetricValue {
   readonly attributes: Readonly<Record<string, string>>;
-  /** Durations when the metric is a histogram. */
+  /** A `Durations` object for a histogram, and a number for a counter or gauge. */
   readonly value: number | Durations;
 }
 
-/** What metrics and probes read from a server. `Server` documents the members. */
+/**
+ * The part of a `Server` that metrics and health probes read. The members are documented on
+ * `Server`.
+ */
 export interface MonitoredServer extends ServerReadings {
   readonly address: string | undefined;
   readonly cluster: ClusterMembership | undefined;
@@ -40,7 +43,7 @@ export interface MonitoredServer extends ServerReadings {
   readonly lifecycleObstacles: readonly string[];
 }
 
-/** What metrics are read from. */
+/** The objects from which the values of the metrics are read. */
 interface Sources {
   readonly clients: ClientMeter;
   readonly server: MonitoredServer | undefined;
@@ -53,8 +56,8 @@ interface ReadableMetric extends Metric {
 }
 
 /**
- * Reads every metric that has a value: those of all clients of the process and, if given, those of
- * a server and its cluster.
+ * Reads every metric that has a value. The result covers all clients in the process and, if
+ * `server` is given, that server and its cluster.
  */
 export function readMetrics(
   server?: MonitoredServer,
@@ -75,7 +78,7 @@ export function readMetrics(
   );
 }
 
-/** Every metric there is. `docs/metrics.md` lists them. */
+/** The definitions of all metrics. `docs/metrics.md` lists them for users. */
 export const METRICS: readonly ReadableMetric[] = [
   {
     name: 'rpc.server.call.duration',
@@ -97,21 +100,21 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'gauge',
     unit: '{call}',
     description: 'Calls that are being handled.',
-    read: ({ server }) => (server?.meter.entries() ?? []).map(activeOf),
+    read: ({ server }) => (server?.meter.entries() ?? []).map(activeCallsOf),
   },
   {
     name: 'rpcnet.client.active_calls',
     kind: 'gauge',
     unit: '{call}',
     description: 'Calls that have no result yet.',
-    read: ({ clients }) => clients.entries().map(activeOf),
+    read: ({ clients }) => clients.entries().map(activeCallsOf),
   },
   {
     name: 'rpcnet.client.waiting_calls',
     kind: 'gauge',
     unit: '{call}',
     description: 'Calls that wait for a connection or a worker.',
-    read: ({ clients }) => one(clients.waitingCalls),
+    read: ({ clients }) => singleValue(clients.waitingCalls),
   },
   {
     name: 'rpcnet.service.demand',
@@ -230,7 +233,7 @@ export const METRICS: readonly ReadableMetric[] = [
     description: 'Time until the certificate of the server or one of its issuers expires; negative after that.',
     read: ({ server }) => {
       const expiresMs = server?.chainEnd?.expiresMs;
-      return server && expiresMs !== undefined ? one((expiresMs - server.runtime.clock.wallNow()) / 1000) : [];
+      return server && expiresMs !== undefined ? singleValue((expiresMs - server.runtime.clock.wallNow()) / 1000) : [];
     },
   },
   {
@@ -240,7 +243,7 @@ export const METRICS: readonly ReadableMetric[] = [
     description: 'How long the certificate that expires first is valid in all.',
     read: ({ server }) => {
       const lifeMs = server?.chainEnd?.lifeMs;
-      return lifeMs === undefined ? [] : one(lifeMs / 1000);
+      return lifeMs === undefined ? [] : singleValue(lifeMs / 1000);
     },
   },
   {
@@ -248,14 +251,14 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'counter',
     unit: '{call}',
     description: 'Calls that reached no handler.',
-    read: ({ server }) => by('reason', server?.refusals),
+    read: ({ server }) => byAttribute('reason', server?.refusals),
   },
   {
     name: 'rpcnet.client.attempts',
     kind: 'counter',
     unit: '{attempt}',
     description: 'Attempts of cluster clients at workers.',
-    read: ({ clients }) => by('reason', Object.entries(clients.attempts)),
+    read: ({ clients }) => byAttribute('reason', Object.entries(clients.attempts)),
   },
   {
     name: 'rpcnet.client.ejected_workers',
@@ -263,14 +266,14 @@ export const METRICS: readonly ReadableMetric[] = [
     unit: '{node}',
     description: 'Workers that get no calls for a while because they failed.',
     read: ({ clients }) =>
-      one([...clients.clusterClients].reduce((sum, client) => sum + client.stats().ejectedWorkers.length, 0)),
+      singleValue([...clients.clusterClients].reduce((sum, client) => sum + client.stats().ejectedWorkers.length, 0)),
   },
   {
     name: 'rpcnet.connections',
     kind: 'gauge',
     unit: '{connection}',
     description: 'Open connections.',
-    read: (sources) => bySide(sources, ({ open }) => by('network.transport', open)),
+    read: (sources) => bySide(sources, ({ open }) => byAttribute('network.transport', open)),
   },
   {
     name: 'rpcnet.connects',
@@ -289,7 +292,7 @@ export const METRICS: readonly ReadableMetric[] = [
     description: 'Bytes over connections, without those of the transport itself.',
     read: (sources) =>
       bySide(sources, ({ sentBytes, receivedBytes }) =>
-        by('network.io.direction', [
+        byAttribute('network.io.direction', [
           ['transmit', sentBytes],
           ['receive', receivedBytes],
         ]),
@@ -302,7 +305,7 @@ export const METRICS: readonly ReadableMetric[] = [
     description: 'Nodes by state, as this node sees them.',
     read: ofCluster((cluster) => {
       const { alive, suspect, failed, left } = cluster.stats();
-      return by('state', Object.entries({ alive, suspect, failed, left }));
+      return byAttribute('state', Object.entries({ alive, suspect, failed, left }));
     }),
   },
   {
@@ -310,21 +313,21 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'gauge',
     unit: '1',
     description: 'Whether this node reaches most of the cluster.',
-    read: ofCluster((cluster) => one(Number(cluster.hasQuorum()))),
+    read: ofCluster((cluster) => singleValue(Number(cluster.hasQuorum()))),
   },
   {
     name: 'rpcnet.cluster.partitioned',
     kind: 'gauge',
     unit: '1',
     description: 'Whether the cluster is partitioned, as this node sees it.',
-    read: ofCluster((cluster) => one(Number(cluster.stats().isPartitioned))),
+    read: ofCluster((cluster) => singleValue(Number(cluster.stats().isPartitioned))),
   },
   {
     name: 'rpcnet.cluster.health_score',
     kind: 'gauge',
     unit: '1',
     description: 'How far this node mistrusts its own judgement: 0 is healthy.',
-    read: ofCluster((cluster) => one(cluster.stats().healthScore)),
+    read: ofCluster((cluster) => singleValue(cluster.stats().healthScore)),
   },
   {
     name: 'rpcnet.cluster.probes',
@@ -339,7 +342,7 @@ export const METRICS: readonly ReadableMetric[] = [
         savedIndirectly: probesSavedIndirectly,
         vetoed: probesVetoed,
       };
-      return by('outcome', Object.entries(counts));
+      return byAttribute('outcome', Object.entries(counts));
     }),
   },
   {
@@ -347,28 +350,28 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'counter',
     unit: '{suspicion}',
     description: 'Suspicions that this node has raised.',
-    read: ofCluster((cluster) => one(cluster.stats().counters.suspicionsRaised)),
+    read: ofCluster((cluster) => singleValue(cluster.stats().counters.suspicionsRaised)),
   },
   {
     name: 'rpcnet.cluster.refutations',
     kind: 'counter',
     unit: '{refutation}',
     description: 'Suspicions against this node that it has refuted.',
-    read: ofCluster((cluster) => one(cluster.stats().counters.refutations)),
+    read: ofCluster((cluster) => singleValue(cluster.stats().counters.refutations)),
   },
   {
     name: 'rpcnet.cluster.syncs',
     kind: 'counter',
     unit: '{sync}',
     description: 'Exchanges of whole views with other nodes.',
-    read: ofCluster((cluster) => one(cluster.stats().counters.syncs)),
+    read: ofCluster((cluster) => singleValue(cluster.stats().counters.syncs)),
   },
   {
     name: 'rpcnet.cluster.tag_fetches',
     kind: 'counter',
     unit: '{fetch}',
     description: 'Requests for tags that are too large for gossip.',
-    read: ofCluster((cluster) => one(cluster.stats().counters.tagFetches)),
+    read: ofCluster((cluster) => singleValue(cluster.stats().counters.tagFetches)),
   },
   {
     name: 'rpcnet.cluster.datagrams',
@@ -377,7 +380,7 @@ export const METRICS: readonly ReadableMetric[] = [
     description: 'Datagrams of gossip.',
     read: ofCluster((cluster) => {
       const { datagramsSent, datagramsReceived } = cluster.stats().counters;
-      return by('direction', Object.entries({ transmit: datagramsSent, receive: datagramsReceived }));
+      return byAttribute('direction', Object.entries({ transmit: datagramsSent, receive: datagramsReceived }));
     }),
   },
   {
@@ -385,7 +388,7 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'counter',
     unit: 'By',
     description: 'Bytes of gossip that were sent.',
-    read: ofCluster((cluster) => by('direction', [['transmit', cluster.stats().counters.bytesSent]])),
+    read: ofCluster((cluster) => byAttribute('direction', [['transmit', cluster.stats().counters.bytesSent]])),
   },
   {
     name: 'rpcnet.cluster.dropped',
@@ -393,7 +396,7 @@ export const METRICS: readonly ReadableMetric[] = [
     unit: '{datagram}',
     description: 'Datagrams, or parts of them, that were dropped.',
     read: ofCluster((cluster) =>
-      by(
+      byAttribute(
         'reason',
         Object.entries({ ...cluster.stats().counters.dropped, ...cluster.security.status().refusedDatagrams }),
       ),
@@ -404,11 +407,14 @@ export const METRICS: readonly ReadableMetric[] = [
     kind: 'gauge',
     unit: 's',
     description: 'Age of the gossip key.',
-    read: ofCluster((cluster) => one(cluster.security.status().keyAgeMs / 1000)),
+    read: ofCluster((cluster) => singleValue(cluster.security.status().keyAgeMs / 1000)),
   },
 ];
 
-/** `isFault`: whether a code gets an `error.type`. */
+/**
+ * Returns one duration histogram for each status with which the method's calls have ended. A status
+ * for which `isFault` returns true also gets the attribute `error.type`.
+ */
 function durationsOf(entry: MeterEntry, isFault: (status: CallStatus) => boolean): readonly MetricValue[] {
   return [...entry.meter.outcomes()].map(([status, value]) => {
     const error = isFault(status) ? errorType(status) : {};
@@ -417,7 +423,7 @@ function durationsOf(entry: MeterEntry, isFault: (status: CallStatus) => boolean
   });
 }
 
-function activeOf(entry: MeterEntry): MetricValue {
+function activeCallsOf(entry: MeterEntry): MetricValue {
   return { attributes: identityOf(entry), value: entry.meter.active };
 }
 
@@ -429,11 +435,11 @@ function errorType(status: CallStatus): Record<string, string> {
   return status === 'OK' ? {} : { 'error.type': status };
 }
 
-function one(value: number): readonly MetricValue[] {
+function singleValue(value: number): readonly MetricValue[] {
   return [{ attributes: {}, value }];
 }
 
-function by(attribute: string, counts: Iterable<readonly [string, number]> = []): readonly MetricValue[] {
+function byAttribute(attribute: string, counts: Iterable<readonly [string, number]> = []): readonly MetricValue[] {
   return [...counts].map(([key, value]) => ({ attributes: { [attribute]: key }, value }));
 }
 
@@ -454,7 +460,10 @@ function bySide(
   );
 }
 
-/** One value for each service for which `read` returns one. */
+/**
+ * Returns a reader that yields one value for each service, and skips the services for which `read`
+ * returns undefined.
+ */
 function byService(
   read: (service: ServiceReading) => MetricValue['value'] | undefined,
   attributes: MetricValue['attributes'] = {},
@@ -466,7 +475,10 @@ function byService(
     });
 }
 
-/** The values of each model or path that this node has counted as a gateway. */
+/**
+ * Returns a reader that yields the values of each model or path whose requests this node has
+ * counted as a gateway.
+ */
 function byModel(read: (usage: ModelUsage) => readonly MetricValue[]): ReadableMetric['read'] {
   return ({ services }) =>
     services.flatMap(({ name, meter }) =>
@@ -478,8 +490,8 @@ function byModel(read: (usage: ModelUsage) => readonly MetricValue[]): ReadableM
 }
 
 /**
- * A gateway reports all servers, because sidecars need no admin port. Any other node reports only
- * its own server.
+ * Reads the state of the model servers. A gateway reports all servers in the cluster, because their
+ * sidecars may have no admin port to scrape. Any other node reports only its own server.
  */
 function modelServers({ server, cluster, services }: Sources): readonly MetricValue[] {
   if (server === undefined || cluster === undefined) return [];
@@ -500,7 +512,8 @@ function modelServers({ server, cluster, services }: Sources): readonly MetricVa
       state,
     }));
   });
-  // Two sidecars of one server must not repeat a series.
+  // Two sidecars in front of the same server would produce the same time series, so remove
+  // duplicates.
   return [...new Map(all.map((attributes) => [JSON.stringify(attributes), { attributes, value: 1 }])).values()];
 }
 

@@ -1,6 +1,7 @@
 /**
- * Where the figures of a sidecar differ from those of its model server, operators get those of the
- * server.
+ * A sidecar (`rpcnet expose`) is the cluster node that stands in front of a model server. Operators
+ * care about the server, so these functions adjust a sidecar's statistics and label to describe the
+ * server behind it.
  */
 
 import type { NodeStatus } from '../../cluster/admin/admin-protocol.ts';
@@ -8,13 +9,14 @@ import { labelOf, serverAddressOf } from '../../cluster/admin/model-server-statu
 import { MODEL_SERVICE } from '../../cluster/admin/model-tags.ts';
 import { isActive } from '../../cluster/swim/node-info.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
-import { groupBy, type MadeRate, type ServedCalls, sumOf } from './call-rates.ts';
+import { groupBy, type OutgoingRate, type ServedCalls, sumOf } from './call-rates.ts';
 
 /**
- * A sidecar passes on its server's failure as a successful call, so the failures of a model server
- * are those that its gateways count.
+ * Returns a function that corrects the failure count of a model server's sidecar. The sidecar
+ * forwards its server's error response as a successful call, so only the gateways see the failure.
+ * The function applies the failure share that the gateways report in `made`.
  */
-export function withGatewayFailures(made: readonly MadeRate[]): (calls: ServedCalls) => ServedCalls {
+export function withGatewayFailures(made: readonly OutgoingRate[]): (calls: ServedCalls) => ServedCalls {
   const callsTo = groupBy(
     made.filter(({ method }) => serviceOf(method) === MODEL_SERVICE),
     ({ to }) => to,
@@ -30,8 +32,8 @@ export function withGatewayFailures(made: readonly MadeRate[]): (calls: ServedCa
 }
 
 /**
- * Leaves out a sidecar that failed or left if its server has an active sidecar, or one that was
- * heard from later.
+ * Removes each failed or departed sidecar that has been replaced. A sidecar counts as replaced if
+ * the same model server has another sidecar that is active or was heard from more recently.
  */
 export function withoutReplacedSidecars(nodes: readonly NodeStatus[]): readonly NodeStatus[] {
   const silenceOf = ({ state, seenMsAgo = Number.MAX_VALUE }: NodeStatus): number => (isActive(state) ? -1 : seenMsAgo);
@@ -45,7 +47,8 @@ export function withoutReplacedSidecars(nodes: readonly NodeStatus[]): readonly 
 }
 
 /**
- * The label of each node, by node id. Sidecars of the same server are told apart by their node ids.
+ * Returns the display label of each node, by node id. If several nodes have the same label, as the
+ * sidecars of one server do, the node id is appended.
  */
 export function labelsOf(nodes: readonly NodeStatus[]): ReadonlyMap<string, string> {
   return new Map(

@@ -15,8 +15,8 @@ import {
   faultShareOf,
   groupBy,
   keyOf,
-  type MadeRate,
-  madeBetween,
+  type OutgoingRate,
+  outgoingRatesBetween,
   type Rate,
   rateOf,
   type ServedCalls,
@@ -25,7 +25,7 @@ import {
 } from './call-rates.ts';
 import { labelsOf, withGatewayFailures, withoutReplacedSidecars } from './model-servers.ts';
 import {
-  avoidedWorkers,
+  ejectedWorkers,
   type NodeService,
   type ServiceRate,
   serviceRates,
@@ -34,94 +34,112 @@ import {
   withoutRelayRow,
 } from './service-rates.ts';
 
-/** What the page shows: a cluster, or a server alone, and its calls within the last seconds. */
+/**
+ * The data that the live page shows: the nodes of a cluster, or a standalone server, and the calls
+ * of the last few seconds. The object is sent to the browser as JSON.
+ */
 export interface Overview {
-  /** When, in milliseconds since 1970. */
+  /** The time of the overview, in milliseconds since 1970. */
   readonly atMs: number;
-  /** The node that sees it so; empty for a server that is in no cluster. */
+  /** The id of the node whose view of the cluster this is. Empty for a standalone server. */
   readonly seenBy: string;
   readonly hasQuorum: boolean;
-  /** The calls that enter. Those that they lead to at other nodes do not count again. */
+  /**
+   * The rate of the calls that enter the cluster. Nested calls, which handlers make to other nodes,
+   * are not counted again.
+   */
   readonly total: Rate & Pick<MethodRate, 'faultShare'>;
-  /** All calls that wait for a worker. */
+  /** The number of calls in the whole cluster that are waiting for a worker. */
   readonly waitingCalls: number;
   readonly services: readonly ServiceOverview[];
   readonly methods: readonly MethodRate[];
   /**
-   * Without those that left more than a minute ago, and without sidecars that another one has
-   * replaced.
+   * The nodes to show. Nodes that left more than a minute ago are omitted, and so are sidecars that
+   * another sidecar has replaced.
    */
   readonly nodes: readonly NodeOverview[];
-  /** Whether there are too many nodes to show who calls whom: then the flows are between roles. */
+  /**
+   * Whether the cluster has too many nodes to show the calls between individual nodes. If so,
+   * `flows` connects roles instead of nodes.
+   */
   readonly isLarge: boolean;
   readonly flows: readonly Flow[];
-  /** The flows between the groups of a large cluster. */
+  /** The calls between groups of nodes (see {@link NodeOverview.group}). Set only if `isLarge`. */
   readonly groupFlows?: readonly Flow[];
   readonly outside: OutsideReport;
-  /** The latest last. */
+  /** Recent cluster events, oldest first. */
   readonly events: readonly LoggedEvent[];
 }
 
 export interface ServiceOverview extends ServiceRate {
-  /** Set in the row of a model or a path. */
+  /** Set if this table row describes a model or an HTTP path instead of an RPC service. */
   readonly isModelRow?: true;
 }
 
 export interface MethodRate extends Rate {
   readonly method: string;
   /**
-   * The part of `failedShare` that points to the server, such as `INTERNAL`, and not to the
-   * request, such as `NOT_FOUND`.
+   * The share of the calls that failed with a code that blames the server, such as `INTERNAL`, and
+   * not the request, such as `NOT_FOUND`. These calls are included in `failedShare`.
    */
   readonly faultShare: number;
 }
 
 /** A node and the calls that it serves. */
 export interface NodeOverview extends Omit<NodeStatus, 'load' | 'gossipAddress'>, Rate {
-  /** What the page calls the node: its id, or the address of its model server. */
+  /** The name that the page shows for the node: its id, or the address of its model server. */
   readonly label: string;
   /** Absent if the node serves no models. */
   readonly modelServer?: ModelServerStatus;
-  /** What the node is for: its tag `role`, or `nodes`. */
+  /** The node's tag `role`, or `nodes` if the node has no such tag. */
   readonly role: string;
   /**
-   * The heading of the node in the picture: its role, with its services if the nodes of that role
-   * differ in them.
+   * The heading under which the page's diagram shows the node. This is the node's role, together
+   * with its services if nodes of that role offer different services.
    */
   readonly group: string;
   /** See {@link MethodRate.faultShare}. */
   readonly faultShare: number;
-  /** The part of `faultShare` that the node's failed calls to other nodes do not explain. */
+  /**
+   * The part of `faultShare` that remains after subtracting the faults of the node's own calls to
+   * other nodes. It separates a broken node from a node that only passes failures on.
+   */
   readonly ownFaultShare: number;
-  /** Whether the node did not answer when it was asked for its calls. */
+  /** Whether the last request for the node's report failed. */
   readonly isSilent: boolean;
-  /** How many nodes avoid this worker, or have outside callers that do. */
+  /**
+   * The number of nodes that have ejected this worker from their load balancing, or that serve an
+   * outside caller (a client that is not a member) which has done so.
+   */
   readonly avoidedBy: number;
-  /** The calls that the node makes, if it serves none, as with a gateway for HTTP. */
+  /** The node's outgoing calls. Set only if the node serves no calls, like an HTTP gateway. */
   readonly sent?: Pick<Rate, 'callsPerSecond' | 'inFlight'>;
   readonly methods: readonly MethodRate[];
-  /** The node's own calls that wait for a worker. */
+  /** The number of the node's outgoing calls that are waiting for a worker. */
   readonly waitingCalls: number;
-  /** The share of slots in use, from 0 to 1, of its fullest service with a capacity. */
+  /**
+   * The share of slots in use, from 0 to 1, in the fullest of the node's services that have a
+   * capacity.
+   */
   readonly slotShare: number;
-  /** Absent until it has answered. */
+  /** Absent until the node has sent a report, and while the node does not respond. */
   readonly process?: ProcessOverview;
 }
 
-/** The process of a node. */
+/** Statistics of the process in which a node runs. */
 export interface ProcessOverview extends Omit<ProcessReport, 'busyMs'> {
-  /** The share of its time in which its event loop is busy, from 0 to 1. */
+  /** The share of the time in which the event loop was busy, from 0 to 1. */
   readonly busyShare: number;
 }
 
 /** Calls from one node to another, or from one role to another. */
 export interface Flow {
-  /** Empty: from outside the cluster. */
+  /** The calling node or role. Empty for calls from outside the cluster. */
   readonly from: string;
   readonly to: string;
   readonly callsPerSecond: number;
   readonly inFlight: number;
-  /** From 0 to 1. */
+  /** The share of the calls that failed, from 0 to 1. */
   readonly failedShare: number;
   /** See {@link MethodRate.faultShare}. */
   readonly faultShare: number;
@@ -130,15 +148,16 @@ export interface Flow {
 /** What a node did between two of its reports. */
 export interface NodeActivity {
   readonly served: readonly ServedCalls[];
-  readonly made: readonly MadeRate[];
+  readonly made: readonly OutgoingRate[];
   readonly services: readonly NodeService[];
   readonly outside?: OutsideReport | undefined;
   readonly process: ProcessOverview;
 }
 
+/** Computes a node's activity from the difference between two of its reports. */
 export function activityBetween(first: CallReport, last: CallReport): NodeActivity {
   const ms = last.atMs - first.atMs;
-  const made = madeBetween(first, last);
+  const made = outgoingRatesBetween(first, last);
   const { busyMs, ...process } = last.process;
   const busyShare = ms === 0 ? 0 : Math.min(1, (busyMs - first.process.busyMs) / ms);
   return {
@@ -150,75 +169,80 @@ export function activityBetween(first: CallReport, last: CallReport): NodeActivi
   };
 }
 
-/** What an overview takes from the response of a node. */
-export type SeenNodes = Pick<ClusterStatus, 'seenBy' | 'nodes' | 'hasQuorum' | 'timeMs' | 'events'>;
+/** The part of a node's cluster status that an overview needs. */
+export type ClusterSnapshot = Pick<ClusterStatus, 'seenBy' | 'nodes' | 'hasQuorum' | 'timeMs' | 'events'>;
 
 /**
- * Puts together what the nodes have said, by node id. Those in `silent` have not answered since.
+ * Combines the member list and the activity that each node has reported into an overview. `silent`
+ * holds the ids of the nodes whose last report request failed, so that their activity is out of
+ * date.
  */
 export function overviewOf(
-  { seenBy, nodes: seen, hasQuorum, timeMs, events }: SeenNodes,
+  { seenBy, nodes: seen, hasQuorum, timeMs, events }: ClusterSnapshot,
   reported: ReadonlyMap<string, NodeActivity>,
   silent: ReadonlySet<string>,
 ): Overview {
-  // The last calls of a node that has just died explain what others have served.
+  // Include the outgoing calls of unresponsive nodes. Otherwise the last calls of a node that has
+  // just crashed would appear to come from outside the cluster.
   const made = [...reported.values()].flatMap((activity) => activity.made);
   const correct = withGatewayFailures(made.filter(({ from }) => !silent.has(from)));
   const activities = new Map(
     [...reported].map(([nodeId, activity]) => [nodeId, { ...activity, served: activity.served.map(correct) }]),
   );
-  const tagCharacters = ALL_TAG_CHARACTERS / seen.length;
+  const tagCharacters = TOTAL_TAG_CHARACTERS / seen.length;
   const services = servicesOf(seen, activities, silent);
   const current = withoutReplacedSidecars(seen);
   const shown = current.filter(
     ({ state, seenMsAgo = Number.POSITIVE_INFINITY }) => state !== 'left' || seenMsAgo < SHOWN_AFTER_LEAVING_MS,
   );
   const rates = serviceRates(services);
-  const avoided = avoidedWorkers(services);
+  const ejected = ejectedWorkers(services);
   const labels = labelsOf(shown);
   const groups = groupsOf(shown);
-  const present = [...activities].filter(([nodeId]) => !silent.has(nodeId)).map(([, activity]) => activity);
-  const ownFaults = ownFaultShares(present);
+  const responsive = [...activities].filter(([nodeId]) => !silent.has(nodeId)).map(([, activity]) => activity);
+  const ownFaults = ownFaultShares(responsive);
   const nodes = shown.map((node) => ({
     ...nodeOverview(node, silent.has(node.nodeId), activities.get(node.nodeId)),
-    ...fullnessOf(services.get(node.nodeId) ?? [], activities.get(node.nodeId)?.outside),
-    avoidedBy: avoided.get(node.nodeId)?.length ?? 0,
+    ...utilizationOf(services.get(node.nodeId) ?? [], activities.get(node.nodeId)?.outside),
+    avoidedBy: ejected.get(node.nodeId)?.length ?? 0,
     label: labels.get(node.nodeId) ?? node.nodeId,
     group: groups.get(node.nodeId) ?? NO_ROLE,
     ownFaultShare: ownFaults.get(node.nodeId) ?? 0,
-    tags: cutTags(node.tags, tagCharacters),
-    ...(node.services && { services: cutNames(node.services, tagCharacters) }),
+    tags: truncateTags(node.tags, tagCharacters),
+    ...(node.services && { services: truncateNames(node.services, tagCharacters) }),
   }));
-  const origins = originsOf(present, made);
-  const entering = origins.map(({ calls, enteringShare }) => partOf(calls, enteringShare));
+  const origins = originsOf(responsive, made);
+  const entering = origins.map(({ calls, enteringShare }) => scaledCalls(calls, enteringShare));
   const flows = [...made.filter(({ from }) => !silent.has(from)), ...origins.map(fromOutside)];
   const isLarge = nodes.length > MAX_NODES_WITH_FLOWS;
   const roles = new Map([['', ''], ...nodes.map(({ nodeId, role }): [string, string] => [nodeId, role])]);
-  const ends = isLarge ? (nodeId: string) => roles.get(nodeId) ?? '' : (nodeId: string) => nodeId;
+  const endpointOf = isLarge ? (nodeId: string) => roles.get(nodeId) ?? '' : (nodeId: string) => nodeId;
   return {
     atMs: timeMs,
     seenBy,
-    // The membership counts each replaced sidecar as a node that cannot be reached.
+    // The membership protocol counts a replaced sidecar as an unreachable node, which can cost the
+    // quorum although every model server is fine. So count again without the replaced sidecars.
     hasQuorum:
       hasQuorum ||
-      (failedIn(current) < failedIn(seen) && current.filter(({ state }) => isActive(state)).length > failedIn(current)),
+      (countFailed(current) < countFailed(seen) &&
+        current.filter(({ state }) => isActive(state)).length > countFailed(current)),
     total: { ...rateOf(entering), faultShare: faultShareOf(entering) },
     waitingCalls: sumOf(rates, ({ name, waitingCalls }) => (isModelRow(name) ? 0 : waitingCalls)),
     services: withoutRelayRow(rates).map((rate) => (isModelRow(rate.name) ? { ...rate, isModelRow: true } : rate)),
-    methods: methodRates(present.flatMap(({ served }) => served)),
+    methods: methodRates(responsive.flatMap(({ served }) => served)),
     nodes,
     isLarge,
-    flows: mergedFlows(flows, ends),
+    flows: mergedFlows(flows, endpointOf),
     ...(isLarge && { groupFlows: mergedFlows(flows, (nodeId) => groups.get(nodeId) ?? '') }),
     outside: {
-      callers: sumOf(present, ({ outside }) => outside?.callers ?? 0),
-      waitingCalls: sumOf(present, ({ outside }) => outside?.waitingCalls ?? 0),
+      callers: sumOf(responsive, ({ outside }) => outside?.callers ?? 0),
+      waitingCalls: sumOf(responsive, ({ outside }) => outside?.waitingCalls ?? 0),
     },
     events,
   };
 }
 
-function failedIn(nodes: readonly NodeStatus[]): number {
+function countFailed(nodes: readonly NodeStatus[]): number {
   return nodes.filter(({ state }) => state === 'failed').length;
 }
 
@@ -227,21 +251,22 @@ function servicesOf(
   activities: ReadonlyMap<string, NodeActivity>,
   silent: ReadonlySet<string>,
 ): ReadonlyMap<string, readonly NodeService[]> {
-  const present = [...activities].filter(([nodeId]) => !silent.has(nodeId));
-  const made = present
+  const responsive = [...activities].filter(([nodeId]) => !silent.has(nodeId));
+  const made = responsive
     .flatMap(([, activity]) => activity.made)
     .map(({ to, method, inFlight }) => ({ to, method, active: inFlight }));
-  return servicesOfNodes(nodes, new Map(present.map(([nodeId, { services }]) => [nodeId, services])), made);
+  return servicesOfNodes(nodes, new Map(responsive.map(([nodeId, { services }]) => [nodeId, services])), made);
 }
 
-type Fullness = Pick<NodeOverview, 'waitingCalls' | 'slotShare'>;
+type Utilization = Pick<NodeOverview, 'waitingCalls' | 'slotShare'>;
 
-function fullnessOf(services: readonly NodeService[], outside: OutsideReport | undefined): Fullness {
+function utilizationOf(services: readonly NodeService[], outside: OutsideReport | undefined): Utilization {
   const slotShare = services.reduce(
     (most, { usedSlots = 0, capacity }) => (capacity ? Math.max(most, usedSlots / capacity) : most),
     0,
   );
-  // A request that waits for a model is in the row of its service too.
+  // A request that waits for a model is also counted under the service that carries model requests,
+  // so skip the rows of models to avoid counting the request twice.
   const ofServices = services.filter(({ name }) => !isModelRow(name));
   const own = sumOf(ofServices, ({ waitingCalls }) => waitingCalls) - (outside?.waitingCalls ?? 0);
   return { waitingCalls: Math.max(0, own), slotShare: Math.min(1, slotShare) };
@@ -251,7 +276,7 @@ function nodeOverview(
   node: NodeStatus,
   isSilent: boolean,
   activity: NodeActivity | undefined,
-): Omit<NodeOverview, keyof Fullness | 'label' | 'avoidedBy' | 'group' | 'ownFaultShare'> {
+): Omit<NodeOverview, keyof Utilization | 'label' | 'avoidedBy' | 'group' | 'ownFaultShare'> {
   const { load: _load, gossipAddress: _gossip, ...status } = node;
   const served = isSilent ? [] : (activity?.served ?? []);
   const known = isSilent || !activity?.process.pid ? {} : { process: activity.process };
@@ -275,19 +300,19 @@ function nodeOverview(
 }
 
 /** The {@link NodeOverview.ownFaultShare} of each node that has served calls, by node id. */
-function ownFaultShares(present: readonly NodeActivity[]): ReadonlyMap<string, number> {
+function ownFaultShares(responsive: readonly NodeActivity[]): ReadonlyMap<string, number> {
   const atWorkers = groupBy(
-    present.flatMap(({ served }) => served),
+    responsive.flatMap(({ served }) => served),
     ({ nodeId, method }) => keyOf({ to: nodeId, method }),
   );
-  // When a handler times out, it cancels its own calls, and only their workers count those as
-  // faults.
-  const faultsPerSecond = (calls: MadeRate): number =>
+  // A handler that times out cancels its nested calls. The caller does not count a cancelled call
+  // as a fault, but the called worker does, so use the higher of the two fault shares.
+  const faultsPerSecond = (calls: OutgoingRate): number =>
     calls.to === calls.from
       ? 0
       : calls.callsPerSecond * Math.max(calls.faultShare, faultShareOf(atWorkers.get(keyOf(calls)) ?? []));
   return new Map(
-    present.flatMap(({ served, made }) => {
+    responsive.flatMap(({ served, made }) => {
       const [first] = served;
       const count = sumOf(served, (calls) => calls.count);
       if (first === undefined || count === 0) return [];
@@ -301,7 +326,9 @@ function ownFaultShares(present: readonly NodeActivity[]): ReadonlyMap<string, n
 function groupsOf(nodes: readonly NodeStatus[]): ReadonlyMap<string, string> {
   const groups = new Map<string, string>();
   for (const [role, ofRole] of groupBy(nodes, ({ tags }) => roleOf(tags) || NO_ROLE)) {
-    const byServices = groupBy(ofRole, ({ services = [] }) => cutText(services.toSorted().join(', '), ROLE_CHARACTERS));
+    const byServices = groupBy(ofRole, ({ services = [] }) =>
+      truncateText(services.toSorted().join(', '), MAX_ROLE_CHARACTERS),
+    );
     const kinds = byServices.size - (byServices.has('') ? 1 : 0);
     const isSplit = kinds > 1 && kinds <= MAX_GROUPS_OF_ROLE;
     for (const [services, same] of byServices)
@@ -310,60 +337,64 @@ function groupsOf(nodes: readonly NodeStatus[]): ReadonlyMap<string, string> {
   return groups;
 }
 
-/** The tag `role`, cut to a length that suits a label. */
+/** Returns the tag `role`, truncated to a length that suits a label. */
 export function roleOf({ role }: Tags): string | undefined {
-  return role === undefined ? undefined : cutText(role, ROLE_CHARACTERS);
+  return role === undefined ? undefined : truncateText(role, MAX_ROLE_CHARACTERS);
 }
 
 /**
- * Tags may take 64 MB in all, and six times that as JSON. A last tag with the key `…` stands for
- * those that are left out.
+ * Truncates a node's tags to about `characters` characters. The tags of a whole cluster may take 64
+ * MB, and six times as much as JSON, which is too much to send to the page. A final tag with the
+ * key `…` shows that tags were omitted.
  */
-function cutTags(tags: Tags, characters: number): Tags {
+function truncateTags(tags: Tags, characters: number): Tags {
   const kept: [string, string][] = [];
-  let left = characters;
+  let remaining = characters;
   for (const [key, value] of Object.entries(tags)) {
-    left -= key.length + TAG_CHARACTERS;
-    if (left <= 0) return Object.fromEntries([...kept, ['…', '…']]);
-    kept.push([key, cutText(value, left)]);
-    left -= value.length;
+    remaining -= key.length + TAG_OVERHEAD_CHARACTERS;
+    if (remaining <= 0) return Object.fromEntries([...kept, ['…', '…']]);
+    kept.push([key, truncateText(value, remaining)]);
+    remaining -= value.length;
   }
   return Object.fromEntries(kept);
 }
 
-/** As {@link cutTags}, for the names of services. */
-function cutNames(names: readonly string[], characters: number): readonly string[] {
+/**
+ * Truncates a list of service names to about `characters` characters. A final `…` shows that names
+ * were omitted.
+ */
+function truncateNames(names: readonly string[], characters: number): readonly string[] {
   const kept: string[] = [];
-  let left = characters;
+  let remaining = characters;
   for (const name of names) {
-    left -= name.length + TAG_CHARACTERS;
-    if (left <= 0) return [...kept, '…'];
+    remaining -= name.length + TAG_OVERHEAD_CHARACTERS;
+    if (remaining <= 0) return [...kept, '…'];
     kept.push(name);
   }
   return kept;
 }
 
-function cutText(text: string, characters: number): string {
+function truncateText(text: string, characters: number): string {
   return text.length > characters ? `${text.slice(0, characters)}…` : text;
 }
 
-/** Where the calls of a method at a node come from. */
+/** Describes where the calls that one node served for one method came from. */
 interface Origin {
   readonly calls: ServedCalls;
-  /** The share from outside the cluster. */
+  /** The share of the calls that came from outside the cluster. */
   readonly outsideShare: number;
   /**
-   * The share that no other call has led to: those from outside, and those of nodes that serve none
-   * themselves.
+   * The share of the calls that were not made on behalf of another call. These are the calls from
+   * outside the cluster, and the calls from nodes that serve no calls themselves.
    */
   readonly enteringShare: number;
 }
 
-function originsOf(present: readonly NodeActivity[], made: readonly MadeRate[]): readonly Origin[] {
-  const all = present.flatMap(({ served }) => served);
+function originsOf(responsive: readonly NodeActivity[], made: readonly OutgoingRate[]): readonly Origin[] {
+  const all = responsive.flatMap(({ served }) => served);
   const serving = new Set(all.map(({ nodeId }) => nodeId));
-  const outside = sharesBesides(all, made);
-  const entering = sharesBesides(
+  const outside = unexplainedShares(all, made);
+  const entering = unexplainedShares(
     all,
     made.filter(({ from }) => serving.has(from)),
   );
@@ -375,11 +406,17 @@ function originsOf(present: readonly NodeActivity[], made: readonly MadeRate[]):
 }
 
 /**
- * The share of the served calls that are not among the `made` ones. Nodes report at different
- * moments, so a rest counts only if it is beyond chance: over all replicas of the method, or by far
- * at one of them.
+ * Returns, for each entry of `all`, the share of its calls that the outgoing calls in `made` do not
+ * account for.
+ *
+ * Nodes report at different moments, so the counts of callers and servers never match exactly. A
+ * remainder therefore counts only if it exceeds the statistical noise, either summed over all nodes
+ * that serve the method, or by a wide margin at a single node.
  */
-function sharesBesides(all: readonly ServedCalls[], made: readonly MadeRate[]): ReadonlyMap<ServedCalls, number> {
+function unexplainedShares(
+  all: readonly ServedCalls[],
+  made: readonly OutgoingRate[],
+): ReadonlyMap<ServedCalls, number> {
   const callers = groupBy(made, keyOf);
   const called = new Set(made.map(({ method }) => method));
   const shares = new Map<ServedCalls, number>();
@@ -395,17 +432,19 @@ function sharesBesides(all: readonly ServedCalls[], made: readonly MadeRate[]): 
       };
     });
     const noise = Math.max(
-      SMALLEST_SHARE * sumOf(parts, ({ served }) => served),
+      MIN_UNEXPLAINED_SHARE * sumOf(parts, ({ served }) => served),
       Math.sqrt(sumOf(replicas, ({ count }) => count)),
     );
-    const hasRest = !methods.some((method) => called.has(method)) || sumOf(parts, ({ rest }) => rest) > noise;
+    const hasUnexplainedCalls =
+      !methods.some((method) => called.has(method)) || sumOf(parts, ({ rest }) => rest) > noise;
     for (const { calls, served, rest } of parts)
-      if (rest > SMALLEST_SHARE * served && (hasRest || rest > 3 * Math.sqrt(served))) shares.set(calls, rest / served);
+      if (rest > MIN_UNEXPLAINED_SHARE * served && (hasUnexplainedCalls || rest > 3 * Math.sqrt(served)))
+        shares.set(calls, rest / served);
   }
   return shares;
 }
 
-function partOf(calls: ServedCalls, share: number): ServedCalls {
+function scaledCalls(calls: ServedCalls, share: number): ServedCalls {
   const durations = calls.durations.map(({ ms, count }) => ({ ms, count: share * count }));
   return {
     ...calls,
@@ -418,11 +457,14 @@ function partOf(calls: ServedCalls, share: number): ServedCalls {
 }
 
 function fromOutside({ calls, outsideShare }: Origin): Flow {
-  const { callsPerSecond, inFlight, failedShare } = rateOf([partOf(calls, outsideShare)]);
+  const { callsPerSecond, inFlight, failedShare } = rateOf([scaledCalls(calls, outsideShare)]);
   return { from: '', to: calls.nodeId, callsPerSecond, inFlight, failedShare, faultShare: faultShareOf([calls]) };
 }
 
-/** One flow for each pair of ends, whatever the methods. */
+/**
+ * Merges the flows of all methods into one flow for each pair of caller and callee. `endOf` maps a
+ * node id to the node, role or group under which the node is shown.
+ */
 function mergedFlows(parts: readonly Flow[], endOf: (nodeId: string) => string): readonly Flow[] {
   const byPair = groupBy(
     parts.filter(({ callsPerSecond, inFlight }) => callsPerSecond + inFlight > 0),
@@ -452,13 +494,15 @@ function methodRates(served: readonly ServedCalls[]): readonly MethodRate[] {
   }));
 }
 
-const ALL_TAG_CHARACTERS = 1_000_000;
-/** What a tag costs besides its text. */
-const TAG_CHARACTERS = 8;
-const ROLE_CHARACTERS = 64;
+const TOTAL_TAG_CHARACTERS = 1_000_000;
+/** The characters that each tag is charged for its JSON syntax, in addition to its text. */
+const TAG_OVERHEAD_CHARACTERS = 8;
+const MAX_ROLE_CHARACTERS = 64;
 const NO_ROLE = 'nodes';
-/** More headings would not fit the picture. */
+/**
+ * A role is not split into more groups than this, because their headings would not fit the diagram.
+ */
 const MAX_GROUPS_OF_ROLE = 30;
 const SHOWN_AFTER_LEAVING_MS = 60_000;
 const MAX_NODES_WITH_FLOWS = 60;
-const SMALLEST_SHARE = 0.1;
+const MIN_UNEXPLAINED_SHARE = 0.1;

@@ -13,7 +13,10 @@ export function prometheusText(server?: MonitoredServer): string {
     .join('');
 }
 
-/** Underscores in place of dots, then the unit, and `_total` for a counter. */
+/**
+ * Returns a metric's name for Prometheus: dots become underscores, the unit is appended, and a
+ * counter ends in `_total`.
+ */
 export function prometheusName({ name, kind, unit }: Pick<Metric, 'name' | 'kind' | 'unit'>): string {
   const base = name.replaceAll('.', '_');
   const suffix = UNIT_SUFFIXES[unit] ?? '';
@@ -39,8 +42,9 @@ function histogramLines(name: string, labels: readonly string[], durations: Dura
 }
 
 /**
- * Those that OpenTelemetry advises for calls, five below, where most calls of a fast network are,
- * and more up to ten minutes.
+ * The upper bounds of the histogram buckets. They are the bounds that OpenTelemetry recommends for
+ * calls (5 ms to 10 s), plus five smaller ones, because most calls on a fast network take less than
+ * 5 ms, plus larger ones up to ten minutes.
  */
 export const BOUNDS_SECONDS: readonly number[] = [
   0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10, 16,

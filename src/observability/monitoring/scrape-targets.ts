@@ -6,69 +6,73 @@ import { isActive, type NodeInfo } from '../../cluster/swim/node-info.ts';
 import type { MonitoredServer } from './metrics.ts';
 import { roleOf } from './overview.ts';
 
-/** One entry of Prometheus' `http_sd_configs`. */
+/** One entry of the list that Prometheus fetches for HTTP service discovery (`http_sd_configs`). */
 export interface ScrapeTarget {
   readonly targets: readonly [string];
   readonly labels: Readonly<Record<string, string>>;
 }
 
 /**
- * Finds the admin ports that `/sd` lists. It asks each node where its port listens, because tags
- * show neither a port of `enableAdmin` nor that a port is on loopback.
+ * HTTP service discovery for Prometheus: finds the admin ports that `/sd` lists. Each node is asked
+ * where its admin port listens, because a node's tags show neither a port that `enableAdmin` opened
+ * nor whether a port is bound to loopback.
  */
 export class ScrapeTargets {
   readonly #server: MonitoredServer;
-  readonly #own: HostPort;
-  /** By node id. */
+  readonly #localAdminAddress: HostPort;
+  /** The nodes of the cluster as of the last refresh, by node id. */
   #known = new Map<string, KnownNode>();
-  #asking: Promise<unknown> | undefined;
+  #pendingQueries: Promise<unknown> | undefined;
 
   constructor(server: MonitoredServer, adminAddress: string) {
     this.#server = server;
-    this.#own = parseAddress(adminAddress) as HostPort;
+    this.#localAdminAddress = parseAddress(adminAddress) as HostPort;
   }
 
   /**
-   * Asks the nodes whose ports are unknown. Responses that take over a second count for later
-   * lists. Never rejects.
+   * Queries the nodes whose admin ports are still unknown, and waits at most one second. A response
+   * that arrives later is used for later lists. Never rejects.
    */
   async refresh(): Promise<void> {
     const { cluster, runtime } = this.#server;
     if (cluster === undefined) return;
     const now = runtime.clock.now();
-    this.#known = new Map(cluster.nodes().map((node) => [node.nodeId, this.#note(node, now)]));
+    this.#known = new Map(cluster.nodes().map((node) => [node.nodeId, this.#updateKnownNode(node, now)]));
     const due = [...this.#known.values()].filter(
-      ({ node, adminAddress, askAt }) => isActive(node.state) && !adminAddress && askAt <= now,
+      ({ node, adminAddress, nextQueryAt }) => isActive(node.state) && !adminAddress && nextQueryAt <= now,
     );
-    this.#asking ??= Promise.all(
-      Array.from({ length: ASKED_AT_ONCE }, () => this.#askEach(due, cluster.inspector)),
+    this.#pendingQueries ??= Promise.all(
+      Array.from({ length: MAX_CONCURRENT_QUERIES }, () => this.#queryAdminAddresses(due, cluster.inspector)),
     ).finally(() => {
-      this.#asking = undefined;
+      this.#pendingQueries = undefined;
     });
-    await waitFor(this.#asking, { clock: runtime.clock, ms: PATIENCE_MS });
+    await waitFor(this.#pendingQueries, { clock: runtime.clock, ms: REFRESH_TIMEOUT_MS });
   }
 
   /**
-   * The targets as of the last {@link refresh}, for a Prometheus that has reached this node with
-   * the header `host`.
+   * Returns the targets as of the last {@link refresh}. `host` is the `Host` header of the request
+   * from Prometheus.
    */
   list(host = ''): readonly ScrapeTarget[] {
     const { cluster, address = '', runtime } = this.#server;
-    const asked = parseAddress(host) ?? parseAddress(`${host}:80`) ?? this.#own;
-    if (cluster === undefined) return [{ targets: [this.#ownTarget(address, asked)], labels: {} }];
+    const requested = parseAddress(host) ?? parseAddress(`${host}:80`) ?? this.#localAdminAddress;
+    if (cluster === undefined) return [{ targets: [this.#ownTarget(address, requested)], labels: {} }];
     const known = [...this.#known.values()];
     const active = known.filter(({ node }) => isActive(node.state));
-    // A node beyond a partition counts as failed, and Prometheus may still reach it.
+    // Failed nodes stay listed for a while. A node on the other side of a network partition counts
+    // as failed, but Prometheus may still reach it.
     const failed = known.filter(
-      ({ node, activeAt }) => node.state === 'failed' && runtime.clock.now() - activeAt < KEPT_MS,
+      ({ node, lastActiveAt }) =>
+        node.state === 'failed' && runtime.clock.now() - lastActiveAt < FAILED_NODE_RETENTION_MS,
     );
-    // A successor may have the port of a failed node, and its metrics must not count twice.
+    // A new node may have taken over the address of a failed node. List each address once,
+    // preferring the active node, so that its metrics are not counted twice.
     const byTarget = new Map<string, ScrapeTarget>();
     for (const each of [...active, ...failed]) {
       const { node } = each;
       const target = node.isLocal
-        ? this.#ownTarget(node.address, asked, taggedPort(node))
-        : this.#targetOf(each, asked);
+        ? this.#ownTarget(node.address, requested, taggedPort(node))
+        : this.#targetOf(each, requested);
       if (target === undefined || byTarget.has(target)) continue;
       const role = roleOf(node.tags);
       byTarget.set(target, {
@@ -79,67 +83,76 @@ export class ScrapeTargets {
     return [...byTarget.values()];
   }
 
-  #note(node: NodeInfo, now: number): KnownNode {
+  #updateKnownNode(node: NodeInfo, now: number): KnownNode {
     const earlier = this.#known.get(node.nodeId);
     const known =
       earlier?.node.epoch === node.epoch
         ? earlier
-        : { node, activeAt: node.lastContactMs ?? now, foundAt: now, askAt: now };
+        : { node, lastActiveAt: node.lastContactMs ?? now, firstSeenAt: now, nextQueryAt: now };
     known.node = node;
-    known.activeAt = isActive(node.state) ? now : Math.max(known.activeAt, node.lastContactMs ?? known.activeAt);
+    known.lastActiveAt = isActive(node.state)
+      ? now
+      : Math.max(known.lastActiveAt, node.lastContactMs ?? known.lastActiveAt);
     return known;
   }
 
-  async #askEach(queue: KnownNode[], inspector: NodeInspector): Promise<void> {
+  async #queryAdminAddresses(queue: KnownNode[], inspector: NodeInspector): Promise<void> {
     for (let known = queue.shift(); known !== undefined; known = queue.shift()) {
       const now = this.#server.runtime.clock.now();
-      // A node may open its port later, usually soon after it has joined. So the pauses double.
-      known.askAt = now + Math.min(Math.max(now - known.foundAt, MIN_PAUSE_MS), MAX_PAUSE_MS);
+      // A node may open its admin port later, usually soon after joining. So query again with
+      // exponential backoff: each pause is as long as the node has been known.
+      known.nextQueryAt = now + Math.min(Math.max(now - known.firstSeenAt, MIN_PAUSE_MS), MAX_PAUSE_MS);
       try {
         known.adminAddress = await inspector.adminAddress(known.node.nodeId);
       } catch {
-        // The node is listed by its tags until it responds.
+        // Until the node responds, its target is derived from its tags.
       }
     }
   }
 
   /**
-   * The name that was asked may stand for many nodes, so it is used only if the node's own address
-   * is of no use.
+   * Returns the address at which Prometheus should scrape the local node. The host name in
+   * Prometheus' request may resolve to many nodes, so that name is used only if the local node's
+   * own address is unreachable from other machines.
    */
-  #ownTarget(address: string, asked: HostPort, port = this.#own.port): string {
-    const host = port === this.#own.port && !isLocalOnly(this.#own.host) ? this.#own.host : hostOf(address);
-    if (port !== this.#own.port) return formatAddress(isLocalOnly(host) ? asked.host : host, port);
-    return isLocalOnly(host) || isLoopback(this.#own.host)
-      ? formatAddress(asked.host, asked.port)
+  #ownTarget(address: string, requested: HostPort, port = this.#localAdminAddress.port): string {
+    const host =
+      port === this.#localAdminAddress.port && !isLocalOnly(this.#localAdminAddress.host)
+        ? this.#localAdminAddress.host
+        : hostOf(address);
+    if (port !== this.#localAdminAddress.port) return formatAddress(isLocalOnly(host) ? requested.host : host, port);
+    return isLocalOnly(host) || isLoopback(this.#localAdminAddress.host)
+      ? formatAddress(requested.host, requested.port)
       : formatAddress(host, port);
   }
 
-  #targetOf({ node, adminAddress }: KnownNode, asked: HostPort): string | undefined {
+  #targetOf({ node, adminAddress }: KnownNode, requested: HostPort): string | undefined {
     const bound = parseAddress(adminAddress ?? '');
-    // A node that has not said may have called `enableAdmin`, which sets no tag. A sidecar with a
-    // port has the tag.
+    // A node that has not reported its admin port may still have one, because `enableAdmin` sets no
+    // tag. This does not apply to a sidecar, which always announces its admin port in a tag.
     const mayHavePort = adminAddress === undefined && isActive(node.state) && !(SERVER_TAG in node.tags);
-    const port = taggedPort(node) ?? bound?.port ?? (mayHavePort ? this.#own.port : undefined);
+    const port = taggedPort(node) ?? bound?.port ?? (mayHavePort ? this.#localAdminAddress.port : undefined);
     if (port === undefined) return undefined;
     const host = bound?.port === port && !isLocalOnly(bound.host) ? bound.host : hostOf(node.address);
     if (bound?.port !== port || !isLoopback(bound.host))
-      return formatAddress(isLocalOnly(host) && !isLocalOnly(asked.host) ? asked.host : host, port);
+      return formatAddress(isLocalOnly(host) && !isLocalOnly(requested.host) ? requested.host : host, port);
     const { cluster } = this.#server;
     const isOnThisMachine = isLocalOnly(host) || host === hostOf(cluster?.node(cluster.localNodeId())?.address ?? '');
-    return isOnThisMachine && isLocalOnly(asked.host) ? adminAddress : undefined;
+    return isOnThisMachine && isLocalOnly(requested.host) ? adminAddress : undefined;
   }
 }
 
-/** One life of a node. Times are monotonic milliseconds. */
+/**
+ * What is known about one node instance (a node id and an epoch). Times are monotonic milliseconds.
+ */
 interface KnownNode {
   node: NodeInfo;
-  /** As `NodeInspector.adminAddress` returns it. */
+  /** The address of the node's admin port. Empty if the node has none, and undefined if unknown. */
   adminAddress?: string | undefined;
-  /** When it was last known to be active. */
-  activeAt: number;
-  askAt: number;
-  readonly foundAt: number;
+  /** The last time at which the node was known to be active. */
+  lastActiveAt: number;
+  nextQueryAt: number;
+  readonly firstSeenAt: number;
 }
 
 function taggedPort({ tags: { adminPort = '' } }: NodeInfo): number | undefined {
@@ -150,7 +163,9 @@ function hostOf(address: string): string {
   return parseAddress(address)?.host ?? '';
 }
 
-/** Whether a host leads only to the machine that dials it. */
+/**
+ * Whether a host name or address is useless to other machines: localhost, loopback or a wildcard.
+ */
 function isLocalOnly(host: string): boolean {
   return host === 'localhost' || isLoopback(host) || isWildcard(host);
 }
@@ -159,8 +174,8 @@ function isLoopback(host: string): boolean {
   return host === '::1' || /^(?:::ffff:)?127(?:\.\d+){3}$/.test(host);
 }
 
-const KEPT_MS = 3_600_000;
-const ASKED_AT_ONCE = 4;
-const PATIENCE_MS = 1_000;
+const FAILED_NODE_RETENTION_MS = 3_600_000;
+const MAX_CONCURRENT_QUERIES = 4;
+const REFRESH_TIMEOUT_MS = 1_000;
 const MIN_PAUSE_MS = 10_000;
 const MAX_PAUSE_MS = 600_000;

@@ -6,48 +6,54 @@ import type { UsageTotals } from '../../rpc/meters/model-usage.ts';
 import { serviceOf } from '../../rpc/reflection.ts';
 import { groupBy, sumOf } from './call-rates.ts';
 
-/** How full a service is, over all nodes. */
+/** The utilization of one service, summed over all nodes. */
 export interface ServiceRate {
   readonly name: string;
-  /** The nodes whose slots and items are counted here. */
+  /** The number of nodes whose slots and stream items are included in these totals. */
   readonly workers: number;
   readonly usedSlots: number;
-  /** Without the slots of avoided workers. Absent without a limit. */
+  /** The total number of slots, without the free slots of ejected workers. Absent if unlimited. */
   readonly capacity?: number;
   readonly waitingCalls: number;
-  /** The longest wait among the calls that wait now. */
+  /** How long the oldest of the currently waiting calls has waited. */
   readonly longestWaitMs: number;
   /** The median time to the first item of the latest streams; absent if there were none. */
   readonly firstItemP50Ms?: number;
   readonly firstItemP99Ms?: number;
   readonly itemsPerSecond: number;
   /**
-   * The share of a model's or a path's runs in which a server failed, from 0 to 1. Absent if no run
-   * ended.
+   * For a model or a path: the share of the attempts in which a model server failed, from 0 to 1.
+   * Absent if no attempt ended.
    */
   readonly failedShare?: number;
   /**
-   * The share of a model's or a path's requests that failed for the client too. Absent if no
-   * request ended.
+   * For a model or a path: the share of the requests for which the client received an error. Absent
+   * if no request ended.
    */
   readonly failedRequestShare?: number;
 }
 
-/** A service at one node, between two reports. `usage` has only what ended between them. */
+/**
+ * The statistics of one service at one node between two reports. `usage` counts only the requests
+ * and attempts that ended between the reports.
+ */
 export interface NodeService extends Omit<ServiceReport, 'items'> {
   readonly itemsPerSecond: number;
-  /** The node reports no services, so `usedSlots` lacks the calls that began before it counted. */
+  /**
+   * Set if the node did not report this service. `usedSlots` is then an estimate, which may lack
+   * the calls that started before the node began counting.
+   */
   readonly isPartial?: true;
 }
 
 /**
- * What a node did for each service between two of its reports. Of a node that reports no services,
- * only the running calls are known.
+ * Returns a node's statistics for each service between two of its reports. If the node's reports
+ * have no list of services, only the number of running calls is known.
  */
 export function servicesBetween(before: CallReport, after: CallReport): readonly NodeService[] {
   if (after.services === undefined)
     return [...groupBy(after.methods, ({ name }) => serviceOf(name))].map(([name, methods]) =>
-      onlyRunning(
+      partialService(
         name,
         sumOf(methods, ({ active }) => active),
       ),
@@ -76,8 +82,9 @@ function usageBetween(before: UsageTotals | undefined, after: UsageTotals): Usag
 }
 
 /**
- * The services of each active node, by node id. A node without an entry in `reported` may be too
- * busy to respond, so its tags and the calls that others have `made` to it stand in.
+ * Returns the services of each active node, by node id. A node that is missing from `reported` may
+ * just be too busy to respond. Its services are then estimated from its tags and from the calls
+ * that other nodes have `made` to it.
  */
 export function servicesOfNodes(
   nodes: readonly NodeStatus[],
@@ -91,7 +98,7 @@ export function servicesOfNodes(
       const calls = groupBy(callsTo.get(node.nodeId) ?? [], ({ method }) => serviceOf(method));
       const services =
         reported.get(node.nodeId) ??
-        [...new Set([...taggedServices(node), ...calls.keys()])].map((name) => onlyRunning(name, 0));
+        [...new Set([...taggedServices(node), ...calls.keys()])].map((name) => partialService(name, 0));
       const completed = services.map((service) =>
         withTaggedCapacity(withCallsTo(service, calls.get(service.name) ?? []), node),
       );
@@ -102,19 +109,22 @@ export function servicesOfNodes(
 
 type CallsTo = Pick<MadeCalls, 'to' | 'method' | 'active'>;
 
-/** One rate for each name, sorted by name. */
-export function serviceRates(ofNodes: ReadonlyMap<string, readonly NodeService[]>): readonly ServiceRate[] {
-  const byName = groupBy(withoutAvoidedSlots(ofNodes), ({ name }) => name);
+/** Sums each service over all nodes, and returns the results sorted by service name. */
+export function serviceRates(servicesByNode: ReadonlyMap<string, readonly NodeService[]>): readonly ServiceRate[] {
+  const byName = groupBy(withoutEjectedSlots(servicesByNode), ({ name }) => name);
   return [...byName]
     .map(([name, parts]) => serviceRate(name, parts))
     .sort((a, b) => a.name.localeCompare(b.name, 'en'));
 }
 
-/** By the node id of each avoided worker: the nodes that avoid it, or whose outside callers do. */
-export function avoidedWorkers(
-  ofNodes: ReadonlyMap<string, readonly NodeService[]>,
+/**
+ * Maps the id of each ejected worker to the ids of the nodes that have ejected it, either
+ * themselves or through one of their outside callers.
+ */
+export function ejectedWorkers(
+  servicesByNode: ReadonlyMap<string, readonly NodeService[]>,
 ): ReadonlyMap<string, readonly string[]> {
-  const pairs = [...ofNodes].flatMap(([caller, services]) =>
+  const pairs = [...servicesByNode].flatMap(([caller, services]) =>
     [...new Set(services.flatMap(({ avoided = [] }) => avoided))].map((worker) => ({ caller, worker })),
   );
   return new Map(
@@ -123,8 +133,9 @@ export function avoidedWorkers(
 }
 
 /**
- * Leaves out the row of the service that carries the requests for models, if it only repeats their
- * rows. Requests for paths wait in it alone.
+ * Removes the table row of the internal service that carries model requests, if that row only
+ * repeats the rows of the individual models. The row stays while requests for HTTP paths are
+ * waiting, because no other row counts those requests.
  */
 export function withoutRelayRow(rates: readonly ServiceRate[]): readonly ServiceRate[] {
   const models = rates.filter(({ name }) => isModelRow(name));
@@ -133,16 +144,21 @@ export function withoutRelayRow(rates: readonly ServiceRate[]): readonly Service
   return isRepeated ? rates.filter(({ name }) => name !== MODEL_SERVICE) : rates;
 }
 
-/** An avoided worker offers only the slots that are in use. */
-function withoutAvoidedSlots(ofNodes: ReadonlyMap<string, readonly NodeService[]>): readonly NodeService[] {
+/**
+ * Reduces the capacity of each ejected worker to its used slots, because callers will not use its
+ * free slots.
+ */
+function withoutEjectedSlots(servicesByNode: ReadonlyMap<string, readonly NodeService[]>): readonly NodeService[] {
   const keys = new Set(
-    [...ofNodes.values()].flat().flatMap(({ name, avoided = [] }) => avoided.map((nodeId) => `${nodeId}\n${name}`)),
+    [...servicesByNode.values()]
+      .flat()
+      .flatMap(({ name, avoided = [] }) => avoided.map((nodeId) => `${nodeId}\n${name}`)),
   );
-  return [...ofNodes].flatMap(([nodeId, services]) =>
+  return [...servicesByNode].flatMap(([nodeId, services]) =>
     services.map((service) => {
       const { name, capacity, usedSlots = 0 } = service;
-      const isAvoided = keys.has(`${nodeId}\n${isModelRow(name) ? MODEL_SERVICE : name}`);
-      return isAvoided && capacity !== undefined ? { ...service, capacity: Math.min(capacity, usedSlots) } : service;
+      const isEjected = keys.has(`${nodeId}\n${isModelRow(name) ? MODEL_SERVICE : name}`);
+      return isEjected && capacity !== undefined ? { ...service, capacity: Math.min(capacity, usedSlots) } : service;
     }),
   );
 }
@@ -150,12 +166,12 @@ function withoutAvoidedSlots(ofNodes: ReadonlyMap<string, readonly NodeService[]
 function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
   const serving = parts.filter(({ usedSlots }) => usedSlots !== undefined);
   const limited = serving.filter(({ capacity }) => capacity !== undefined);
-  // A gateway may offer the service of its workers under the same name, and its calls must not
-  // count twice.
+  // A gateway may offer a service under the same name as the workers behind it. If some nodes have
+  // a capacity, only those count as workers, so that forwarded calls are not counted twice.
   const workers = limited.length > 0 ? limited : serving;
-  const atCallers = parts.flatMap(({ clientFirstItemsMs }) => clientFirstItemsMs);
+  const callerFirstItemsMs = parts.flatMap(({ clientFirstItemsMs }) => clientFirstItemsMs);
   const firstItemsMs = (
-    atCallers.length > 0 ? atCallers : workers.flatMap(({ serverFirstItemsMs }) => serverFirstItemsMs)
+    callerFirstItemsMs.length > 0 ? callerFirstItemsMs : workers.flatMap(({ serverFirstItemsMs }) => serverFirstItemsMs)
   ).sort((a, b) => a - b);
   const percentile = (share: number): number => firstItemsMs[Math.ceil(share * firstItemsMs.length) - 1] as number;
   const total = (count: keyof UsageTotals): number => sumOf(parts, ({ usage }) => usage?.[count] ?? 0);
@@ -167,7 +183,7 @@ function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
     waitingCalls: sumOf(parts, ({ waitingCalls }) => waitingCalls),
     longestWaitMs: parts.reduce((longest, { longestWaitMs }) => Math.max(longest, longestWaitMs), 0),
     ...(firstItemsMs.length === 0 ? {} : { firstItemP50Ms: percentile(0.5), firstItemP99Ms: percentile(0.99) }),
-    // The tokens of a model are counted by its gateways, which have no slots.
+    // Also include the nodes without slots, because a model's tokens are counted by its gateways.
     itemsPerSecond: sumOf(
       [...workers, ...parts.filter(({ usedSlots }) => usedSlots === undefined)],
       ({ itemsPerSecond }) => itemsPerSecond,
@@ -177,14 +193,17 @@ function serviceRate(name: string, parts: readonly NodeService[]): ServiceRate {
   };
 }
 
-/** Sidecars report no slots for their paths, which share those of the server. */
+/**
+ * Returns a row for each HTTP path in a sidecar's tags. A sidecar reports no slots for a path, so
+ * the row shows the slots of the whole model server, which all paths share.
+ */
 function pathRows(services: readonly NodeService[], { tags }: NodeStatus): readonly NodeService[] {
   const { usedSlots, capacity } = services.find(({ name }) => name === MODEL_SERVICE) ?? {};
   if (usedSlots === undefined) return [];
   const reported = new Set(services.map(({ name }) => name));
   return Object.keys(tags)
     .filter((key) => key.startsWith(PATH_TAG) && !reported.has(key))
-    .map((name) => ({ ...onlyRunning(name, usedSlots), ...(capacity === undefined ? {} : { capacity }) }));
+    .map((name) => ({ ...partialService(name, usedSlots), ...(capacity === undefined ? {} : { capacity }) }));
 }
 
 function taggedServices({ tags }: NodeStatus): readonly string[] {
@@ -203,7 +222,7 @@ function withTaggedCapacity(service: NodeService, { tags }: NodeStatus): NodeSer
   return service.usedSlots === undefined || capacity === Number.POSITIVE_INFINITY ? service : { ...service, capacity };
 }
 
-function onlyRunning(name: string, usedSlots: number): NodeService {
+function partialService(name: string, usedSlots: number): NodeService {
   return {
     name,
     usedSlots,

@@ -3,26 +3,26 @@ import * as api from '@opentelemetry/api';
 const NAME = '@opentelemetry/api';
 
 /**
- * The API of OpenTelemetry. It is an optional peer dependency, and only this file loads it. A copy
- * of RpcNet's own could be newer than that of the SDK, and then all spans would be dropped. The
- * import is static, so that bundlers include it.
+ * The OpenTelemetry API. It is an optional peer dependency, and only this file loads it. If RpcNet
+ * shipped its own copy, that copy could be newer than the SDK's, and all spans would be dropped.
+ * The import is static, so that bundlers include the API.
  */
 export { api };
 
 /**
- * Why all spans are dropped, if they are: the SDK has registered with another copy of the API,
- * which is too old for this one.
+ * Returns an error message if the SDK has registered with another copy of the API that is too old
+ * for the copy that RpcNet loaded. In that case all spans are silently dropped.
  */
-export function otherApiProblem(): string | undefined {
-  const registered = (globalThis as unknown as Record<symbol, Registered | undefined>)[
+export function apiVersionConflict(): string | undefined {
+  const registered = (globalThis as unknown as Record<symbol, GlobalRegistration | undefined>)[
     Symbol.for('opentelemetry.js.api.1')
   ];
   if (registered?.trace === undefined || registered.trace === api.trace.getTracerProvider()) return undefined;
   return `calls are not traced: the OpenTelemetry SDK uses ${NAME} ${registered.version}, but RpcNet found a newer one; install only one (npm ls ${NAME})`;
 }
 
-/** What all copies of the API share. */
-interface Registered {
+/** The global object through which all copies of the OpenTelemetry API share their providers. */
+interface GlobalRegistration {
   readonly version: string;
   readonly trace?: unknown;
 }

@@ -4,27 +4,27 @@ import { isHeld } from '../../rpc/streams/held-requests.ts';
 import { iteratorOf, keepErrors } from '../../rpc/streams/iteration.ts';
 import { isReplayable, toRequests } from '../../rpc/streams/request-source.ts';
 
-/** How many messages were streamed; undefined where there is no stream. */
+/** The number of messages streamed in each direction. A direction without a stream has no count. */
 export interface StreamedMessages {
   requests?: number;
   responses?: number;
 }
 
-/** What follows a call. */
+/** The hooks through which tracing observes a call from its start to its end. */
 export interface CallFollower {
   /**
-   * Runs what the application does for the call: its handler, and each step of a stream of
-   * responses.
+   * Wraps each piece of application code that runs for the call: the handler, and each read from
+   * the response stream. Tracing uses this to make the call's span the active one.
    */
   run<T>(task: () => T): T;
   /**
-   * Called once: after the response or the end of the stream, after an error, or when the reader
-   * leaves the stream.
+   * Called once when the call is over: after the response, at the end of the stream, after an
+   * error, or when the consumer stops reading the stream early.
    */
   onEnd(error: unknown, streamed: StreamedMessages): void;
 }
 
-/** Goes on with a call that an interceptor got, and follows it to its end. */
+/** Passes an intercepted call to `next`, counts its streamed messages, and reports when it ends. */
 export async function followCall(call: InterceptedCall, next: Next, { run, onEnd }: CallFollower): Promise<unknown> {
   const streamed: StreamedMessages = {};
   let hasEnded = false;
@@ -53,7 +53,11 @@ export async function followCall(call: InterceptedCall, next: Next, { run, onEnd
   }
 }
 
-/** A server decodes a single request when it is first read, so that one is left alone. */
+/**
+ * Wraps the call's request stream to count its messages. A call with a single request is returned
+ * unchanged, because a server decodes that request lazily and copying the call would trigger the
+ * decoding.
+ */
 function withCountedRequests(call: InterceptedCall, streamed: StreamedMessages): InterceptedCall {
   const { kind } = call.method;
   if (kind === 'unary' || kind === 'serverStreaming') return call;
@@ -77,8 +81,9 @@ interface ItemWatcher {
 }
 
 /**
- * The same items. They are not opened before they are read, because an upload can go to another
- * worker only until then.
+ * Wraps a stream to report each item and the stream's end. The source's iterator is created only on
+ * the first read, because an upload can be retried on another worker only while its stream is
+ * unopened.
  */
 function watchItems(
   items: AsyncIterable<unknown>,
@@ -101,7 +106,8 @@ function watchItems(
     },
     async return() {
       onEnd(new RpcError('CANCELLED', 'The reader left the stream'));
-      // An outer interceptor may still send requests that were not read.
+      // Do not close an unread request stream that belongs to a call which is still running. An
+      // outer interceptor may yet send those requests, and that call closes the stream itself.
       if (iterator !== undefined || !isHeld(items)) await open().return?.();
       return { value: undefined, done: true };
     },

@@ -6,7 +6,7 @@ type Relation = readonly [from: string, to: string];
 const { Relations } = (await import(
   new URL('../../../../src/observability/live-page/relations.js', import.meta.url).href
 )) as {
-  readonly Relations: new () => { note(relations: readonly Relation[]): void; sure(): readonly Relation[] };
+  readonly Relations: new () => { record(relations: readonly Relation[]): void; confirmed(): readonly Relation[] };
 };
 
 const MEMBERS: Relation = ['gateway', 'worker'];
@@ -15,32 +15,32 @@ const CLIENTS_AT_GATEWAY: Relation = ['', 'gateway'];
 
 describe('the relations between roles', () => {
   it("have the members' calls at once, and stay when the calls pause", () => {
-    assert.deepEqual(sureAfter([CLIENTS_AT_GATEWAY, MEMBERS], []), [MEMBERS]);
+    assert.deepEqual(confirmedAfter([CLIENTS_AT_GATEWAY, MEMBERS], []), [MEMBERS]);
   });
 
   it('have clients that three overviews in a row show', () => {
-    assert.deepEqual(sureAfter([CLIENTS_AT_GATEWAY], [CLIENTS_AT_GATEWAY], [CLIENTS_AT_GATEWAY], []), [
+    assert.deepEqual(confirmedAfter([CLIENTS_AT_GATEWAY], [CLIENTS_AT_GATEWAY], [CLIENTS_AT_GATEWAY], []), [
       CLIENTS_AT_GATEWAY,
     ]);
   });
 
   it('do not take the last calls of a member that left for clients', () => {
-    assert.deepEqual(sureAfter([MEMBERS], ...Array(4).fill([CLIENTS_AT_WORKER]), []), [MEMBERS]);
+    assert.deepEqual(confirmedAfter([MEMBERS], ...Array(4).fill([CLIENTS_AT_WORKER]), []), [MEMBERS]);
   });
 
   it("have no clients that only the first overview shows beside the members' calls", () => {
-    assert.deepEqual(sureAfter([MEMBERS, CLIENTS_AT_WORKER], [MEMBERS]), [MEMBERS]);
+    assert.deepEqual(confirmedAfter([MEMBERS, CLIENTS_AT_WORKER], [MEMBERS]), [MEMBERS]);
   });
 
   it('have such clients when six overviews in a row show them', () => {
     const both = [MEMBERS, CLIENTS_AT_WORKER];
-    assert.deepEqual(sureAfter(...Array(5).fill(both), [MEMBERS], both), [MEMBERS]);
-    assert.deepEqual(sureAfter(...Array(6).fill(both)), both);
+    assert.deepEqual(confirmedAfter(...Array(5).fill(both), [MEMBERS], both), [MEMBERS]);
+    assert.deepEqual(confirmedAfter(...Array(6).fill(both)), both);
   });
 });
 
-function sureAfter(...overviews: readonly (readonly Relation[])[]): readonly Relation[] {
+function confirmedAfter(...overviews: readonly (readonly Relation[])[]): readonly Relation[] {
   const relations = new Relations();
-  for (const overview of overviews) relations.note(overview);
-  return relations.sure();
+  for (const overview of overviews) relations.record(overview);
+  return relations.confirmed();
 }

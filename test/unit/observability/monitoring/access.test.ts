@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { type AccessOptions, refusalOf, type Visitor } from '../../../../src/observability/monitoring/access.ts';
+import { type AccessOptions, type RequestSender, refusalOf } from '../../../../src/observability/monitoring/access.ts';
 
 interface Case {
   readonly title: string;
   readonly path?: string;
   readonly ip?: string;
-  readonly headers?: Visitor['headers'];
+  readonly headers?: RequestSender['headers'];
   readonly options?: AccessOptions;
   readonly status: number | undefined;
 }

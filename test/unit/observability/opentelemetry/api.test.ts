@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, symlinkSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, it } from 'node:test';
-import { otherApiProblem } from '../../../../src/observability/opentelemetry/api.ts';
+import { apiVersionConflict } from '../../../../src/observability/opentelemetry/api.ts';
 import { REPOSITORY } from '../../docs/markdown.ts';
 
 const REGISTERED = Symbol.for('opentelemetry.js.api.1');
@@ -16,13 +16,13 @@ describe('the API of OpenTelemetry', () => {
     try {
       shared[REGISTERED] = { version: '1.3.0', trace: {} };
       assert.match(
-        otherApiProblem() ?? '',
+        apiVersionConflict() ?? '',
         /^calls are not traced: the OpenTelemetry SDK uses @opentelemetry\/api 1\.3\.0, but .*npm ls/u,
       );
     } finally {
       shared[REGISTERED] = before;
     }
-    assert.equal(otherApiProblem(), undefined);
+    assert.equal(apiVersionConflict(), undefined);
   });
 
   it('is named where it is missing', () => {
