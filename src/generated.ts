@@ -1,6 +1,6 @@
 /**
- * What generated code imports. Programs have no need of it: they import the generated classes, and
- * the rest from `rpcnet`.
+ * The runtime support that generated code imports. Applications do not need this entry point: they
+ * import the generated classes, and everything else from `rpcnet`.
  *
  * @packageDocumentation
  */

@@ -1,5 +1,6 @@
 /**
- * Services over HTTP: chosen methods as JSON, server-sent events and files, for browsers and curl.
+ * An HTTP gateway for services. It serves selected methods as JSON, server-sent events and files,
+ * for browsers and curl.
  *
  * @packageDocumentation
  */

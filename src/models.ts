@@ -1,6 +1,7 @@
 /**
- * Pools of model servers behind the OpenAI API: what `rpcnet gateway` and `rpcnet expose` run, and
- * chat models written in TypeScript.
+ * Pools of model servers behind an OpenAI-compatible API. This entry point has the functions that
+ * `rpcnet gateway` and `rpcnet expose` run, and functions to serve chat models written in
+ * TypeScript.
  *
  * @packageDocumentation
  */

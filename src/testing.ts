@@ -1,6 +1,6 @@
 /**
- * For tests: servers, clients and whole clusters in one process, on a network in memory and a clock
- * that moves when the test says so.
+ * Test utilities that run servers, clients and whole clusters in one process, on an in-memory
+ * network and with a fake clock that the test advances.
  *
  * @packageDocumentation
  */

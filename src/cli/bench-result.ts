@@ -1,41 +1,47 @@
 import { RpcError } from '../base/errors/rpc-error.ts';
 import type { CallStatus } from '../rpc/meters/call-meter.ts';
 
-/** The figures of a benchmark, as `rpcnet bench --json` prints them. */
-export interface BenchFigures {
+/** The statistics of a benchmark, as `rpcnet bench --json` prints them. */
+export interface BenchStatistics {
   readonly calls: number;
   readonly callsPerSecond: number;
-  /** From 0 to 1. */
+  /** The share of the calls that failed, from 0 to 1. */
   readonly failedShare: number;
   readonly p50Ms: number;
   readonly p90Ms: number;
   readonly p99Ms: number;
   readonly p999Ms: number;
   readonly slowestMs: number;
-  /** How many calls ended with each code, and the message of its first error. */
+  /** For each status code, the number of calls that ended with it and the first error message. */
   readonly outcomes: readonly { readonly code: CallStatus; readonly calls: number; readonly message?: string }[];
 }
 
-/** Collects the calls of a benchmark. Times are exact to 1 %, whatever their number. */
+/**
+ * Collects the outcomes and durations of a benchmark's calls. Durations go into a logarithmic
+ * histogram, so percentiles are accurate to 1 % for any number of calls.
+ */
 export class BenchResult {
   readonly #outcomes = new Map<CallStatus, { calls: number; readonly message?: string }>();
-  /** How many calls took at most 1.01 ^ index microseconds, and longer than the index before. */
+  /**
+   * The histogram. Entry `i` counts the calls that took more than 1.01^(i-1) and at most 1.01^i
+   * microseconds.
+   */
   readonly #counts: number[] = [];
   #calls = 0;
   #slowestMs = 0;
 
-  note(ms: number, error?: RpcError): void {
+  record(ms: number, error?: RpcError): void {
     const code = error?.code ?? 'OK';
     const outcome = this.#outcomes.get(code) ?? { calls: 0, ...(error && { message: error.message }) };
     outcome.calls++;
     this.#outcomes.set(code, outcome);
-    const step = Math.max(0, Math.ceil(Math.log(ms * 1_000) / STEP));
+    const step = Math.max(0, Math.ceil(Math.log(ms * 1_000) / LOG_BUCKET_RATIO));
     this.#counts[step] = (this.#counts[step] ?? 0) + 1;
     this.#calls++;
     this.#slowestMs = Math.max(this.#slowestMs, ms);
   }
 
-  figures(seconds: number): BenchFigures {
+  statistics(seconds: number): BenchStatistics {
     const calls = this.#calls;
     return {
       calls,
@@ -56,23 +62,23 @@ export class BenchResult {
       left -= count;
       return count > 0 && left <= 0;
     });
-    return step === -1 ? this.#slowestMs : Math.min(Math.exp(step * STEP) / 1_000, this.#slowestMs);
+    return step === -1 ? this.#slowestMs : Math.min(Math.exp(step * LOG_BUCKET_RATIO) / 1_000, this.#slowestMs);
   }
 }
 
-const STEP = Math.log(1.01);
+const LOG_BUCKET_RATIO = Math.log(1.01);
 
-/** The figures for people. */
-export function figureLines(figures: BenchFigures): readonly string[] {
-  const { calls, callsPerSecond, failedShare, outcomes } = figures;
+/** Formats the statistics as lines of text for the terminal. */
+export function statisticsLines(statistics: BenchStatistics): readonly string[] {
+  const { calls, callsPerSecond, failedShare, outcomes } = statistics;
   const rows = [
     ['calls', `${calls} (${callsPerSecond.toFixed(callsPerSecond < 100 ? 1 : 0)} a second)`],
     ['failed', failedShare === 0 ? 'none' : shareText(failedShare)],
-    ['p50', timeText(figures.p50Ms)],
-    ['p90', timeText(figures.p90Ms)],
-    ['p99', timeText(figures.p99Ms)],
-    ['p99.9', timeText(figures.p999Ms)],
-    ['slowest', timeText(figures.slowestMs)],
+    ['p50', timeText(statistics.p50Ms)],
+    ['p90', timeText(statistics.p90Ms)],
+    ['p99', timeText(statistics.p99Ms)],
+    ['p99.9', timeText(statistics.p999Ms)],
+    ['slowest', timeText(statistics.slowestMs)],
   ];
   const errors = outcomes
     .filter(({ code }) => code !== 'OK')
@@ -89,10 +95,11 @@ function shareText(share: number): string {
 }
 
 /**
- * Returns what is beyond its limit, in words. `text` is such as `p99>50ms,failed>0.1%,rate<1000`.
+ * Parses the value of `--fail-if`, for example `p99>50ms,failed>0.1%,rate<1000`. Returns a function
+ * that checks a benchmark's statistics and returns one message for each exceeded limit.
  * @throws RpcError `INVALID_ARGUMENT`
  */
-export function readLimits(text: string): (figures: BenchFigures) => readonly string[] {
+export function readLimits(text: string): (statistics: BenchStatistics) => readonly string[] {
   const checks = text.split(',').map((part) => {
     const [, name = '', sign, number, unit = ''] =
       /^\s*([a-z][\w.]*)\s*([<>])\s*(\d+(?:\.\d+)?)\s*([a-z%]*)\s*$/u.exec(part) ?? [];
@@ -104,18 +111,18 @@ export function readLimits(text: string): (figures: BenchFigures) => readonly st
         `expected limits such as p99>50ms,failed>0.1%,rate<1000, got ${JSON.stringify(part)}`,
       );
     const limit = Number(number) * factor;
-    return (figures: BenchFigures): readonly string[] => {
-      const value = quantity.read(figures);
+    return (statistics: BenchStatistics): readonly string[] => {
+      const value = quantity.read(statistics);
       return (sign === '>' ? value > limit : value < limit) ? [`${part.trim()}: it was ${quantity.text(value)}`] : [];
     };
   });
-  return (figures) => checks.flatMap((check) => check(figures));
+  return (statistics) => checks.flatMap((check) => check(statistics));
 }
 
 interface Quantity {
-  readonly read: (figures: BenchFigures) => number;
+  readonly read: (statistics: BenchStatistics) => number;
   readonly text: (value: number) => string;
-  /** What each unit stands for. */
+  /** The factor that converts each accepted unit to the unit of `read`. */
   readonly units: Readonly<Record<string, number>>;
 }
 

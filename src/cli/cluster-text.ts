@@ -7,8 +7,8 @@ import { expiryNoticeMs } from '../transports/certs/chain-end.ts';
 import type { Cell, CellStyle } from './screen.ts';
 
 /**
- * The rows of `rpcnet cluster nodes`, the head first. They have a column for services if a node has
- * one.
+ * Returns the table rows of `rpcnet cluster nodes`, starting with the header. The column for
+ * services is included only if at least one node has a service.
  */
 export function nodeRows(nodes: readonly NodeStatus[], seenBy: string): readonly (readonly Cell[])[] {
   const hasServices = nodes.some(({ services = [] }) => services.length > 0);
@@ -24,7 +24,10 @@ export function nodeRows(nodes: readonly NodeStatus[], seenBy: string): readonly
   return [['NODE', 'STATE', 'ADDRESS', 'LOAD', 'SEEN', ...(hasServices ? ['SERVICES'] : []), 'TAGS'], ...rows];
 }
 
-/** The rows of `rpcnet cluster stat`, the head first: by method, the busiest node first. */
+/**
+ * Returns the table of methods for `rpcnet cluster stat`, starting with the header. Rows are sorted
+ * by method, and then with the busiest node first.
+ */
 export function rateRows(rates: readonly CallRate[]): readonly (readonly Cell[])[] {
   const sorted = [...rates].sort(
     (a, b) => a.method.localeCompare(b.method, 'en') || b.callsPerSecond - a.callsPerSecond,
@@ -45,9 +48,9 @@ export function rateRows(rates: readonly CallRate[]): readonly (readonly Cell[])
   return [['METHOD', 'NODE', 'CALLS/S', 'FAILED', 'P50', 'P99', 'IN FLIGHT'], ...rows];
 }
 
-/** The rows of `rpcnet cluster stat` for services, the head first. */
+/** Returns the table of services for `rpcnet cluster stat`, starting with the header. */
 export function serviceRows(services: readonly ServiceRate[]): readonly (readonly Cell[])[] {
-  const warnIf = (isSo: boolean, text: string): Cell => (isSo ? { text, style: 'warning' } : text);
+  const warnIf = (condition: boolean, text: string): Cell => (condition ? { text, style: 'warning' } : text);
   const hasModels = services.some(({ name }) => isModelRow(name));
   const rows = services.map((service): readonly Cell[] => {
     const { usedSlots, capacity, waitingCalls, firstItemP50Ms, firstItemP99Ms } = service;
@@ -79,27 +82,33 @@ function msText(ms: number): string {
   return ms < 10_000 ? `${ms} ms` : `${Math.round(ms / 1_000)} s`;
 }
 
-/** How many nodes there are in each state, and who says so. */
+/**
+ * Returns a line with the number of nodes in each state, the quorum, and the node whose view this
+ * is.
+ */
 export function summaryText({ nodes, hasQuorum, seenBy }: ClusterStatus): string {
   const counts = (['alive', 'suspect', 'failed', 'left'] as const).map((state) => `${countOf(nodes, state)} ${state}`);
   return `${counts.join(', ')}; ${hasQuorum ? 'quorum' : 'NO QUORUM'}, as ${seenBy} sees it`;
 }
 
-/** How many of the nodes are in a state. */
+/** Counts the nodes that are in the given state. */
 export function countOf(nodes: readonly NodeStatus[], state: NodeStatus['state']): number {
   return nodes.filter((node) => node.state === state).length;
 }
 
-/** What a node answered to `rpcnet cluster check`, or why it did not. */
+/** A node's response to `rpcnet cluster check`, or the error if the node did not respond. */
 export interface CheckedNode {
   readonly nodeId: string;
   readonly status?: ClusterStatus;
   readonly error?: string;
-  /** How far its clock is ahead of this machine's, in milliseconds. */
+  /** How far the node's clock is ahead of this machine's clock, in milliseconds. */
   readonly clockAheadMs?: number;
 }
 
-/** Says in which points the nodes do not agree with the first one, and what will soon be wrong. */
+/**
+ * Returns one message for each problem: a node that did not respond, a certificate that expires
+ * soon, or a difference from the first responding node in member states, gossip key or clock.
+ */
 export function problemsIn(checked: readonly CheckedNode[], now: number): readonly string[] {
   const [first] = checked.filter(({ status }) => status !== undefined);
   if (first?.status === undefined) return checked.map(({ nodeId, error }) => `${nodeId} did not answer: ${error}`);
@@ -140,8 +149,9 @@ function differentStates(one: ClusterStatus, reference: ClusterStatus): readonly
   const nodeIds = new Set([...reference.nodes, ...one.nodes].map(({ nodeId }) => nodeId));
   return [...nodeIds].flatMap((nodeId) => {
     const [here, there] = [statesHere.get(nodeId) ?? 'unknown', statesThere.get(nodeId) ?? 'unknown'];
-    // Nodes that are gone are forgotten at different times.
-    if (here === there || (GONE.has(here) && GONE.has(there))) return [];
+    // Nodes forget a failed or departed member at different times, so such a difference is
+    // harmless.
+    if (here === there || (GONE_STATES.has(here) && GONE_STATES.has(there))) return [];
     return [`${one.seenBy} sees ${nodeId} as ${here}, ${reference.seenBy} as ${there}`];
   });
 }
@@ -159,7 +169,10 @@ const STATE_STYLES: Readonly<Record<NodeStatus['state'], CellStyle>> = {
   left: 'quiet',
 };
 
-const GONE: ReadonlySet<string> = new Set(['failed', 'left', 'unknown']);
+const GONE_STATES: ReadonlySet<string> = new Set(['failed', 'left', 'unknown']);
 
-/** Nodes compare wall clocks only for the epoch of a restart; people compare them in logs. */
+/**
+ * Larger clock differences are reported, mainly because they make logs hard to compare. The nodes
+ * themselves use the wall clock only for the epoch that identifies a restarted node.
+ */
 const MAX_CLOCK_DIFFERENCE_MS = 1_000;

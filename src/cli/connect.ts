@@ -10,7 +10,7 @@ import { parseAddress } from '../base/util/address.ts';
 import type { Client } from '../rpc/client/client.ts';
 import type { ClientOptions } from '../rpc/client/client-options.ts';
 
-/** How a command reaches a server. */
+/** The command-line flags that configure TLS for the connection to a server. */
 export interface ConnectionFlags {
   readonly ca?: string;
   readonly cert?: string;
@@ -18,7 +18,7 @@ export interface ConnectionFlags {
   readonly serverName?: string;
 }
 
-/** Adds the options that all commands have that call a server. */
+/** Adds the flags that are common to all commands that call a server. */
 export function withConnectionOptions(command: Command): Command {
   return command
     .option(
@@ -31,8 +31,9 @@ export function withConnectionOptions(command: Command): Command {
 }
 
 /**
- * The address among the arguments, else that in `RPCNET_ADDR`, and the other arguments. @throws
- * RpcError `INVALID_ARGUMENT`
+ * Separates the server's address from the other arguments. The address is the first argument if
+ * that has the form of an address, and otherwise the value of `RPCNET_ADDR`.
+ * @throws RpcError `INVALID_ARGUMENT`
  */
 export function splitAddress(args: readonly string[]): { readonly address: string; readonly rest: readonly string[] } {
   const [first, ...rest] = args;
@@ -44,8 +45,8 @@ export function splitAddress(args: readonly string[]): { readonly address: strin
 }
 
 /**
- * Connects with TLS on TCP, which is faster for a single call, and by QUIC if the server has no
- * such port. `expectPeer` may refuse the server before anything is sent.
+ * Connects with TLS over TCP, which is faster for a single call, and falls back to QUIC if that
+ * connection is unavailable. `expectPeer` can throw to refuse the server before any call is sent.
  * @throws RpcError
  */
 export async function connect(
@@ -53,7 +54,8 @@ export async function connect(
   identity: ClientOptions,
   expectPeer: (peer: Peer) => void = () => undefined,
 ): Promise<Client> {
-  // Commands that call no server start twice as fast without them.
+  // These modules are imported lazily, because commands that call no server start twice as fast
+  // without them.
   const [{ Client }, { guardedTransport }, { tlsTransport }, { quicTransport }] = await Promise.all([
     import('../rpc/client/client.ts'),
     import('../rpc/client/connection-pool.ts'),
@@ -74,7 +76,10 @@ export async function connect(
   }
 }
 
-/** What the flags name, else the environment, else the files that `rpcnet certs` wrote. */
+/**
+ * Reads the certificate, key and certificate authority for a connection. Flags take precedence over
+ * environment variables. If neither names a file, the files that `rpcnet certs` wrote are used.
+ */
 export async function readIdentity(flags: ConnectionFlags): Promise<ClientOptions> {
   const { RPCNET_CA, RPCNET_CERT, RPCNET_KEY, RPCNET_SERVER_NAME } = process.env;
   const named = { ca: flags.ca ?? RPCNET_CA, cert: flags.cert ?? RPCNET_CERT, key: flags.key ?? RPCNET_KEY };
@@ -88,7 +93,9 @@ export async function readIdentity(flags: ConnectionFlags): Promise<ClientOption
 }
 
 /**
- * A self-signed certificate comes without an authority, and a client may have it without its key.
+ * Finds the development certificates in `./certs`. If there is no authority file, the certificate
+ * is taken to be self-signed. If its key is missing too, the certificate is used only to verify the
+ * server.
  */
 function findDevelopmentFiles(): Partial<typeof DEVELOPMENT_FILES> {
   const { ca, cert, key } = DEVELOPMENT_FILES;

@@ -1,10 +1,10 @@
-// The library's messages advise its options. A user of `rpcnet gateway` or `rpcnet expose` has
-// flags instead.
+// The library's error and log messages refer to options by their names in the API. A user of
+// `rpcnet gateway` or `rpcnet expose` sets flags instead, so this file rewrites the messages.
 import type { LogFields, Logger } from '../base/interfaces/environment.ts';
 
-/** Returns a message with the flag in place of each option that it names. */
+/** Replaces each option name in a message with the corresponding command-line flag. */
 export function withFlagNames(message: string): string {
-  const [codeOnly] = CODE_ONLY.exec(message) ?? [];
+  const [codeOnly] = OPTIONS_WITHOUT_FLAG.exec(message) ?? [];
   return message
     .replace(/ \(gossipAddress [^)]*\)/u, '')
     .replace(/\b[a-z]+(?:[A-Z][a-z]+)+\b/gu, (name) => FLAGS[name] ?? name)
@@ -15,9 +15,12 @@ export function withFlagNames(message: string): string {
     );
 }
 
-/** Returns a logger whose messages, errors and reasons name flags. */
+/**
+ * Wraps a logger to replace option names with flags in each message and in the fields `error` and
+ * `reason`.
+ */
 export function loggerWithFlagNames(logger: Logger): Logger {
-  const at =
+  const logAt =
     (level: 'debug' | 'info' | 'warn' | 'error') =>
     (message: string, fields?: LogFields): void => {
       const { error, reason } = fields ?? {};
@@ -30,15 +33,15 @@ export function loggerWithFlagNames(logger: Logger): Logger {
   const { level } = logger;
   return {
     ...(level !== undefined && { level }),
-    debug: at('debug'),
-    info: at('info'),
-    warn: at('warn'),
-    error: at('error'),
+    debug: logAt('debug'),
+    info: logAt('info'),
+    warn: logAt('warn'),
+    error: logAt('error'),
   };
 }
 
-/** What messages advise, and only a program can do. */
-const CODE_ONLY =
+/** Matches the options and methods that messages recommend but that have no command-line flag. */
+const OPTIONS_WITHOUT_FLAG =
   /\b(?:max(?:BufferedBytes|Members|Connections\w*|Calls|ServerCalls)|serverName|connectTimeoutMs|expel\(\))/u;
 
 const FLAGS: Readonly<Record<string, string>> = {
@@ -59,7 +62,10 @@ const FLAGS: Readonly<Record<string, string>> = {
   serverApiKey: '--server-api-key-file',
 };
 
-/** Options that are ordinary words too, and are replaced only where an error is about them. */
+/**
+ * Options whose names are also ordinary words. Such a name is replaced only in phrases that clearly
+ * refer to the option, such as "the option http".
+ */
 const WORD_FLAGS: Readonly<Record<string, string>> = {
   http: '--http',
   identity: '--certs',

@@ -1,4 +1,5 @@
-// API keys are no flags, because other users of a machine can read command lines.
+// API keys are read from files or environment variables and never from flags, because other users
+// of a machine can read a process's command line.
 import { existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { RpcError, textOf } from '../base/errors/rpc-error.ts';
@@ -7,9 +8,9 @@ import type { Logger } from '../base/interfaces/environment.ts';
 import { type ApiKey, isKey, withoutQuotes } from '../gateways/models/api-keys.ts';
 
 /**
- * Reads the keys of a file, one on each line, or without a file those of an environment variable,
- * with commas between them. The comment after a key is its name. `logger` is warned of a valid key
- * that looks like a mistake.
+ * Reads API keys from `file`, one per line. Without a file, reads comma-separated keys from the
+ * environment variable named `variable`. A `#` comment after a key is the key's name. If a key is
+ * valid but looks like a mistake, a warning goes to `logger`.
  * @throws RpcError that never quotes a key
  */
 export async function readKeys(
@@ -44,14 +45,15 @@ export async function readKeys(
 }
 
 /**
- * Splits a variable at line ends and commas. @throws RpcError if a comma may as well be part of a
- * comment
+ * Splits the value of an environment variable into entries at line ends and commas.
+ * @throws RpcError if a comma could either separate two keys or be part of a comment
  */
 function entriesOf(variable: string): string[] {
   const lines = (process.env[variable] ?? '').split(LINE_END);
   const hasKeys = lines.some((line) => /^[\s,]*[^\s,#]/u.test(line));
   return lines.flatMap((line, index) => {
-    // If `#old,new` were all comment, the gateway would start without keys.
+    // A line that starts with `#` is a comment only if another line has a key. Otherwise a value
+    // such as `#old,new` would be ignored completely, and the gateway would start without keys.
     if (hasKeys && line.trimStart().startsWith('#')) return [line];
     const entries = line.split(',').map((entry) => entry.trim());
     if (isUnambiguous(entries)) return entries;
@@ -63,30 +65,35 @@ function entriesOf(variable: string): string[] {
 }
 
 /**
- * Whether nothing follows the first comment, or all entries from there on are `KEY # name`, spaced
- * alike.
+ * Whether the commas of a line clearly separate keys. That is so if no entry follows the first `#`
+ * comment, or if all entries from there on have the form `KEY # name` with the same spacing after
+ * the `#`.
  */
 function isUnambiguous(entries: readonly string[]): boolean {
   const first = entries.findIndex((entry) => /(?:^|\s)#/u.test(entry));
   const rest = first < 0 ? [] : entries.slice(first).filter((entry) => entry !== '');
-  const marks = rest.map((entry) => /^[^\s#]\S*\s+(#\s?)[^#]+$/u.exec(entry)?.[1]);
-  return rest.length <= 1 || marks.every((mark) => mark !== undefined && mark === marks[0]);
+  const commentPrefixes = rest.map((entry) => /^[^\s#]\S*\s+(#\s?)[^#]+$/u.exec(entry)?.[1]);
+  return rest.length <= 1 || commentPrefixes.every((mark) => mark !== undefined && mark === commentPrefixes[0]);
 }
 
 /**
- * Under eight characters, or a word of under sixteen letters. Only a client's key is checked,
- * because it grants access.
+ * Matches a suspiciously short key: fewer than eight characters, or a word of fewer than sixteen
+ * letters. Only the keys of clients are checked, because those keys grant access to the gateway.
  */
 const SHORT_KEY = /^(?:.{1,7}|[a-z]{1,15})$/iu;
 const LINE_END = /\r\n?|\n/u;
 
-/** PowerShell writes UTF-16. */
+/**
+ * Reads a key file as UTF-8, or as UTF-16 if it has that byte order mark, as files written by
+ * PowerShell do.
+ */
 async function readText(file: string, variable: string): Promise<string> {
   try {
     const bytes = await readFile(file);
     return bytes.toString(bytes[0] === 0xff && bytes[1] === 0xfe ? 'utf16le' : 'utf8');
   } catch (cause) {
-    // Any word can be an API key, so a value is only shown if it is clearly a path.
+    // The user may have passed a key instead of a path. Any word can be a key, so the error quotes
+    // the value only if it is clearly a path.
     if (!existsSync(file) && (!hasFileExtension(file) || /[,#]/u.test(file) || mayBeSecret(file)))
       throw new RpcError(
         'NOT_FOUND',

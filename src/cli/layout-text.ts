@@ -10,12 +10,15 @@ export interface MethodText {
   readonly error?: string;
 }
 
-/** Describes what a method takes and returns; without a layout that is bytes. */
+/**
+ * Formats a method's layout (the schema of its types on the wire) as TypeScript types. A raw method
+ * has no layout, and takes and returns bytes.
+ */
 export function methodText(layout: MethodLayout | undefined): MethodText {
   if (layout === undefined) return { request: 'Uint8Array', response: 'Uint8Array' };
   const types = layoutTypes(layout);
   const text = (schema: string): string =>
-    typeText(readLayoutType(schema), { types, within: [], followed: { count: 0, characters: 0 } });
+    typeText(readLayoutType(schema), { types, enclosingTypes: [], expanded: { count: 0, characters: 0 } });
   const { request, response, error } = layout;
   return {
     request: text(request),
@@ -24,31 +27,42 @@ export function methodText(layout: MethodLayout | undefined): MethodText {
   };
 }
 
-/** One line, as in a definition: `Chat.say({ text: string }): Stream<string>`. */
+/**
+ * Formats a method's signature as in a definition file: `Chat.say({ text: string }):
+ * Stream<string>`.
+ */
 export function signatureText(name: string, kind: MethodKind, { request, response }: MethodText): string {
   const isStreamOfRequests = kind === 'clientStreaming' || kind === 'bidirectional';
   const isStreamOfResponses = kind === 'serverStreaming' || kind === 'bidirectional';
-  const taken = isStreamOfRequests ? `Stream<${request}>` : request === '{}' ? '' : request;
-  return `${name}(${taken}): ${isStreamOfResponses ? `Stream<${response}>` : response}`;
+  const parameters = isStreamOfRequests ? `Stream<${request}>` : request === '{}' ? '' : request;
+  return `${name}(${parameters}): ${isStreamOfResponses ? `Stream<${response}>` : response}`;
 }
 
 interface TextContext {
   readonly types: LayoutTypes;
-  /** The names of the types that this one is in: a type that contains itself is not repeated. */
-  readonly within: readonly string[];
-  /** References that were spelled out: each could have two of the next, or be very long. */
-  readonly followed: { count: number; characters: number };
+  /** The names of the enclosing types that are being expanded. Used to stop at a recursive type. */
+  readonly enclosingTypes: readonly string[];
+  /**
+   * How many type references have been expanded so far, and their total length. Both are limited,
+   * because a server could send very long types, or a chain in which each type refers twice to the
+   * next, so that the text grows exponentially.
+   */
+  readonly expanded: { count: number; characters: number };
 }
 
 function typeText(type: LayoutType, context: TextContext): string {
   switch (type.kind) {
     case 'reference': {
       const found = resolveReference(type, context.types);
-      if (found === undefined || context.within.includes(type.name) || ++context.followed.count > MAX_FOLLOWED)
+      if (
+        found === undefined ||
+        context.enclosingTypes.includes(type.name) ||
+        ++context.expanded.count > MAX_EXPANSIONS
+      )
         return '…';
-      if (context.followed.characters > MAX_FOLLOWED_CHARACTERS) return '…';
-      context.followed.characters += layoutText(found).length;
-      return typeText(found, { ...context, within: [...context.within, type.name] });
+      if (context.expanded.characters > MAX_EXPANDED_CHARACTERS) return '…';
+      context.expanded.characters += layoutText(found).length;
+      return typeText(found, { ...context, enclosingTypes: [...context.enclosingTypes, type.name] });
     }
     case 'scalar':
       return SCALARS[type.name] ?? type.name;
@@ -61,8 +75,8 @@ function typeText(type: LayoutType, context: TextContext): string {
         .map(({ tag, fields }) => {
           const discriminant: LayoutField = {
             name:
-              type.discriminant.length > MAX_REPEATED
-                ? `${type.discriminant.slice(0, MAX_REPEATED)}…`
+              type.discriminant.length > MAX_DISCRIMINANT_LENGTH
+                ? `${type.discriminant.slice(0, MAX_DISCRIMINANT_LENGTH)}…`
                 : type.discriminant,
             type: { kind: 'literals', values: [tag] },
             optional: false,
@@ -122,9 +136,12 @@ function compositeText(name: string, parts: readonly string[]): string {
   }
 }
 
-/** The name of a discriminant is repeated for each variant. */
-const MAX_REPEATED = 100;
-const MAX_FOLLOWED = 1_000;
-const MAX_FOLLOWED_CHARACTERS = 65_536;
+/**
+ * The longest name of a union's discriminant that is printed in full. The name is repeated for each
+ * variant.
+ */
+const MAX_DISCRIMINANT_LENGTH = 100;
+const MAX_EXPANSIONS = 1_000;
+const MAX_EXPANDED_CHARACTERS = 65_536;
 
 const SCALARS: Readonly<Record<string, string>> = { bytes: 'Uint8Array', date: 'Date', json: 'Json' };

@@ -14,15 +14,16 @@ import { toPeerCertificate } from '../transports/certs/peer-certificate.ts';
 import { parseCertificates } from '../transports/certs/pem.ts';
 import { connect } from './connect.ts';
 
-/** Whom an operator calls as. */
+/** The flags with which an operator authenticates to a cluster. */
 export interface OperatorFlags {
   readonly token?: string;
   readonly as?: string;
 }
 
 /**
- * The options of the calls that look into a cluster, and of those that change it: these are made as
- * any node.
+ * Returns the call options for an operator. Read-only calls identify the caller as the node that
+ * `--as` or the certificate names. Calls that change the cluster identify the caller as the
+ * wildcard node `*`, which needs an operator's certificate or the join token.
  */
 export function operatorOptions(
   { cert }: ClientOptions,
@@ -32,15 +33,15 @@ export function operatorOptions(
   return { looking: as(flags.as ?? nameIn(cert) ?? ANY_NODE), changing: as(ANY_NODE) };
 }
 
-/** The node that a certificate belongs to. */
+/** Returns the node id that a certificate names, if any. */
 function nameIn(cert: Pem | undefined): string | undefined {
   return cert === undefined ? undefined : nodeIdIn(toPeerCertificate(parseCertificates(cert, 'cert')[0]));
 }
 
 /**
- * Connects to an address, or to a node of which another one told the address. With a join token,
- * every call has a proof of it for the server's certificate, and the client accepts no other
- * certificate when it reconnects.
+ * Connects to an address, or to a node from the member list that another node returned. With a join
+ * token, every call carries a proof of the token that is bound to the server's certificate, so the
+ * client accepts no other certificate when it reconnects.
  * @throws RpcError as {@link expectNode}
  */
 export function connectAsOperator(
@@ -63,9 +64,9 @@ export function connectAsOperator(
 }
 
 /**
- * Checks who answers at the address of a node that another one told. That may be a lie, and the
- * next thing to be sent a request. So the certificate must name the node, unless those of this
- * cluster name none.
+ * Returns a check that the server at a node's address really is that node. The address comes from
+ * another node, which could lie in order to receive the request itself. The server's certificate
+ * must therefore name the node, unless neither that certificate nor the caller's names any node.
  * @throws RpcError `UNAUTHENTICATED`
  */
 export function expectNode({ nodeId, address }: NodeStatus, identity: ClientOptions): (peer: Peer) => void {
@@ -77,8 +78,8 @@ export function expectNode({ nodeId, address }: NodeStatus, identity: ClientOpti
 }
 
 /**
- * Connects to the least busy node with these tags, as the node at `address` sees it. @throws
- * RpcError `NOT_FOUND`
+ * Connects to the least busy node with the given tags, according to the node at `address`.
+ * @throws RpcError `NOT_FOUND`
  */
 export async function connectToWorker(address: string, identity: ClientOptions, tags: Tags): Promise<Client> {
   const [worker] = await findWorkers(address, identity, tags);
@@ -86,7 +87,8 @@ export async function connectToWorker(address: string, identity: ClientOptions, 
 }
 
 /**
- * Returns the nodes with these tags as the node at `address` sees them, the least busy first.
+ * Returns the alive nodes with the given tags, least busy first, according to the node at
+ * `address`.
  * @throws RpcError `NOT_FOUND`
  */
 export async function findWorkers(
@@ -117,8 +119,8 @@ export function hasTags(tags: Tags, wanted: Tags): boolean {
 }
 
 /**
- * Reads `key=value` from the command line, beside what was read before. @throws RpcError
- * `INVALID_ARGUMENT`
+ * Parses a `key=value` argument, and returns it together with the tags of earlier arguments.
+ * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readTag(text: string, before: Tags = {}): Tags {
   const equals = text.indexOf('=');

@@ -10,14 +10,14 @@ import { layoutMethod, type ServedLayout } from '../rpc/wire/method-layout.ts';
 import { type ConnectionFlags, withConnectionOptions } from './connect.ts';
 import { readRequest } from './read-request.ts';
 
-/** What a command line says about calls. */
+/** The flags that `rpcnet call` and `rpcnet bench` share. */
 export interface PreparedCallFlags extends ConnectionFlags {
   readonly file?: readonly string[];
   readonly header?: Metadata;
   readonly timeout?: number;
 }
 
-/** Adds the options of commands that call any method. */
+/** Adds the flags of the commands that call a method chosen by the user. */
 export function withCallOptions(command: Command): Command {
   return withConnectionOptions(command)
     .option(
@@ -37,8 +37,8 @@ export function callOptions({ header, timeout }: PreparedCallFlags): CallOptions
 }
 
 /**
- * Asks a server how a method is called. @throws RpcError `UNIMPLEMENTED`, with the methods that
- * there are.
+ * Fetches a method's kind and its layout (the schema of its types on the wire) from the server.
+ * @throws RpcError `UNIMPLEMENTED`, whose message lists the methods that the server has
  */
 export async function findMethod(client: Client, name: string): Promise<ServedLayout> {
   const served = await client.unary(layoutMethod, name);
@@ -51,14 +51,15 @@ export async function findMethod(client: Client, name: string): Promise<ServedLa
   throw new RpcError('UNIMPLEMENTED', printable(`${client.address} has no ${name}; it has ${shown}`));
 }
 
-/** Turns the arguments after a method into its request. */
+/** Builds the request from the command-line arguments that follow the method's name. */
 export function readArguments(
   args: readonly string[],
   { layout }: ServedLayout,
   { file: files = [] }: PreparedCallFlags,
 ): unknown {
   const warn = (message: string): void => console.error(printable(`warning: ${message}`));
-  // Node.js has replaced the bytes already, but the character may also be meant.
+  // Node.js replaces invalid UTF-8 in arguments with U+FFFD. This is only a warning, because the
+  // user may have typed that character on purpose.
   if (args.some((arg) => arg.includes('\uFFFD')))
     warn(
       'an argument has U+FFFD, which stands for bytes that are not UTF-8: check the encoding of your terminal or script',
@@ -88,7 +89,7 @@ function isFile(path: string): boolean {
   try {
     return !statSync(path).isDirectory();
   } catch {
-    // It does not exist, or the text is no path at all.
+    // The file does not exist, or the text is not a valid path.
     return false;
   }
 }

@@ -4,7 +4,10 @@ import { decodeFile } from '../codegen/api/decode-file.ts';
 import { type FieldValue, readFields, readOneValue } from '../rpc/wire/dynamic/read-fields.ts';
 import type { MethodLayout } from '../rpc/wire/method.ts';
 
-/** The files that arguments can name, and the terminal. */
+/**
+ * Gives the request parser access to the files that arguments name, and to the terminal for
+ * warnings.
+ */
 export interface RequestSources {
   /** The values of `--file`, each `name=path`. */
   readonly files: readonly string[];
@@ -15,8 +18,8 @@ export interface RequestSources {
 }
 
 /**
- * Turns arguments such as `name=Ada address.city=Rome photo=@ada.png` into a request. A single JSON
- * value is taken as it is.
+ * Builds a request from arguments such as `name=Ada address.city=Rome photo=@ada.png`. A single
+ * argument in JSON is parsed as the whole request.
  * @throws RpcError `INVALID_ARGUMENT`
  */
 export function readRequest(args: readonly string[], layout: MethodLayout, sources: RequestSources): unknown {
@@ -53,8 +56,9 @@ function splitField(arg: string, expected: string): [name: string, text: string]
 }
 
 /**
- * `@path` is a file for bytes. For text it may as well be a name such as `@ada`, and a guess could
- * send a file by mistake.
+ * Interprets the value of one argument. For a field of bytes, `@path` reads the file. For a text
+ * field, the value could also be a literal such as `@ada`, and guessing could send a file by
+ * mistake. So the text is sent literally, and is refused if a file of that name exists.
  */
 function argumentValue(name: string | undefined, text: string, { readFile, isFile, warn }: RequestSources): FieldValue {
   if (!text.startsWith('@')) return { text, asText: () => text, asBytes: () => Buffer.from(text) };
@@ -76,7 +80,10 @@ function fileValue(path: string, content: Buffer): FieldValue {
   return { asText: () => decodeFile(content, path), asBytes: () => content };
 }
 
-/** Parses JSON from outside. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Parses JSON that the user has supplied.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
 export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);

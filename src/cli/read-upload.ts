@@ -4,16 +4,24 @@ import { layoutTypes } from '../rpc/wire/dynamic/dynamic-method.ts';
 import type { MethodLayout } from '../rpc/wire/method.ts';
 import { type LayoutType, layoutText, readLayoutType, resolveReference } from '../rpc/wire/type-layout/layout.ts';
 
-/** The two parts of the request of a method that takes a stream beside other parameters. */
+/**
+ * Describes the request of an upload method, which takes a stream in addition to other parameters.
+ */
 export interface UploadLayout {
   readonly parameters: MethodLayout;
-  /** The names of the parameters, or of the fields of the one value. */
+  /** The names of the other parameters, or of their fields if the method takes a single object. */
   readonly names: readonly string[];
-  /** Whether the items are bytes, or may be, because their schema gives no description. */
+  /**
+   * Whether the stream's items are bytes. Also true if the items' schema does not describe their
+   * type.
+   */
   readonly takesBytes: boolean;
 }
 
-/** Returns undefined for the layout of any other method. */
+/**
+ * Splits the layout of an upload method into its parameters and its stream. Returns undefined if
+ * the method is not an upload.
+ */
 export function uploadLayoutOf(layout: MethodLayout): UploadLayout | undefined {
   const types = layoutTypes(layout);
   const isSchema = layout.request.startsWith('any(');
@@ -34,8 +42,8 @@ export function uploadLayoutOf(layout: MethodLayout): UploadLayout | undefined {
 }
 
 /**
- * Finds the stream among the values of `--file`: a server does not tell its name, so it is the one
- * that names no parameter.
+ * Finds the `--file` value that supplies the stream. The server does not reveal the name of the
+ * stream parameter, so the value is the one whose name matches no other parameter.
  * @throws RpcError `INVALID_ARGUMENT` if there are several
  */
 export function splitFiles(
@@ -53,8 +61,9 @@ export function splitFiles(
 }
 
 /**
- * Opens a file before the call starts, so that a wrong path reaches no handler. @throws RpcError
- * `NOT_FOUND`
+ * Opens the file to upload before the call starts, so that a wrong path fails before a handler
+ * runs.
+ * @throws RpcError `NOT_FOUND`
  */
 export function openFile(path: string): ReadStream {
   try {

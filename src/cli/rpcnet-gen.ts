@@ -8,7 +8,7 @@ process.exitCode = await runGenerate(process.argv.slice(2), {
   print: console.log,
   printError: console.error,
   untilInterrupted: () => {
-    // With these handlers the process ends after the watch has, and not in the middle of a write.
+    // Handling the signals lets `--watch` finish writing its files before the process exits.
     const interrupted = new AbortController();
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => interrupted.abort());
     return interrupted.signal;

@@ -45,6 +45,6 @@ With --json, errors are {"error":{"code","message","details"}} on standard error
 rpcnet-gen generates clients and servers from definitions: see rpcnet-gen --help.`,
   );
 
-// A reader such as `head` may have seen enough.
+// EPIPE is not an error: a reader such as `head` closes the pipe when it has read enough.
 process.stdout.on('error', (error: NodeJS.ErrnoException) => process.exit(error.code === 'EPIPE' ? 0 : 2));
 process.exitCode = await runCommand(program, process.argv.slice(2), { print: console.log, printError: console.error });

@@ -5,16 +5,16 @@ import { VERSION } from '../base/util/version.ts';
 import { printable } from '../codegen/diagnostic.ts';
 import { jsonText } from './screen.ts';
 
-/** Where a command prints to. */
+/** The functions through which a command prints to standard output and standard error. */
 export interface CommandOutput {
   readonly print: (line: string) => void;
   readonly printError: (line: string) => void;
 }
 
 /**
- * Runs a command and returns its exit code: 0 if it did its work, 2 if it could not, for instance
- * because the command line is wrong or a file cannot be written. (1 is for problems that a command
- * looks for, such as errors in definitions.)
+ * Runs a command and returns its exit code. The code is 0 on success. It is 1 if the command found
+ * a problem that it checks for, such as an error in a definition. It is 2 if the command could not
+ * do its work, for example because the command line is wrong or a file cannot be written.
  */
 export async function runCommand(
   command: Command,
@@ -37,7 +37,7 @@ export async function runCommand(
     await command.parseAsync(args, { from: 'user' });
     return 0;
   } catch (error) {
-    // Commander has printed the help, the version or what is wrong.
+    // Commander has already printed the help, the version or the usage error.
     if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2;
     if (error instanceof ProblemFound) return 1;
     printFailure(RpcError.from(error), args.includes('--json'), output);
@@ -45,7 +45,10 @@ export async function runCommand(
   }
 }
 
-/** A command did its work and found a problem, which it has printed. The exit code is 1. */
+/**
+ * Thrown by a command that ran correctly but found a problem, which it has already printed. The
+ * exit code is then 1.
+ */
 export class ProblemFound extends Error {
   override readonly name = 'ProblemFound';
 }
@@ -56,7 +59,10 @@ export function printFailure(error: RpcError, isJson: boolean, { printError }: C
   printError(isJson ? jsonText({ error: { code, message, details } }) : printable(failureText(error)));
 }
 
-/** Commander quotes all of an unknown `--api-key=SECRET`. */
+/**
+ * Removes the value from Commander's error about an unknown option. Commander would otherwise print
+ * all of an argument such as `--api-key=SECRET`.
+ */
 function withoutValue(usageError: string): string {
   return usageError.replace(/^(error: unknown option '--[^=']+)=.*'/su, "$1'");
 }
@@ -66,8 +72,8 @@ function withSubcommands(command: Command): Command[] {
 }
 
 /**
- * Why a command could not do its work. An unexpected error is a bug: then its stack matters as
- * well.
+ * Formats the error that stopped a command. An `INTERNAL` error with a cause indicates a bug, so
+ * the text then includes the stack trace.
  */
 export function failureText({ code, message, cause }: RpcError): string {
   return code === 'INTERNAL' && cause instanceof Error

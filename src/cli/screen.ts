@@ -2,20 +2,25 @@ import { styleText } from 'node:util';
 import { printable } from '../codegen/diagnostic.ts';
 
 /**
- * A value as one line of JSON, or indented for a terminal. Characters that could steer a terminal
- * are escaped; the value is the same.
+ * Formats a value as JSON, on one line or indented. Characters that could control a terminal are
+ * written as escapes, which does not change the parsed value.
  */
 export function jsonText(value: unknown, layout: 'line' | 'indented' = 'line'): string {
   const escaped = (character: string): string => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`;
-  return JSON.stringify(value, undefined, layout === 'line' ? undefined : 2).replace(STEERING, escaped);
+  return JSON.stringify(value, undefined, layout === 'line' ? undefined : 2).replace(
+    TERMINAL_CONTROL_CHARACTERS,
+    escaped,
+  );
 }
 
-/** Those that JSON does not escape by itself. */
-const STEERING = /[\u007f-\u009f\u202a-\u202e\u2066-\u2069]/gu;
+/**
+ * Matches the control characters and bidirectional overrides that `JSON.stringify` does not escape.
+ */
+const TERMINAL_CONTROL_CHARACTERS = /[\u007f-\u009f\u202a-\u202e\u2066-\u2069]/gu;
 
 /**
- * Text from another program on one line. With a line break in its name, a node could show lines
- * about others.
+ * Makes untrusted text safe to print on one line. Otherwise a node with a line break in its name
+ * could forge lines of output about other nodes.
  */
 export function lineText(text: string): string {
   return printable(text).replace(/[\t\n]/gu, '\ufffd');
@@ -27,8 +32,8 @@ export type CellStyle = 'good' | 'bad' | 'warning' | 'quiet';
 export type Cell = string | { readonly text: string; readonly style: CellStyle };
 
 /**
- * Lines of a table whose first row is its head. Columns are as wide as their longest cell, and
- * numbers are aligned to the right.
+ * Formats a table whose first row is the header. Each column is as wide as its longest cell, and
+ * numeric columns are right-aligned.
  *
  * @param paint colors a cell; by default cells are plain
  */
@@ -59,7 +64,10 @@ export function tableLines(
   );
 }
 
-/** A longer cell moves only the rest of its own line. */
+/**
+ * The maximum width of a column. A longer cell shifts the rest of its own row, and does not widen
+ * the other rows.
+ */
 const MAX_WIDTH = 256;
 
 /** Colors text for standard output, if that is a terminal. */

@@ -10,7 +10,7 @@ import type { CallOptions } from '../../rpc/channel.ts';
 import type { Client } from '../../rpc/client/client.ts';
 import { toDynamicMethod } from '../../rpc/wire/dynamic/dynamic-method.ts';
 import { type MethodDescriptor, rawMethod } from '../../rpc/wire/method.ts';
-import { BenchResult, figureLines, readLimits } from '../bench-result.ts';
+import { BenchResult, readLimits, statisticsLines } from '../bench-result.ts';
 import { readIdentity, splitAddress } from '../connect.ts';
 import { expectNode, findWorkers, readTag } from '../operator.ts';
 import { callOptions, findMethod, type PreparedCallFlags, readArguments, withCallOptions } from '../prepare-call.ts';
@@ -29,7 +29,10 @@ interface BenchFlags extends PreparedCallFlags {
   readonly json?: true;
 }
 
-/** `rpcnet bench`: calls a method again and again, and says how long the calls took. */
+/**
+ * `rpcnet bench`: a load generator that calls one method repeatedly and reports throughput and
+ * latency.
+ */
 export function benchCommand(): Command {
   return withCallOptions(new Command('bench'))
     .description(
@@ -42,9 +45,9 @@ export function benchCommand(): Command {
         .argParser(readNumber)
         .conflicts('inFlight'),
     )
-    .option('--in-flight <calls>', 'calls under way at any time, without --rate', readWhole, 64)
+    .option('--in-flight <calls>', 'calls under way at any time, without --rate', readPositiveInteger, 64)
     .option('--seconds <seconds>', 'how long it lasts', readNumber, 10)
-    .option('--connections <number>', 'connections to each server', readWhole, 1)
+    .option('--connections <number>', 'connections to each server', readPositiveInteger, 1)
     .addOption(
       new Option('--transport <name>', 'what carries the calls; auto is the default of clients')
         .choices(['auto', 'quic', 'tls'])
@@ -85,11 +88,11 @@ async function runBench(args: readonly string[], flags: BenchFlags): Promise<voi
     throw new RpcError('INVALID_ARGUMENT', `expected a method after ${address}; rpcnet methods ${address} lists them`);
   const identity = await readIdentity(flags);
   const targets = flags.to === undefined ? [{ address }] : await findWorkers(address, identity, flags.to);
-  const foreign = targets.find((target) => !isHere(target.address));
-  if (foreign !== undefined && !flags.yes)
+  const remoteTarget = targets.find((target) => !isLocalAddress(target.address));
+  if (remoteTarget !== undefined && !flags.yes)
     throw new RpcError(
       'FAILED_PRECONDITION',
-      `${foreign.address} is on another machine, and this can overload it: add --yes if it may`,
+      `${remoteTarget.address} is on another machine, and this can overload it: add --yes if it may`,
     );
   const [{ Client }, { guardedTransport }, { chooseTransport, resolveRuntime }] = await Promise.all([
     import('../../rpc/client/client.ts'),
@@ -140,39 +143,45 @@ async function benchMethod(
   }
   const result = new BenchResult();
   const stop = new AbortController();
-  // Interrupted, it shows what there is.
+  // On Ctrl+C, stop starting calls and print the results so far.
   process.once('SIGINT', () => stop.abort());
-  const call = callEach(clients, { method: rawMethod(name, kind), request, options: callOptions(flags), result });
+  const call = roundRobinCaller(clients, {
+    method: rawMethod(name, kind),
+    request,
+    options: callOptions(flags),
+    result,
+  });
   const startedAt = performance.now();
   const cpuBefore = process.cpuUsage();
-  const span = { ms: 1_000 * seconds, signal: stop.signal };
-  await (rate === undefined ? keepInFlight(inFlight, span, call) : beginAtRate(rate, span, call));
+  const duration = { ms: 1_000 * seconds, signal: stop.signal };
+  await (rate === undefined ? keepInFlight(inFlight, duration, call) : beginAtRate(rate, duration, call));
   const elapsedMs = performance.now() - startedAt;
-  const figures = result.figures(elapsedMs / 1_000);
-  console.log(flags.json ? jsonText(figures) : printable(figureLines(figures).join('\n')));
+  const statistics = result.statistics(elapsedMs / 1_000);
+  console.log(flags.json ? jsonText(statistics) : printable(statisticsLines(statistics).join('\n')));
   const { user, system } = process.cpuUsage(cpuBefore);
   if (user + system > 900 * elapsedMs)
     console.error(
       'This command needed a whole processor core: the server may be able to do more. Run several at the same time to find out.',
     );
-  const crossed = flags.failIf?.(figures) ?? [];
-  for (const line of crossed) console.error(line);
-  if (crossed.length > 0) throw new ProblemFound();
+  const exceededLimits = flags.failIf?.(statistics) ?? [];
+  for (const line of exceededLimits) console.error(line);
+  if (exceededLimits.length > 0) throw new ProblemFound();
 }
 
 /**
- * Makes a call that was due at this time, and notes how long it took from then on. Never rejects.
+ * Makes one call and records its latency, measured from `dueAt`, the time at which the call was
+ * scheduled to start. This avoids coordinated omission. Never rejects.
  */
 type TimedCall = (dueAt: number) => Promise<void>;
 
-/** For how long, unless it is ended earlier. */
-interface Span {
+/** How long the benchmark runs, and a signal that stops it early. */
+interface RunDuration {
   readonly ms: number;
   readonly signal: AbortSignal;
 }
 
-/** Makes calls that take turns between the clients. */
-function callEach(
+/** Returns a function that makes one timed call, using the clients round-robin. */
+function roundRobinCaller(
   clients: readonly Client[],
   {
     method,
@@ -186,9 +195,9 @@ function callEach(
     readonly result: BenchResult;
   },
 ): TimedCall {
-  let turn = 0;
+  let callCount = 0;
   return async (dueAt) => {
-    const client = clients[turn++ % clients.length] as Client;
+    const client = clients[callCount++ % clients.length] as Client;
     let error: RpcError | undefined;
     try {
       if (method.kind === 'unary') await client.unary(method, request, options);
@@ -196,12 +205,12 @@ function callEach(
     } catch (thrown) {
       error = RpcError.from(thrown);
     }
-    result.note(performance.now() - dueAt, error);
+    result.record(performance.now() - dueAt, error);
   };
 }
 
-/** Begins a call whenever another one ends. */
-async function keepInFlight(count: number, { ms, signal }: Span, call: TimedCall): Promise<void> {
+/** Closed-loop load: keeps `count` calls in flight by starting a new call whenever one ends. */
+async function keepInFlight(count: number, { ms, signal }: RunDuration, call: TimedCall): Promise<void> {
   const endAt = performance.now() + ms;
   const keepOne = async (): Promise<void> => {
     for (let now = performance.now(); now < endAt && !signal.aborted; now = performance.now()) await call(now);
@@ -209,8 +218,8 @@ async function keepInFlight(count: number, { ms, signal }: Span, call: TimedCall
   await Promise.all(Array.from({ length: count }, keepOne));
 }
 
-/** Begins calls at an even pace, whether or not earlier ones have ended. */
-async function beginAtRate(rate: number, { ms, signal }: Span, call: TimedCall): Promise<void> {
+/** Open-loop load: starts calls at a constant rate, whether or not earlier calls have ended. */
+async function beginAtRate(rate: number, { ms, signal }: RunDuration, call: TimedCall): Promise<void> {
   const startedAt = performance.now();
   const total = Math.ceil((rate * ms) / 1_000);
   const calls: Promise<void>[] = [];
@@ -219,8 +228,9 @@ async function beginAtRate(rate: number, { ms, signal }: Span, call: TimedCall):
     for (let dueAt = startedAt; calls.length < total; ) {
       dueAt = startedAt + (1_000 * calls.length) / rate;
       if (dueAt > now) break;
-      // A timer is not exact, which is no fault of the server.
-      calls.push(call(now - dueAt < TIMER_MS ? now : dueAt));
+      // Timers fire slightly late. That small delay is not the server's fault, so it is not counted
+      // as latency.
+      calls.push(call(now - dueAt < TIMER_TOLERANCE_MS ? now : dueAt));
     }
     await sleep(1);
   }
@@ -228,7 +238,7 @@ async function beginAtRate(rate: number, { ms, signal }: Span, call: TimedCall):
 }
 
 /** Whether an address is that of this machine. */
-function isHere(address: string): boolean {
+function isLocalAddress(address: string): boolean {
   const host = parseAddress(address)?.host ?? '';
   const own = Object.values(networkInterfaces()).flatMap((addresses = []) => addresses.map((one) => one.address));
   return host === 'localhost' || host.startsWith('127.') || own.includes(host);
@@ -240,9 +250,9 @@ function readNumber(text: string): number {
   throw new InvalidArgumentError('Expected a number above 0.');
 }
 
-function readWhole(text: string): number {
+function readPositiveInteger(text: string): number {
   if (/^[1-9]\d*$/u.test(text)) return Number(text);
   throw new InvalidArgumentError('Expected a whole number of at least 1.');
 }
 
-const TIMER_MS = 2;
+const TIMER_TOLERANCE_MS = 2;

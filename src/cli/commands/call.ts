@@ -22,7 +22,7 @@ import { openFile, splitFiles, type UploadLayout, uploadLayoutOf } from '../read
 import { ProblemFound, printFailure } from '../run-command.ts';
 import { jsonText, lineText } from '../screen.ts';
 
-/** `rpcnet methods`: lists what a server can do. */
+/** `rpcnet methods`: lists the methods of a server with their types. */
 export function methodsCommand(): Command {
   return withConnectionOptions(new Command('methods'))
     .description('List the methods of a server with their types.')
@@ -134,7 +134,8 @@ async function callMethod(
   const readsLines = takesStream && upload === undefined && args.length === 0 && flags.file === undefined;
   const readOne = (): unknown => {
     const value = readArguments(args, served, flags);
-    // A value of another type is a wrong command line, not a call that failed.
+    // Encode the request once before the call, so that a value of the wrong type is reported as a
+    // usage error and not as a failed call.
     method.request.encode(value, new ByteWriter(1_024));
     return value;
   };
@@ -160,13 +161,14 @@ async function callMethod(
     printCallError(error, flags.json === true);
     throw new ProblemFound();
   } finally {
-    // The server may have answered before the end of the requests.
+    // The server may respond before all requests were read. Close standard input, which would
+    // otherwise keep the process alive.
     if (readsLines || upload) process.stdin.destroy();
     if (flags.verbose) console.error(`called in ${(performance.now() - startedAt).toFixed(1)} ms`);
   }
 }
 
-/** The request of a method that takes a stream beside other parameters. */
+/** Builds the request of an upload method, which takes a stream in addition to other parameters. */
 function readUpload(
   served: ServedLayout,
   upload: UploadLayout,
@@ -204,8 +206,9 @@ function printMetadata(metadata: Metadata): void {
 }
 
 /**
- * Bytes of a raw method are written as they are, but nothing that could steer a terminal is written
- * to one. On a terminal JSON is indented.
+ * Prints one response. The bytes of a raw method are written unchanged to a file or pipe, but
+ * control characters are replaced on a terminal. JSON is indented on a terminal, unless `json` is
+ * set.
  */
 function printResponse(value: unknown, { json }: { readonly json?: true }): void {
   if (value instanceof Uint8Array)
@@ -216,7 +219,7 @@ function printResponse(value: unknown, { json }: { readonly json?: true }): void
 async function* readLines({ layout }: ServedLayout, source: Readable = process.stdin): AsyncGenerator<unknown> {
   if (source === process.stdin && process.stdin.isTTY)
     console.error('reading requests, one JSON value a line; Ctrl+D ends them');
-  // The lines for a raw method are bytes, and need not be text.
+  // A raw method has no layout, and its lines may be arbitrary bytes, so they are not decoded.
   const input = layout === undefined ? source : source.pipe(fromUtf16());
   if (input !== source) source.once('error', (error) => input.destroy(error));
   let number = 0;
@@ -234,8 +237,8 @@ async function* readLines({ layout }: ServedLayout, source: Readable = process.s
 }
 
 /**
- * Turns a stream that begins with the byte order mark of UTF-16 into UTF-8, and passes on any
- * other.
+ * Returns a transform that converts its input to UTF-8 if the input starts with a UTF-16 byte order
+ * mark. Any other input passes through unchanged.
  */
 function fromUtf16(): Transform {
   let decoder: InstanceType<typeof TextDecoder> | undefined;

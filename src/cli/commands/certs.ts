@@ -56,22 +56,23 @@ async function runCerts(options: CertsOptions): Promise<void> {
 }
 
 /**
- * Returns the paths of what it wrote. @throws RpcError `ALREADY_EXISTS` without `force` when a file
- * exists, `FAILED_PRECONDITION` when one cannot be written.
+ * Creates the certificates and keys, and returns the paths of the written files.
+ * @throws RpcError `ALREADY_EXISTS` if a file exists and `force` is not set, or
+ * `FAILED_PRECONDITION` if a file cannot be written
  */
 export async function writeCertificates(options: CertsOptions): Promise<readonly string[]> {
   const { out, days = 365, force = false } = options;
   if (hasKeyText(out)) throw invalidSecret('--out', 'the path of a folder, not the text of a key or certificate');
   const wanted = wantedCertificates({ ...options, days });
   const isShared = options.node === undefined && options.client === undefined;
-  const known = isShared ? undefined : await readAuthority(out);
-  const files = [...(known ? [] : ['ca']), ...wanted.keys()].flatMap((name) => [
+  const existingAuthority = isShared ? undefined : await readAuthority(out);
+  const files = [...(existingAuthority ? [] : ['ca']), ...wanted.keys()].flatMap((name) => [
     join(out, `${name}_cert.pem`),
     join(out, `${name}_key.pem`),
   ]);
   if (!force) await refuseExisting(files, 'add --force to overwrite, or choose another --out');
-  const authority = known ?? (await createDevelopmentAuthority({ days }));
-  const made = new Map(known ? [] : [['ca', authority]]);
+  const authority = existingAuthority ?? (await createDevelopmentAuthority({ days }));
+  const made = new Map(existingAuthority ? [] : [['ca', authority]]);
   for (const [name, certificate] of wanted) made.set(name, { ...authority, ...(await authority.issue(certificate)) });
   try {
     await mkdir(out, { recursive: true });
@@ -86,8 +87,8 @@ export async function writeCertificates(options: CertsOptions): Promise<readonly
 }
 
 /**
- * What to issue, by the first part of the files' names. `test` is the one that the examples and the
- * tutorial use.
+ * Returns the certificates to issue, keyed by the prefix of their file names. Without `--node` and
+ * `--client`, that is the single certificate `test`, which the examples and the tutorial use.
  */
 function wantedCertificates({
   node = [],
@@ -97,12 +98,14 @@ function wantedCertificates({
 }: CertsOptions & { readonly days: number }): Map<string, DevelopmentCertificateOptions> {
   if (node.length + client.length === 0) return new Map([['test', { nodeId: ANY_NODE, hosts, days }]]);
   const names = ['ca', ...[...new Set(node), ...new Set(client)].map(fileName)];
-  // Some file systems ignore case.
-  const twice = names.find((name, at) => names.findIndex((other) => other.toLowerCase() === name.toLowerCase()) < at);
-  if (twice !== undefined)
+  // Compare the names case-insensitively, because some file systems ignore case.
+  const duplicateName = names.find(
+    (name, at) => names.findIndex((other) => other.toLowerCase() === name.toLowerCase()) < at,
+  );
+  if (duplicateName !== undefined)
     throw new RpcError(
       'INVALID_ARGUMENT',
-      `two certificates would be written to ${twice}_cert.pem; choose another name for one of them`,
+      `two certificates would be written to ${duplicateName}_cert.pem; choose another name for one of them`,
     );
   return new Map<string, DevelopmentCertificateOptions>([
     ...node.map((nodeId) => [fileName(nodeId), { nodeId, hosts, days }] as const),
@@ -110,14 +113,17 @@ function wantedCertificates({
   ]);
 }
 
-/** A certificate of any node is what operators use. */
+/**
+ * Returns the prefix of a certificate's file names. The certificate for the wildcard node `*` is
+ * meant for operators, and is named accordingly.
+ */
 function fileName(name: string): string {
   return name === ANY_NODE ? 'operator' : certificateFileName(name);
 }
 
 /**
- * The authority that an earlier run wrote. @throws RpcError `FAILED_PRECONDITION` when its key is
- * missing
+ * Reads the certificate authority that an earlier run wrote to the folder, if there is one.
+ * @throws RpcError `FAILED_PRECONDITION` if the authority's key is missing
  */
 async function readAuthority(out: string): Promise<DevelopmentAuthority | undefined> {
   const [cert, key] = ['ca_cert.pem', 'ca_key.pem'].map((name) => join(out, name)) as [string, string];
@@ -130,7 +136,11 @@ async function readAuthority(out: string): Promise<DevelopmentAuthority | undefi
   return authorityOf({ cert: await readFile(cert, 'latin1'), key: await readFile(key, 'latin1') });
 }
 
-/** `advice` says what to do instead. @throws RpcError `ALREADY_EXISTS` */
+/**
+ * Throws if any of the paths exists. `advice` is appended to the error message to tell the user
+ * what to do.
+ * @throws RpcError `ALREADY_EXISTS`
+ */
 export async function refuseExisting(paths: readonly string[], advice: string): Promise<void> {
   const found = await Promise.all(paths.map(async (path) => ((await exists(path)) ? path : undefined)));
   const existing = found.filter((path) => path !== undefined);
@@ -157,7 +167,8 @@ async function exists(path: string): Promise<boolean> {
 }
 
 /**
- * Only the owner may read a key. An existing file is removed first, because it would keep its mode.
+ * Writes a private key that only its owner can read. An existing file is removed first, because
+ * overwriting it would keep its old permissions.
  */
 async function writeKey(path: string, key: string): Promise<void> {
   await rm(path, { force: true });

@@ -20,10 +20,10 @@ import { eventText, tagsText } from '../../cluster/admin/event-text.ts';
 import { TARGET_ID_KEY } from '../../cluster/security/peer-guard.ts';
 import type { Tags } from '../../cluster/swim/node-info.ts';
 import { printable } from '../../codegen/diagnostic.ts';
-import { type CallRate, madeBetween, ratesBetween } from '../../observability/monitoring/call-rates.ts';
+import { type CallRate, outgoingRatesBetween, ratesBetween } from '../../observability/monitoring/call-rates.ts';
 import { withGatewayFailures } from '../../observability/monitoring/model-servers.ts';
 import {
-  avoidedWorkers,
+  ejectedWorkers,
   type ServiceRate,
   serviceRates,
   servicesBetween,
@@ -53,7 +53,7 @@ export interface ClusterFlags extends ConnectionFlags, OperatorFlags {
   readonly json?: true;
 }
 
-/** `rpcnet cluster`: looks into a running cluster through any of its nodes, and changes it. */
+/** `rpcnet cluster`: inspects and changes a running cluster through any of its nodes. */
 export function clusterCommand(): Command {
   return new Command('cluster')
     .description('Look into a running cluster through any of its nodes, and change it.')
@@ -84,12 +84,17 @@ Examples:
   rpcnet cluster readmit 127.0.0.1:4001 worker-7              let it join again
   rpcnet cluster rotate-key 127.0.0.1:4001                    replace the gossip key`;
 
-/** A node of the cluster, and how to call it as an operator. */
+/**
+ * The context of a cluster command: a client connected to one node, and the operator's credentials.
+ */
 export interface Operator {
   readonly client: Client;
-  /** For calls that look. */
+  /** The options for read-only calls. */
   readonly options: CallOptions;
-  /** For calls that change something: they are made as any node. */
+  /**
+   * The options for calls that change the cluster. They identify the caller as the wildcard node
+   * `*`.
+   */
   readonly changing: CallOptions;
   readonly identity: ClientOptions;
   readonly flags: ClusterFlags;
@@ -97,7 +102,10 @@ export interface Operator {
   readonly args: readonly string[];
 }
 
-/** A command that calls a node; `json` says what `--json` prints. */
+/**
+ * Creates a command that connects to a node as an operator, calls `run`, and closes the connection.
+ * `json` describes the output of `--json` in the help.
+ */
 export function operatorCommand<TFlags extends ClusterFlags>(
   name: string,
   { usage = '', json }: { readonly usage?: string; readonly json: string },
@@ -173,15 +181,15 @@ function statCommand(): Command {
   return operatorCommand<StatFlags>('stat', { json }, async ({ client, options, flags }) => {
     let before = await sample(client, options, flags.node);
     do {
-      await sleep(MEASURED_MS);
+      await sleep(SAMPLE_INTERVAL_MS);
       const after = await sample(client, options, flags.node);
-      const figures = figuresBetween(before, after, flags.method);
+      const statistics = statisticsBetween(before, after, flags.method);
       before = after;
       if (flags.watch && process.stdout.isTTY) {
         cursorTo(process.stdout, 0, 0);
         clearScreenDown(process.stdout);
       }
-      console.log(flags.json ? jsonText(figures) : statText(figures));
+      console.log(flags.json ? jsonText(statistics) : statText(statistics));
     } while (flags.watch);
   })
     .description(
@@ -217,18 +225,19 @@ interface Sample {
   readonly reports: readonly CallReport[];
 }
 
-interface StatFigures {
+interface ClusterStatistics {
   readonly services: readonly ServiceRate[];
   readonly methods: readonly CallRate[];
   readonly avoided: readonly { readonly nodeId: string; readonly by: readonly string[] }[];
 }
 
 /**
- * What the active nodes have counted. Nodes that do not answer have no report: `check` names them.
+ * Fetches the call counters of all active nodes, or of the node `only`. When all nodes are queried,
+ * unresponsive ones are skipped; `rpcnet cluster check` lists those.
  */
 async function sample(client: Client, options: CallOptions, only: string | undefined): Promise<Sample> {
   const status = await client.unary(viewMethod, '', options);
-  const answers = await askEach(only === undefined ? activeIn(status) : [only], async (nodeId) => {
+  const responses = await askEach(only === undefined ? activeNodeIds(status) : [only], async (nodeId) => {
     try {
       return [{ ...(await client.unary(reportMethod, nodeId, options)), nodeId }];
     } catch (error) {
@@ -236,37 +245,44 @@ async function sample(client: Client, options: CallOptions, only: string | undef
       return [];
     }
   });
-  return { nodes: status.nodes.filter(({ nodeId }) => only === undefined || nodeId === only), reports: answers.flat() };
+  return {
+    nodes: status.nodes.filter(({ nodeId }) => only === undefined || nodeId === only),
+    reports: responses.flat(),
+  };
 }
 
-/** `wanted` is a part of the names of methods. */
-function figuresBetween(before: Sample, { nodes, reports }: Sample, wanted = ''): StatFigures {
+/**
+ * Computes the statistics between two samples. Only methods whose names contain `wanted` are
+ * included, together with their services.
+ */
+function statisticsBetween(before: Sample, { nodes, reports }: Sample, wanted = ''): ClusterStatistics {
   const earlier = new Map(before.reports.map((report) => [report.nodeId, report]));
   const pairs = reports.map((report) => [earlier.get(report.nodeId) ?? report, report] as const);
   const reported = new Map(pairs.map(([first, last]) => [last.nodeId, servicesBetween(first, last)]));
   const made = reports.flatMap((report) => report.made);
-  const correct = withGatewayFailures(pairs.flatMap(([first, last]) => madeBetween(first, last)));
-  const ofMethods = new Set(
+  const correct = withGatewayFailures(pairs.flatMap(([first, last]) => outgoingRatesBetween(first, last)));
+  const matchingServices = new Set(
     reports.flatMap(({ methods }) =>
       methods.filter(({ name }) => name.includes(wanted)).map(({ name }) => serviceOf(name)),
     ),
   );
-  const ofNodes = servicesOfNodes(nodes, reported, made);
+  const servicesByNode = servicesOfNodes(nodes, reported, made);
   return {
-    // A service without workers has no methods to go by.
-    services: serviceRates(ofNodes).filter(
-      ({ name }) => ofMethods.has(name) || name.includes(wanted) || wanted.startsWith(`${name}.`),
+    // A service without workers reports no methods, so also match the filter against the service's
+    // name.
+    services: serviceRates(servicesByNode).filter(
+      ({ name }) => matchingServices.has(name) || name.includes(wanted) || wanted.startsWith(`${name}.`),
     ),
     methods: pairs
       .flatMap(([first, last]) => ratesBetween(first, last, correct))
       .filter(({ method }) => method.includes(wanted)),
-    avoided: [...avoidedWorkers(ofNodes)].map(([nodeId, by]) => ({ nodeId, by })),
+    avoided: [...ejectedWorkers(servicesByNode)].map(([nodeId, by]) => ({ nodeId, by })),
   };
 }
 
-function statText({ services, methods, avoided }: StatFigures): string {
+function statText({ services, methods, avoided }: ClusterStatistics): string {
   const isWaiting = services.some(({ waitingCalls }) => waitingCalls > 0);
-  const nothing = `${isWaiting ? 'no call was served' : 'no calls'} within ${MEASURED_MS / 1_000} s`;
+  const nothing = `${isWaiting ? 'no call was served' : 'no calls'} within ${SAMPLE_INTERVAL_MS / 1_000} s`;
   return [
     ...(services.length === 0 ? [] : [...tableLines(serviceRows(withoutRelayRow(services)), paintForOutput), '']),
     ...(methods.length === 0 ? [nothing] : tableLines(rateRows(methods), paintForOutput)),
@@ -275,23 +291,23 @@ function statText({ services, methods, avoided }: StatFigures): string {
   ].join('\n');
 }
 
-/** The nodes that may answer. */
-export function activeIn({ nodes }: ClusterStatus): readonly string[] {
+/** Returns the ids of the alive and suspect nodes, which are the nodes that may respond. */
+export function activeNodeIds({ nodes }: ClusterStatus): readonly string[] {
   return nodes.filter(({ state }) => state === 'alive' || state === 'suspect').map(({ nodeId }) => nodeId);
 }
 
-/** Asks for each node, a few at a time. The answers are in the order of the nodes. */
+/** Calls `ask` for each node, a few at a time. The results are in the order of `nodeIds`. */
 export async function askEach<T>(
   nodeIds: readonly string[],
   ask: (nodeId: string) => Promise<T>,
 ): Promise<readonly T[]> {
-  const answers: T[] = [];
+  const responses: T[] = [];
   const queue = [...nodeIds.entries()];
   const askNext = async (): Promise<void> => {
-    for (let next = queue.shift(); next !== undefined; next = queue.shift()) answers[next[0]] = await ask(next[1]);
+    for (let next = queue.shift(); next !== undefined; next = queue.shift()) responses[next[0]] = await ask(next[1]);
   };
-  await Promise.all(Array.from({ length: ASKED_AT_ONCE }, askNext));
-  return answers;
+  await Promise.all(Array.from({ length: MAX_CONCURRENT_QUERIES }, askNext));
+  return responses;
 }
 
 function watchCommand(): Command {
@@ -307,7 +323,7 @@ function watchCommand(): Command {
 function checkCommand(): Command {
   const json = '{"answered","asked","problems":["…"]}';
   return operatorCommand('check', { json }, async ({ client, options, flags }) => {
-    const active = activeIn(await client.unary(viewMethod, '', options));
+    const active = activeNodeIds(await client.unary(viewMethod, '', options));
     const checked = await askEach(active, (nodeId) => checkNode(client, nodeId, options));
     const problems = problemsIn(checked, Date.now());
     const answered = checked.filter((node) => node.status !== undefined).length;
@@ -332,12 +348,15 @@ state (often a port that is blocked in one direction), different gossip keys,
 clocks that differ by more than a second, and certificates or their authorities
 that expire within 30 days and have less than a quarter of their time left.`;
 
-/** What a node sees, or why it does not say. */
+/**
+ * Fetches one node's view of the cluster and estimates its clock offset. A failure is returned as
+ * `error`.
+ */
 export async function checkNode(client: Client, nodeId: string, options: CallOptions): Promise<CheckedNode> {
   const startedAt = Date.now();
   try {
     const status = await client.unary(viewMethod, nodeId, options);
-    // A node must not speak for another one.
+    // Overwrite `seenBy`, so that a node cannot report in another node's name.
     return {
       nodeId,
       status: { ...status, seenBy: nodeId },
@@ -395,7 +414,10 @@ function drillCommand(): Command {
     .option('-y, --yes', 'do not ask first');
 }
 
-/** Calls the node itself: other nodes may not change it. */
+/**
+ * Connects directly to the given node and calls `method` there. The call cannot be relayed, because
+ * a node does not accept changes from other nodes.
+ */
 async function changeNode<TRequest, TResponse>(
   { client, options, changing, identity, flags }: Operator,
   nodeId: string,
@@ -479,24 +501,30 @@ function actCommand(
           ),
         );
       if (unreached.length === 0) return;
-      const outlook =
+      const advice =
         name === 'expel'
           ? 'repeat this on a second node, because a node follows only two expulsions an hour on the word of one'
           : 'they hear of it from other nodes';
-      if (!flags.json) console.error(printable(`not confirmed yet by ${unreached.join(', ')}: ${outlook}`));
+      if (!flags.json) console.error(printable(`not confirmed yet by ${unreached.join(', ')}: ${advice}`));
       throw new ProblemFound();
     },
   ).option('-y, --yes', 'do not ask first');
 }
 
-/** Checks how many nodes are named after the address. @throws RpcError `INVALID_ARGUMENT` */
+/**
+ * Checks that exactly `count` node ids follow the address on the command line.
+ * @throws RpcError `INVALID_ARGUMENT`
+ */
 export function expectNodes(args: readonly string[], count: 0 | 1): void {
   if (args.length === count) return;
   const expected = count === 0 ? 'nothing' : 'one node';
   throw new RpcError('INVALID_ARGUMENT', `expected ${expected} after the address, got ${args.join(' ') || 'nothing'}`);
 }
 
-/** On a terminal, asks, and ends the command unless the answer is yes. */
+/**
+ * Asks the user for confirmation, and ends the command unless the user types yes. Does nothing with
+ * `--yes`, or if standard input is not a terminal.
+ */
 async function confirm(question: string, { yes }: ActFlags): Promise<void> {
   if (yes || !process.stdin.isTTY) return;
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
@@ -507,15 +535,21 @@ async function confirm(question: string, { yes }: ActFlags): Promise<void> {
   }
 }
 
-/** Reads a number from the command line. */
+/** Parses a non-negative integer from the command line. */
 export function readCount(text: string): number {
   if (/^\d+$/u.test(text)) return Number(text);
   throw new InvalidArgumentError('Expected a number.');
 }
 
-/** Over how long calls are counted for their rate. */
-const MEASURED_MS = 2_000;
-/** Nodes of which one waits for the answer of another. The one that is asked serves 8. */
-const ASKED_AT_ONCE = 4;
-/** A change reaches every node that answers, and tries the others for a while. */
+/** The interval over which `rpcnet cluster stat` measures rates. */
+const SAMPLE_INTERVAL_MS = 2_000;
+/**
+ * How many nodes are queried concurrently. The connected node relays these queries, and accepts at
+ * most 8 at a time.
+ */
+const MAX_CONCURRENT_QUERIES = 4;
+/**
+ * The timeout for expel, readmit and rotate-key. It is long because the connected node sends the
+ * change to every other node, and keeps trying unresponsive nodes for a while.
+ */
 const ACT_TIMEOUT_MS = 120_000;

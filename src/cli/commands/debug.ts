@@ -8,13 +8,13 @@ import type { MethodDescriptor } from '../../rpc/wire/method.ts';
 import { problemsIn } from '../cluster-text.ts';
 import { jsonText, lineText } from '../screen.ts';
 import { cannotWrite } from './certs.ts';
-import { activeIn, askEach, type ClusterFlags, checkNode, expectNodes, operatorCommand } from './cluster.ts';
+import { activeNodeIds, askEach, type ClusterFlags, checkNode, expectNodes, operatorCommand } from './cluster.ts';
 
 interface DebugFlags extends ClusterFlags {
   readonly out: string;
 }
 
-/** `rpcnet debug`: collects what all nodes know in one file. */
+/** `rpcnet debug`: writes the state of all nodes to one file for a bug report. */
 export function debugCommand(): Command {
   return operatorCommand<DebugFlags>(
     'debug',
@@ -23,10 +23,11 @@ export function debugCommand(): Command {
       expectNodes(args, 0);
       const ask = <T>(method: MethodDescriptor<string, T>, nodeId: string): Promise<unknown> =>
         client.unary(method, nodeId, options).catch((error: unknown) => ({ error: RpcError.from(error).message }));
-      const nodeIds = activeIn(await client.unary(viewMethod, '', options));
-      // Nodes without metrics only begin to count when they are asked.
+      const nodeIds = activeNodeIds(await client.unary(viewMethod, '', options));
+      // A node without metrics starts counting calls only when it is asked for a report. So request
+      // a first report, wait, and keep the second one.
       await askEach(nodeIds, (nodeId) => ask(reportMethod, nodeId));
-      await sleep(COUNTED_MS);
+      await sleep(SAMPLE_INTERVAL_MS);
       const nodes = await askEach(nodeIds, async (nodeId) => {
         const checked = await checkNode(client, nodeId, options);
         if (checked.status === undefined) return checked;
@@ -46,4 +47,4 @@ export function debugCommand(): Command {
     .option('--out <file>', 'where to write it', 'rpcnet-debug.json');
 }
 
-const COUNTED_MS = 1_000;
+const SAMPLE_INTERVAL_MS = 1_000;

@@ -15,41 +15,45 @@ import { type Diagnostic, type DiagnosticStyle, formatDiagnostic, printable } fr
 import { changeText } from '../../codegen/evolution/compare-services.ts';
 import { type CommandOutput, failureText, runCommand } from '../run-command.ts';
 
-/** Where `rpcnet-gen` runs. */
-export interface GenerateSurroundings extends CommandOutput {
+/** The environment in which `rpcnet-gen` runs: its working directory, output and signals. */
+export interface GenerateEnvironment extends CommandOutput {
   readonly cwd: string;
   /** Whether errors may have colors. Default false. */
   readonly color?: boolean;
-  /** Returns a signal that ends a watch. Default: never. */
+  /** Returns a signal that stops `--watch`. Default: the watch never stops. */
   untilInterrupted?(): AbortSignal;
 }
 
 /**
- * Runs `rpcnet-gen` with the arguments after the command's name.
+ * Runs `rpcnet-gen` with the arguments after the command's name, and returns the exit code:
  *
- * Exit codes: 0 done; 1 errors in definitions, with `--check` files that are out of date, with
- * `--check-breaking` a breaking change; 2 the command line is wrong, or a file cannot be read or
- * written.
+ * - 0: success.
+ * - 1: a definition has errors, `--check` found outdated files, or `--check-breaking` found a
+ *   breaking change.
+ * - 2: the command line is wrong, or a file cannot be read or written.
  */
-export async function runGenerate(args: readonly string[], surroundings: GenerateSurroundings): Promise<number> {
+export async function runGenerate(args: readonly string[], environment: GenerateEnvironment): Promise<number> {
   let exitCode = 0;
   const command = createGenerateCommand().action(async (flags: GenerateFlags) => {
-    const report = new Report(surroundings, flags.json === true, surroundings.color === true ? 'color' : 'plain');
+    const report = new Report(environment, flags.json === true, environment.color === true ? 'color' : 'plain');
     try {
       exitCode = await (flags.watch === true
-        ? watch(flags, surroundings, report)
-        : runOnce(flags, surroundings.cwd, report));
+        ? watch(flags, environment, report)
+        : runOnce(flags, environment.cwd, report));
     } catch (error) {
       exitCode = report.failure(RpcError.from(error));
     }
   });
-  return (await runCommand(command, args, surroundings)) || exitCode;
+  return (await runCommand(command, args, environment)) || exitCode;
 }
 
-/** The flags that are no options of {@link generate}. */
+/**
+ * The flags that the command handles itself. All other flags are passed to {@link generate} as
+ * options.
+ */
 interface GenerateFlags {
   readonly config?: string;
-  /** A revision of git; `true` for the lock files. */
+  /** The git revision to compare with, or `true` to compare with the lock files. */
   readonly checkBreaking?: string | true;
   readonly watch?: true;
   readonly json?: true;
@@ -110,10 +114,11 @@ async function runOnce(flags: GenerateFlags, cwd: string, report: Report): Promi
 
 async function watch(
   flags: GenerateFlags,
-  { cwd, print, untilInterrupted }: GenerateSurroundings,
+  { cwd, print, untilInterrupted }: GenerateEnvironment,
   report: Report,
 ): Promise<number> {
-  // Read once before watching: a wrong command line ends the command.
+  // Read the options once before watching, so that an invalid command line ends the command at
+  // once.
   const { configPath } = await optionsFor(flags, cwd);
   let isFirst = true;
   await watchDefinitions({
@@ -123,7 +128,7 @@ async function watch(
     onResult: (result) => {
       report.generated(result, isFirst ? 'once' : 'again');
       if (isFirst && flags.json !== true)
-        print(`watching ${counted(result.sources.length, 'file')}; press Ctrl+C to stop`);
+        print(`watching ${pluralize(result.sources.length, 'file')}; press Ctrl+C to stop`);
       isFirst = false;
     },
     onError: (error) => report.failure(error),
@@ -131,7 +136,7 @@ async function watch(
   return 0;
 }
 
-/** The options of the configuration file and of the flags; flags win. */
+/** Merges the options from the configuration file with the flags. Flags take precedence. */
 async function optionsFor(
   flags: GenerateFlags,
   cwd: string,
@@ -148,8 +153,8 @@ async function optionsFor(
 }
 
 /**
- * Prints results for people, errors on the error stream, or for programs: then each is one line of
- * JSON. Methods return the exit code.
+ * Prints the generator's results. As text, errors go to standard error. With `--json`, each result
+ * is one line of JSON on standard output. Every public method returns the exit code.
  */
 class Report {
   readonly #output: CommandOutput;
@@ -162,7 +167,10 @@ class Report {
     this.#style = style;
   }
 
-  /** @param run `again` is a later run of a watch */
+  /**
+   * Prints the result of generating or checking the files.
+   * @param run `again` for each run of `--watch` after the first
+   */
   generated(result: GenerateResult, run: 'once' | 'check' | 'again'): number {
     const { diagnostics, warnings, stale, missing, orphaned } = result;
     if (!this.#json)
@@ -179,7 +187,7 @@ class Report {
       const { print, printError } = this.#output;
       for (const change of changes) (change.verdict === 'breaking' ? printError : print)(printable(changeText(change)));
       if (isBreaking)
-        printError(counted(changes.filter(({ verdict }) => verdict === 'breaking').length, 'breaking change'));
+        printError(pluralize(changes.filter(({ verdict }) => verdict === 'breaking').length, 'breaking change'));
       else print(changes.length === 0 ? 'no changes' : 'no breaking changes');
     });
   }
@@ -200,7 +208,7 @@ class Report {
         this.#output.printError(formatDiagnostic(diagnostic, diagnostic.file, this.#style));
       const files = new Set(diagnostics.map(({ file }) => file)).size;
       this.#output.printError(
-        `${counted(diagnostics.length, 'error')}${files === 1 ? '' : ` in ${files} files`}; nothing was written`,
+        `${pluralize(diagnostics.length, 'error')}${files === 1 ? '' : ` in ${files} files`}; nothing was written`,
       );
     }
     return exitCode;
@@ -211,10 +219,10 @@ class Report {
     for (const [state, paths] of Object.entries({ stale, missing, orphaned }))
       for (const path of paths) printError(printable(`${state}: ${path}`));
     const outdated = stale.length + missing.length;
-    if (outdated > 0) printError(`${counted(outdated, 'file')} out of date: run rpcnet-gen again`);
+    if (outdated > 0) printError(`${pluralize(outdated, 'file')} out of date: run rpcnet-gen again`);
     if (orphaned.length > 0)
-      printError(`${counted(orphaned.length, 'file')} no longer generated: delete, or run with --prune`);
-    if (outdated + orphaned.length === 0) print(`${counted(files.length, 'generated file')} up to date`);
+      printError(`${pluralize(orphaned.length, 'file')} no longer generated: delete, or run with --prune`);
+    if (outdated + orphaned.length === 0) print(`${pluralize(files.length, 'generated file')} up to date`);
   }
 
   #printWritten({ files, written, removed, orphaned }: GenerateResult, isAgain: boolean): void {
@@ -225,10 +233,10 @@ class Report {
       for (const file of orphaned)
         printError(printable(`warning: ${file} is no longer generated: delete it, or run with --prune`));
     if (written.length + removed.length === 0)
-      print(isAgain ? 'no errors, nothing to write' : `${counted(files.length, 'generated file')} up to date`);
+      print(isAgain ? 'no errors, nothing to write' : `${pluralize(files.length, 'generated file')} up to date`);
   }
 }
 
-function counted(count: number, noun: string): string {
+function pluralize(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`;
 }

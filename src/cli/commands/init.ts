@@ -9,7 +9,9 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import { generate } from '../../codegen/api/generate.ts';
 import { cannotWrite, refuseExisting, writeCertificates } from './certs.ts';
 
-/** `rpcnet init`: makes a project with a running cluster. */
+/**
+ * `rpcnet init`: creates a project from a template, with a small cluster that is ready to start.
+ */
 export function initCommand(): Command {
   return new Command('init')
     .description('Create a project with a gateway, workers, certificates and a test, and install its dependencies.')
@@ -63,7 +65,7 @@ async function runInit(folder: string, { template, install, json }: InitOptions)
 }
 
 interface TemplateFile {
-  /** In the project. */
+  /** The file's path relative to the new project. */
   readonly path: string;
   readonly source: string;
 }
@@ -72,11 +74,15 @@ async function filesIn(template: string): Promise<TemplateFile[]> {
   const folder = join(PACKAGE, 'templates', template);
   const entries = await readdir(folder, { recursive: true, withFileTypes: true });
   const sources = entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
-  // npm leaves files called .gitignore out of packages.
+  // npm omits files named `.gitignore` from packages, so the template stores that file without the
+  // dot.
   return sources.map((source) => ({ path: relative(folder, source).replace(/^gitignore$/, '.gitignore'), source }));
 }
 
-/** Adds this package, and the compiler with which it was built. */
+/**
+ * Adds RpcNet to the project's `package.json`, together with the TypeScript version that RpcNet was
+ * built with.
+ */
 async function addDependencies(folder: string): Promise<void> {
   const manifest = await readJson<Manifest>(join(PACKAGE, 'package.json'));
   const { version, devDependencies } = manifest;
@@ -95,7 +101,10 @@ interface Manifest {
   readonly devDependencies: { readonly '@types/node': string; readonly typescript: string };
 }
 
-/** npm notes where the packages in a `node_modules` folder come from. */
+/**
+ * Whether this copy of RpcNet was installed from a registry. npm records the origin of each package
+ * in `node_modules/.package-lock.json`.
+ */
 async function isFromRegistry(): Promise<boolean> {
   const lock = await readJson<Lock>(join(PACKAGE, '..', '.package-lock.json')).catch(() => undefined);
   return /^https?:.*\/-\/rpcnet-/.test(lock?.packages?.['node_modules/rpcnet']?.resolved ?? '');
@@ -106,11 +115,12 @@ interface Lock {
 }
 
 /**
- * Packs this package into the project, so that it can be installed there again, also in an image.
- * Returns what to depend on.
+ * Packs this copy of RpcNet into a tarball in the project, so that the project can install it
+ * without a registry, even in a container image. Returns the dependency specifier for the tarball.
  */
 async function copyPackage(folder: string, { version, files }: Manifest): Promise<string> {
-  // pnpm installs equal files as hard links, which npm would pack as links and then not unpack.
+  // Pack from a temporary copy. pnpm installs identical files as hard links, which npm would pack
+  // as links and then fail to unpack.
   const copy = await mkdtemp(join(tmpdir(), 'rpcnet-'));
   try {
     const paths = ['package.json', ...files].filter((path) => existsSync(join(PACKAGE, path)));
@@ -134,7 +144,7 @@ interface NpmOptions {
   readonly cwd: string;
   readonly env?: Readonly<Record<string, string>>;
   readonly print?: boolean;
-  /** What to do if it fails. */
+  /** Appended to the error message to tell the user what to do if npm fails. */
   readonly advice: string;
 }
 
@@ -163,7 +173,10 @@ async function readJson<T>(path: string): Promise<T> {
   return JSON.parse(await readFile(path, 'utf8')) as T;
 }
 
-/** For a shell. cmd.exe knows only double quotes, which no path on Windows contains. */
+/**
+ * Quotes a path for the user's shell. cmd.exe supports only double quotes, which need no escaping
+ * because a Windows path cannot contain them.
+ */
 function quoted(path: string): string {
   if (process.platform === 'win32') return /^[\w.\\/:-]+$/.test(path) ? path : `"${path}"`;
   return /^[\w./~-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;

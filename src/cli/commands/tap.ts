@@ -5,7 +5,7 @@ import { tapMethod, viewMethod } from '../../cluster/admin/admin-protocol.ts';
 import type { TappedCall } from '../../rpc/meters/call-tap.ts';
 import { jsonText, lineText, paintForOutput } from '../screen.ts';
 import {
-  activeIn,
+  activeNodeIds,
   askEach,
   type ClusterFlags,
   expectNodes,
@@ -78,7 +78,7 @@ async function* followCalls({
     }
   };
   for (; ; await sleep(PAUSE_MS)) {
-    const nodeIds = node === undefined ? activeIn(await client.unary(viewMethod, '', options)) : [node];
+    const nodeIds = node === undefined ? activeNodeIds(await client.unary(viewMethod, '', options)) : [node];
     yield* (await askEach(nodeIds, read)).flat().sort((a, b) => a.atMs - b.atMs);
   }
 }

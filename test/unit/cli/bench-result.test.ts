@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { BenchResult, figureLines, readLimits } from '../../../src/cli/bench-result.ts';
+import { BenchResult, readLimits, statisticsLines } from '../../../src/cli/bench-result.ts';
 
-describe('the figures of a benchmark', () => {
+describe('the statistics of a benchmark', () => {
   const result = new BenchResult();
   for (let ms = 1; ms <= 1_000; ms++)
-    result.note(ms, ms % 100 === 0 ? new RpcError('NOT_FOUND', `number ${ms}`) : undefined);
-  const figures = result.figures(2);
+    result.record(ms, ms % 100 === 0 ? new RpcError('NOT_FOUND', `number ${ms}`) : undefined);
+  const statistics = result.statistics(2);
 
   it('have percentiles exact to 1 %', () => {
-    const { p50Ms, p90Ms, p99Ms, p999Ms } = figures;
+    const { p50Ms, p90Ms, p99Ms, p999Ms } = statistics;
     for (const [actual, expected] of [
       [p50Ms, 500],
       [p90Ms, 900],
@@ -21,7 +21,7 @@ describe('the figures of a benchmark', () => {
   });
 
   it('are shown with the first error of each code', () => {
-    assert.deepEqual(figureLines(figures), [
+    assert.deepEqual(statisticsLines(statistics), [
       'calls     1000 (500 a second)',
       'failed    1 %',
       'p50       501 ms',
@@ -34,7 +34,7 @@ describe('the figures of a benchmark', () => {
   });
 
   it('are compared with limits', () => {
-    assert.deepEqual(readLimits('p50>1s, failed>0.5%,rate<400,slowest<2s')(figures), [
+    assert.deepEqual(readLimits('p50>1s, failed>0.5%,rate<400,slowest<2s')(statistics), [
       'failed>0.5%: it was 1 %',
       'slowest<2s: it was 1.00 s',
     ]);
@@ -45,7 +45,7 @@ describe('the figures of a benchmark', () => {
       assert.throws(() => readLimits(text), { code: 'INVALID_ARGUMENT' }));
 
   it('are zero without calls', () => {
-    assert.deepEqual(new BenchResult().figures(1), {
+    assert.deepEqual(new BenchResult().statistics(1), {
       ...{ calls: 0, callsPerSecond: 0, failedShare: 0, p50Ms: 0, p90Ms: 0, p99Ms: 0, p999Ms: 0, slowestMs: 0 },
       outcomes: [],
     });
