@@ -55,7 +55,7 @@ function listCopies({ server, cluster }: ClusterNode, count: number): void {
   const service = new ViewService({
     server,
     viewStatus: cluster.viewStatus,
-    viewObstacle: undefined,
+    noViewReason: undefined,
     nodes: () => nodes,
     subscribe: (listener) => cluster.subscribe(listener),
     followLoads: (balancer) => cluster.followLoads(balancer),

@@ -1,6 +1,6 @@
 import { RpcError } from '../base/errors/rpc-error.ts';
 import type { Peer, Pem } from '../base/interfaces/transport.ts';
-import { ANY_NODE, namesAnyNode, namesNode, nodeIdIn, nodeName } from '../base/util/node-names.ts';
+import { ANY_NODE, isNodeCertificate, isValidForNode, nodeIdIn, nodeName } from '../base/util/node-names.ts';
 import { type NodeStatus, viewMethod } from '../cluster/admin/admin-protocol.ts';
 import { tagsText } from '../cluster/admin/event-text.ts';
 import { proofFor } from '../cluster/security/join-tokens.ts';
@@ -71,7 +71,8 @@ export function connectAsOperator(
  */
 export function expectNode({ nodeId, address }: NodeStatus, identity: ClientOptions): (peer: Peer) => void {
   return ({ certificate = { subjectNames: [] } }) => {
-    if (namesNode(certificate, nodeId) || (!namesAnyNode(certificate) && nameIn(identity.cert) === undefined)) return;
+    if (isValidForNode(certificate, nodeId) || (!isNodeCertificate(certificate) && nameIn(identity.cert) === undefined))
+      return;
     const message = `The certificate of ${address} is not that of node ${JSON.stringify(nodeId)}: it lacks the subject name URI:${nodeName(nodeId)}`;
     throw new RpcError('UNAUTHENTICATED', message);
   };

@@ -1,5 +1,5 @@
 import type { Pem } from '../base/interfaces/transport.ts';
-import { namesNode } from '../base/util/node-names.ts';
+import { isValidForNode } from '../base/util/node-names.ts';
 import type { ClusterOptions } from '../cluster/options.ts';
 import { parseCertificates } from '../transports/certs/pem.ts';
 
@@ -17,7 +17,7 @@ export function withSharedCertificate(options: ClusterOptions, cert: Pem): Clust
   return {
     ...options,
     authorize: ({ nodeId, certificate }) =>
-      certificate !== undefined && (own.equals(certificate.raw) || namesNode(certificate, nodeId)),
+      certificate !== undefined && (own.equals(certificate.raw) || isValidForNode(certificate, nodeId)),
   };
 }
 

@@ -82,7 +82,7 @@ export function warnOfWrongMethod(logger: Log, { name, idempotent, safe, maxAtte
  * Warns if `service` looks like a misspelling of a `known` service name. `usedIn` names the
  * function to which the program passed the name.
  */
-export function warnOfMisnamed(
+export function warnOfMisspelledService(
   logger: Log,
   { usedIn, service }: { usedIn: string; service: string },
   known: readonly string[],

@@ -168,7 +168,7 @@ export class ObservedHandlerCall extends HandlerCall {
   }
 
   override sendMessage(value: unknown, isBatched?: boolean): boolean {
-    if (!this.#hasSent && !this.isEnded) this.#observer.service?.serverFirstItems.note(this.#arrivedAt);
+    if (!this.#hasSent && !this.isEnded) this.#observer.service?.serverFirstItems.record(this.#arrivedAt);
     this.#hasSent = true;
     return super.sendMessage(value, isBatched);
   }
@@ -185,7 +185,7 @@ export class ObservedHandlerCall extends HandlerCall {
     meter?.end(ms, outcome);
     if (logger === undefined && !tap?.isOn) return;
     const served = { method: this.method.name, from: this.peer.address, ...outcomeFields(ms, outcome) };
-    tap?.note({ atMs: clock.wallNow(), ...served });
+    tap?.record({ atMs: clock.wallNow(), ...served });
     logger?.debug('call served', { ...served, trace_id: traceIdOf(this.metadata) });
   }
 

@@ -20,7 +20,7 @@ export class ThrottledLog {
    * constant text, and events with the same message and `key` count as repetitions. `fields` is
    * called only if a line is written.
    */
-  note(
+  record(
     level: 'warn' | 'error',
     message: string,
     { key, fields }: { readonly key: string; readonly fields: () => LogFields },

@@ -70,7 +70,7 @@ describe('the live page of a mesh', { skip: existsSync(CHROMIUM) ? false : `ther
       const livePage = new LivePage(await mesh.start(13), mesh.network.clock);
       http.on('request', (request, response) => {
         if (request.url === '/api/stream') stream = response;
-        void livePage.answer(request, response);
+        void livePage.respond(request, response);
       });
       await once(http.listen(0, '127.0.0.1'), 'listening');
       await page.goto(`http://127.0.0.1:${(http.address() as AddressInfo).port}`);

@@ -223,7 +223,7 @@ const expulsion = {
   reason: 'stolen',
   fingerprints: ['AA:BB', 'CC:DD'],
   shared: ['CC:DD'],
-  isVouchedFor: true,
+  isConfirmed: true,
 };
 const SECURITY_SAMPLES: readonly Buffer[] = [
   { keys: { ...createKeyring(''), key: KEY }, keyAgeMs: 5, expulsions: [] },

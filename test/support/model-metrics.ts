@@ -9,9 +9,9 @@ export async function modelAndCertificateMetrics(): Promise<string> {
   const { server } = await new TestCluster().node('gpu', { tags: { 'model:m': '' } });
   const usage = new ModelUsage();
   server.serviceMeters.of('model:m').usage = usage;
-  usage.noteRequest(500);
-  usage.noteRun('gpu:8000', '500');
-  usage.noteTokens('team', { input: 7, output: 1 });
+  usage.recordRequest(500);
+  usage.recordRun('gpu:8000', '500');
+  usage.recordTokens('team', { input: 7, output: 1 });
   const { cert, key } = await createSelfSigned(['localhost']);
   return metricsText(server) + metricsText(new Server({ cert, key }));
 }

@@ -19,7 +19,7 @@ export class ShellWatch {
     this.#names.add(node.nodeId);
     this.#observers.set(node, new Map());
     const order = new EventOrder();
-    for (const event of node.cluster.nodes().flatMap(toldBefore)) order.hear(node.nodeId, event);
+    for (const event of node.cluster.nodes().flatMap(toldBefore)) order.check(node.nodeId, event);
     node.cluster.subscribe((event) => this.#hear(node, order, event));
   }
 
@@ -51,7 +51,7 @@ export class ShellWatch {
   #hear(node: TestNode, order: EventOrder, event: MembershipEvent): void {
     if (!this.#observers.has(node)) return;
     try {
-      order.hear(node.nodeId, event);
+      order.check(node.nodeId, event);
     } catch (error) {
       this.#broken.push(error as InvariantError);
     }

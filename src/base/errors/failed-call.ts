@@ -34,10 +34,10 @@ export async function rejectCall(thrown: unknown, method: string): Promise<never
  * inner layer gets a new stack trace, because the inner layers can fill all ten frames that V8
  * records, which would hide the caller.
  */
-export function passedOn(thrown: unknown, method: string): RpcError {
+export function propagatedError(thrown: unknown, method: string): RpcError {
   const error = RpcError.from(thrown);
   if ((error.method ?? method) !== method || !Object.isExtensible(error)) return failedCall(error, method);
-  if (isCallOutcome(error)) Error.captureStackTrace(error, passedOn);
+  if (isCallOutcome(error)) Error.captureStackTrace(error, propagatedError);
   return callOutcome(Object.assign(error, { method }));
 }
 

@@ -263,7 +263,7 @@ export class ByteReader {
   /** Reads everything that is left, usually as a view of the input. */
   readRest(): Buffer {
     const rest = this.readRawView(this.remaining);
-    if (!this.isSharing) return unshared(rest);
+    if (!this.isSharing) return copyIfSmallView(rest);
     this.protectInput(rest.length);
     return rest;
   }
@@ -316,7 +316,7 @@ export class UnknownValueError extends MalformedBytesError {}
  * that a small value does not keep a large buffer in memory. The copy is not taken from Node's
  * buffer pool, because that memory is shared too. @internal
  */
-export function unshared(bytes: Buffer): Buffer {
+export function copyIfSmallView(bytes: Buffer): Buffer {
   if (bytes.length * 1.25 >= bytes.buffer.byteLength) return bytes;
   const copy = Buffer.allocUnsafeSlow(bytes.length);
   copy.set(bytes);

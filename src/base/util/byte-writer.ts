@@ -1,4 +1,4 @@
-import { MIN_SPARE_BYTES, takeSpare } from './spare-buffer.ts';
+import { MIN_POOLED_BYTES, takePooledBuffer } from './spare-buffer.ts';
 
 /**
  * A growable byte buffer. Frames, gossip messages and generated codecs all write into one.
@@ -171,7 +171,7 @@ export class ByteWriter {
 
   #grow(needed: number): void {
     const bytes = Math.max(needed, this.buffer.length * 2);
-    const grown = bytes <= MIN_SPARE_BYTES ? Buffer.allocUnsafeSlow(bytes) : takeSpare(bytes);
+    const grown = bytes <= MIN_POOLED_BYTES ? Buffer.allocUnsafeSlow(bytes) : takePooledBuffer(bytes);
     this.buffer.copy(grown, 0, 0, this.position);
     this.buffer = grown;
   }

@@ -9,14 +9,14 @@ export function nodeName(nodeId: string): string {
 }
 
 /** Whether the certificate is valid for this node, either by its id or by the wildcard. */
-export function namesNode(certificate: CertificateNames, nodeId: string): boolean {
+export function isValidForNode(certificate: CertificateNames, nodeId: string): boolean {
   return nodeNamesIn(certificate).some(
     (name) => name === `URI:${nodeName(nodeId)}` || name === `URI:${nodeName(ANY_NODE)}`,
   );
 }
 
 /** Whether the certificate is valid for at least one node. */
-export function namesAnyNode(certificate: CertificateNames): boolean {
+export function isNodeCertificate(certificate: CertificateNames): boolean {
   return nodeNamesIn(certificate).length > 0;
 }
 
@@ -24,7 +24,7 @@ export function namesAnyNode(certificate: CertificateNames): boolean {
  * Whether the certificate is valid for at least one of `nodeIds`, and for no node outside that
  * list.
  */
-export function namesOnly(certificate: CertificateNames, nodeIds: readonly string[]): boolean {
+export function isValidOnlyForNodes(certificate: CertificateNames, nodeIds: readonly string[]): boolean {
   const names = nodeNamesIn(certificate);
   return (
     names.length > 0 &&
@@ -47,7 +47,7 @@ export function nodeIdIn(certificate: CertificateNames): string | undefined {
  */
 export function soleNodeIdIn(certificate: CertificateNames): string | undefined {
   const nodeId = nodeIdIn(certificate);
-  return nodeId !== undefined && namesOnly(certificate, [nodeId]) ? nodeId : undefined;
+  return nodeId !== undefined && isValidOnlyForNodes(certificate, [nodeId]) ? nodeId : undefined;
 }
 
 function nodeNamesIn({ subjectNames, isSelfSigned }: CertificateNames): readonly string[] {

@@ -14,7 +14,7 @@ let pooledBytes = 0;
  * Returns an uninitialized buffer of at least `bytes` bytes. It is the smallest pooled buffer that
  * fits and is not much too large, or a newly allocated buffer if there is none.
  */
-export function takeSpare(bytes: number): Buffer {
+export function takePooledBuffer(bytes: number): Buffer {
   let best = -1;
   for (let i = 0; i < pooledBuffers.length; i++) {
     const { byteLength } = pooledBuffers[i] as ArrayBufferLike;
@@ -34,9 +34,9 @@ export function takeSpare(bytes: number): Buffer {
  * write that memory afterwards. The pool accepts buffers from {@link MIN_POOLED_BYTES} to 2 MiB,
  * and keeps the most recent 8 MiB.
  */
-export function leaveSpare(buffer: Buffer): void {
+export function releaseToBufferPool(buffer: Buffer): void {
   const memory = buffer.buffer;
-  if (memory.byteLength < MIN_SPARE_BYTES || memory.byteLength > MAX_POOLED_BYTES) return;
+  if (memory.byteLength < MIN_POOLED_BYTES || memory.byteLength > MAX_POOLED_BYTES) return;
   pooledBuffers.push(memory);
   pooledBytes += memory.byteLength;
   while (pooledBytes > MAX_TOTAL_BYTES) pooledBytes -= (pooledBuffers.shift() as ArrayBufferLike).byteLength;
@@ -53,7 +53,7 @@ export function takeBlock(): Buffer {
 }
 
 /** Returns a block to the free list, which keeps up to 4 MiB. The caller must not use it again. */
-export function leaveBlock(block: Buffer): void {
+export function releaseBlock(block: Buffer): void {
   if (freeBlocks.length < MAX_BLOCKS) freeBlocks.push(block);
 }
 
@@ -70,7 +70,7 @@ function roundUp(bytes: number): number {
  * The smallest buffer that is pooled. From this size on, an allocation gets its memory from the
  * operating system, which is expensive.
  */
-export const MIN_SPARE_BYTES = 65_536;
+export const MIN_POOLED_BYTES = 65_536;
 const MAX_POOLED_BYTES = 2_097_152;
 /** The most memory that the pool retains, for example after a burst of large messages. */
 const MAX_TOTAL_BYTES = 8_388_608;

@@ -78,7 +78,11 @@ export function backoffMs(failures: number, settings: BackoffSettings, random: {
  * Returns the retry delay that a server requested in an error's `retryAfterMs`, capped at 10
  * seconds.
  */
-export function askedPauseMs({ retryAfterMs }: { readonly retryAfterMs: number | undefined }): number | undefined {
+export function cappedRetryAfterMs({
+  retryAfterMs,
+}: {
+  readonly retryAfterMs: number | undefined;
+}): number | undefined {
   return retryAfterMs === undefined ? undefined : Math.min(retryAfterMs, MAX_RETRY_DELAY_MS);
 }
 

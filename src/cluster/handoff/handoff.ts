@@ -8,8 +8,8 @@
  */
 import { type HandoffEffect, type HandoffView, hasLostHalf, MAX_WAIT_MS } from './effects.ts';
 import type { HandoffPeer } from './key-peer.ts';
-import { KeyPeers } from './key-peers.ts';
-import { Releases } from './releases.ts';
+import { PeerTable } from './key-peers.ts';
+import { ListenerProgress } from './releases.ts';
 import { KeyAssignment, outranks } from './share.ts';
 import { type NodeInstance, type OwnershipStatus, type Phase, wantsKeys } from './standing.ts';
 
@@ -42,8 +42,8 @@ interface HandoffOptions {
  */
 export class Handoff {
   readonly #options: HandoffOptions;
-  readonly #peers = new KeyPeers();
-  readonly #listeners: Releases;
+  readonly #peers = new PeerTable();
+  readonly #listeners: ListenerProgress;
   readonly #effects: HandoffEffect[] = [];
   #view: HandoffView;
   #state: { readonly phase: Phase; readonly since: number } = { phase: 'idle', since: 0 };
@@ -60,7 +60,7 @@ export class Handoff {
   constructor(view: HandoffView, options: HandoffOptions) {
     this.#view = view;
     this.#options = options;
-    this.#listeners = new Releases(new KeyAssignment(view.self));
+    this.#listeners = new ListenerProgress(new KeyAssignment(view.self));
   }
 
   get phase(): Phase {
@@ -395,7 +395,7 @@ export class Handoff {
     }
   }
 
-  #statusFor(peer: HandoffPeer, { digest, instances }: ReturnType<KeyPeers['holders']>, now: number): OwnershipStatus {
+  #statusFor(peer: HandoffPeer, { digest, instances }: ReturnType<PeerTable['holders']>, now: number): OwnershipStatus {
     const { self } = this.#view;
     const { finished, started } = this.#listeners;
     const claims = wantsKeys(this.phase) || finished.isOwner || started.isOwner;

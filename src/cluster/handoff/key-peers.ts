@@ -5,7 +5,7 @@ import { type Claimant, outranks } from './share.ts';
 import type { NodeInstance } from './standing.ts';
 
 /** The other workers of a service, with the queries to them and the takeovers of their keys. */
-export class KeyPeers {
+export class PeerTable {
   readonly #byId = new Map<string, HandoffPeer>();
   /**
    * The peers whose keys the local worker has taken over. The list is cached, because

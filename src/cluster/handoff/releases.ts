@@ -6,7 +6,7 @@ import type { KeyAssignment } from './share.ts';
  * The listeners process one assignment at a time. If the assignment changes several times while
  * they run, they get only the newest assignment next.
  */
-export class Releases {
+export class ListenerProgress {
   /**
    * The last assignment whose listeners have finished. The application has state only for keys in
    * this assignment or in {@link started}.

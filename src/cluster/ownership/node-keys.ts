@@ -84,7 +84,7 @@ export class NodeKeys implements LocalKeys {
       if (!this.has(service) && !this.#isStopped) this.#start(service);
   }
 
-  pass(service: string, keyed: KeyedCall): unknown {
+  dispatch(service: string, keyed: KeyedCall): unknown {
     const keys = this.#services.get(service);
     return keys ? keys.dispatch(keyed) : keyed.refuse('it has left its cluster');
   }

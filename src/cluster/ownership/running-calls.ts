@@ -38,7 +38,7 @@ export class RunningCalls {
   run(keyed: KeyedCall): unknown {
     if (keyed.call.method.kind !== 'unary') {
       this.#streams.add(keyed);
-      keyed.own.whenOver(() => this.#streams.delete(keyed));
+      keyed.own.whenEnded(() => this.#streams.delete(keyed));
       return keyed.handle();
     }
     const result = keyed.handle();

@@ -3,7 +3,7 @@ import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock, LogFields, ScheduledTask } from '../../base/interfaces/environment.ts';
 import { assertNever } from '../../base/util/assert-never.ts';
 import { Deferred, waitFor } from '../../base/util/wait.ts';
-import type { WaitingFigures } from '../../rpc/meters/service-meter.ts';
+import type { WaitingStats } from '../../rpc/meters/service-meter.ts';
 import type { KeyedCall } from '../../rpc/server/keyed-call.ts';
 import type { ThrottledLog } from '../../rpc/throttled-log.ts';
 import { refusedBecause } from '../../rpc/wire/payloads.ts';
@@ -63,7 +63,7 @@ export class ServiceKeys {
   }
 
   /** How many calls wait for their keys, and how long the oldest call has waited. */
-  get waitingStats(): WaitingFigures {
+  get waitingStats(): WaitingStats {
     const [oldest] = this.#held.values();
     return { waiting: this.#held.size, longestWaitMs: oldest ? Math.round(this.#parts.clock.now() - oldest.since) : 0 };
   }
@@ -217,7 +217,7 @@ export class ServiceKeys {
 
   #warn(about: keyof typeof WARNINGS, fields: LogFields): void {
     const { log, service } = this.#parts;
-    log.note('warn', WARNINGS[about], {
+    log.record('warn', WARNINGS[about], {
       key: `${service} ${Object.values(fields)}`,
       fields: () => ({ service, ...fields }),
     });

@@ -2,7 +2,7 @@ import type { RpcError } from '../../base/errors/rpc-error.ts';
 import { assertNever } from '../../base/util/assert-never.ts';
 import { type DeadlineEntry, NOT_IN_HEAP } from '../../base/util/deadlines.ts';
 import { hashText } from '../../base/util/hash-text.ts';
-import { askedPauseMs } from '../../base/util/wait.ts';
+import { cappedRetryAfterMs } from '../../base/util/wait.ts';
 import type { CallHandle, CallOptions } from '../../rpc/channel.ts';
 import type { Failure } from '../../rpc/retry/failure.ts';
 import type { RetryBudget } from '../../rpc/retry/retry-budget.ts';
@@ -179,7 +179,7 @@ export class AttemptMonitor implements DeadlineEntry {
         stats.recordMissing(this.#nodeId, now, error.code === 'FAILED_PRECONDITION');
         return 'none';
       case 'paused':
-        stats.pauseUntil(this.#nodeId, now + (askedPauseMs(error) ?? 0));
+        stats.pauseUntil(this.#nodeId, now + (cappedRetryAfterMs(error) ?? 0));
         return 'none';
       case 'unreachable':
       case 'lost':

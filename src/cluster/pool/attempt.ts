@@ -1,6 +1,6 @@
 import { isFromShutdown, RpcError } from '../../base/errors/rpc-error.ts';
 import type { AnySignal } from '../../base/util/abort.ts';
-import { askedPauseMs } from '../../base/util/wait.ts';
+import { cappedRetryAfterMs } from '../../base/util/wait.ts';
 import { withSignal } from '../../rpc/call-signal.ts';
 import type { CallHandle, CallOptions } from '../../rpc/channel.ts';
 import { countedError, type MethodMeter } from '../../rpc/meters/call-meter.ts';
@@ -203,7 +203,7 @@ export class Attempt implements CallHandle {
     );
     this.monitor.released();
     if (this.#followsKey) route.context.keyedStreams.delete(this);
-    if (error !== undefined && isFull) route.capacity.refused(this.window, askedPauseMs(error), options.priority);
+    if (error !== undefined && isFull) route.capacity.refused(this.window, cappedRetryAfterMs(error), options.priority);
     else route.capacity.end(this.window);
     this.#loadToken.release();
   }

@@ -2,7 +2,7 @@
  * Broadcast (scatter-gather): sends a call to every worker that has the call's service. Each worker
  * gets an ordinary call with the option `nodeId`, so the call waits for a free slot at that worker.
  */
-import { passedOn } from '../../base/errors/failed-call.ts';
+import { propagatedError } from '../../base/errors/failed-call.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { LazySignal } from '../../base/util/abort.ts';
 import { Queue } from '../../base/util/lists.ts';
@@ -94,7 +94,11 @@ async function callEach(pool: BroadcastPool, call: BroadcastCall): Promise<Worke
       workers.map((worker) =>
         pool.channel.unary(method, request, { ...options, nodeId: worker.nodeId }).then(
           (value): WorkerOutcome<unknown> => ({ worker, ok: true, value }),
-          (thrown: unknown): WorkerOutcome<unknown> => ({ worker, ok: false, error: passedOn(thrown, method.name) }),
+          (thrown: unknown): WorkerOutcome<unknown> => ({
+            worker,
+            ok: false,
+            error: propagatedError(thrown, method.name),
+          }),
         ),
       ),
     ),
@@ -183,7 +187,7 @@ class MergedStreams {
       else this.#arrived.push({ items, outcome: { worker, ok: true, value } });
     } catch (thrown) {
       this.#open.delete(items);
-      this.#arrived.push({ items, outcome: { worker, ok: false, error: passedOn(thrown, this.#method.name) } });
+      this.#arrived.push({ items, outcome: { worker, ok: false, error: propagatedError(thrown, this.#method.name) } });
     }
     this.#change.resolve();
   }

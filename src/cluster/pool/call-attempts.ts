@@ -54,7 +54,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
   readonly signal: AnySignal | undefined;
   readonly policy: RetryPolicy;
   readonly prefer: ClusterCall['prefer'];
-  readonly waitPolicy: ClusterCall['patience'];
+  readonly waitPolicy: ClusterCall['waitPolicy'];
   readonly startedAt: number;
   readonly deadlineAt: number;
   readonly waitForWorkerMs: number;
@@ -91,7 +91,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     this.policy = call.policy ?? new RetryPolicy(SINGLE_CALL);
     this.route = MethodRoute.of(context, call);
     this.prefer = call.prefer;
-    this.waitPolicy = call.patience;
+    this.waitPolicy = call.waitPolicy;
     this.#onWait = call.onWait;
     this.options = options;
     this.signal = sender.signal ?? signalOf(options);
@@ -304,7 +304,7 @@ export class CallAttempts<T> implements AttemptedCall, RacedCall<T> {
     const { context, method } = this.route;
     const { clock } = context.runtime;
     const check = async (): Promise<void> => {
-      if (await context.connections.client(worker).lacks(method.name)) throw unknownMethod(method);
+      if (await context.connections.client(worker).lacksMethod(method.name)) throw unknownMethod(method);
     };
     try {
       // If the signal or the deadline ends this wait, no error is needed here: the call that

@@ -165,7 +165,7 @@ class TimedStream<T> implements AsyncIterableIterator<T> {
     this.#firstItems = undefined;
     const startedAt = this.#clock.now();
     return this.#items.next().then((result) => {
-      if (!result.done) firstItems.note(startedAt);
+      if (!result.done) firstItems.record(startedAt);
       return result;
     });
   }

@@ -66,7 +66,7 @@ export interface ClusterCall {
    * For a request of the model gateway, returns what the request should wait for if no worker is
    * free.
    */
-  readonly patience?: (() => Patience) | undefined;
+  readonly waitPolicy?: (() => WaitPolicy) | undefined;
   /** Called when a request of the model gateway starts waiting for a worker. */
   readonly onWait?: (() => void) | undefined;
   /**
@@ -88,7 +88,7 @@ export interface ClusterCall {
  * - `slot`: the request waits only for a free slot at a worker that is ready.
  * - `nothing`: the request fails with `NOT_FOUND` unless a worker is free now.
  */
-export type Patience = 'worker' | 'slot' | 'nothing';
+export type WaitPolicy = 'worker' | 'slot' | 'nothing';
 
 /** The worker that was chosen for one attempt, as passed to {@link ClusterCall.open}. */
 export interface WorkerTarget {

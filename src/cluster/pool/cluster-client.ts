@@ -1,5 +1,5 @@
 import { expectInteger, expectNames, invalidArgument } from '../../base/errors/expect.ts';
-import { passedOn } from '../../base/errors/failed-call.ts';
+import { propagatedError } from '../../base/errors/failed-call.ts';
 import type { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Logger } from '../../base/interfaces/environment.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
@@ -309,7 +309,7 @@ export class ClusterClient {
    * Makes one of the library's internal calls to one worker, without occupying a slot and without
    * the pool's retries. @internal
    */
-  async ask<TRequest, T>(
+  async callInternal<TRequest, T>(
     worker: Worker,
     method: MethodDescriptor<TRequest, T>,
     call: { request: TRequest; timeoutMs: number },
@@ -445,7 +445,7 @@ export class ClusterClient {
           this.#connections.recordContact(worker);
           return { worker, ok: true, value };
         } catch (thrown) {
-          error = passedOn(thrown, method);
+          error = propagatedError(thrown, method);
           return { worker, ok: false, error };
         } finally {
           call.release();

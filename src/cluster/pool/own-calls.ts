@@ -1,4 +1,4 @@
-import { passedOn } from '../../base/errors/failed-call.ts';
+import { propagatedError } from '../../base/errors/failed-call.ts';
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock, ScheduledTask } from '../../base/interfaces/environment.ts';
 import { type AnySignal, onAbort } from '../../base/util/abort.ts';
@@ -154,7 +154,7 @@ export class OwnCalls {
     // Yield first, so that a loop that catches the error and calls again cannot block the event
     // loop.
     await this.#nextIteration();
-    throw passedOn(
+    throw propagatedError(
       new RpcError('CANCELLED', `${method} was not sent, because this ${this.owner.name} is closing or closed`, {
         notTaken: true,
       }),
@@ -363,7 +363,7 @@ class OwnStream<T> extends PullIterator<T> implements CallWatcher {
     if (!this.#isCancelled) return result;
     this.#isCancelled = false;
     const method = this.#call.method.name;
-    throw passedOn(
+    throw propagatedError(
       new RpcError('CANCELLED', `${method} was cancelled, because this ${this.#calls.owner.name} has closed`),
       method,
     );

@@ -1,4 +1,4 @@
-import { passedOn } from '../../base/errors/failed-call.ts';
+import { propagatedError } from '../../base/errors/failed-call.ts';
 import type { RpcError } from '../../base/errors/rpc-error.ts';
 import type { LogFields } from '../../base/interfaces/environment.ts';
 import { CallObservation } from '../../rpc/observed-calls.ts';
@@ -82,7 +82,7 @@ class ResponseOutcomeHandler implements OutcomeHandler<unknown, unknown> {
   }
 
   failed(thrown: unknown): never {
-    const error = passedOn(thrown, this.#method);
+    const error = propagatedError(thrown, this.#method);
     this.observation?.end(error, attemptFields(error));
     this.#end();
     throw error;

@@ -6,7 +6,12 @@ import type { Client } from '../../rpc/client/client.ts';
 import type { ClientOptions } from '../../rpc/client/client-options.ts';
 import { ConnectionPool } from '../../rpc/client/connection-pool.ts';
 import { DEFAULT_CALL_SETTINGS } from '../../rpc/engine/call-settings.ts';
-import { healthCheckMethod, KEPT_MS, outsideRoomMethod, roomMethod } from '../../rpc/health.ts';
+import {
+  healthCheckMethod,
+  outsideSlotReservationMethod,
+  SLOT_RESERVATION_MS,
+  slotReservationMethod,
+} from '../../rpc/health.ts';
 import { LogThrottle } from '../../rpc/throttled-log.ts';
 import type { PoolHost } from './pool-host.ts';
 import type { Worker } from './routing/worker.ts';
@@ -23,7 +28,7 @@ export interface WorkerConnectionsOptions {
 }
 
 /** Makes the calls to one worker. */
-export type WorkerClient = Pick<Client, 'unary' | 'stream' | 'lacks'>;
+export type WorkerClient = Pick<Client, 'unary' | 'stream' | 'lacksMethod'>;
 
 interface CapacityRequest {
   readonly service: string;
@@ -186,8 +191,8 @@ export class WorkerConnections {
     const metadata = this.#host.credentials?.(this.#pool.peer(worker));
     const options = { signal, priority, onResponseMetadata: () => reserved.resolve() };
     const offer = metadata
-      ? client.streamUnintercepted(roomMethod, service, { ...options, metadata })
-      : client.stream(outsideRoomMethod, service, options);
+      ? client.streamUnintercepted(slotReservationMethod, service, { ...options, metadata })
+      : client.stream(outsideSlotReservationMethod, service, options);
     await Promise.race([reserved.promise, offer.next()]).catch((thrown: unknown) => {
       if (metadata === undefined) this.#warnOfRefusal(worker, RpcError.from(thrown));
       return waitFor(undefined, { clock, ms: retryAfterMs, signal });
@@ -199,7 +204,7 @@ export class WorkerConnections {
     if (isUsed())
       await waitFor(
         offer.next().catch(() => undefined),
-        { clock, ms: KEPT_MS },
+        { clock, ms: SLOT_RESERVATION_MS },
       );
     await offer.return?.().catch(() => undefined);
     removeAbortListener();
@@ -263,7 +268,7 @@ export class WorkerConnections {
       try {
         // Use a longer timeout than calls do. A handshake takes several iterations of the worker's
         // event loop, and each iteration is long when the worker is busy.
-        await this.#pool.client(worker).connectPatiently(TIMEOUT_FACTOR);
+        await this.#pool.client(worker).connectWithLongerTimeout(TIMEOUT_FACTOR);
         if (!needsReconnect()) return;
         this.#unreachable.delete(nodeId);
         this.#stillUnreachable.delete(nodeId);

@@ -5,7 +5,7 @@ import { systemClock, systemRandom } from '../../base/system/system-clock.ts';
 import { adapt } from '../../base/util/adapters.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
 import { keepRecent } from '../../base/util/lists.ts';
-import { warnOfMisnamed, warnOfWrongTypes, warnOnce } from '../../rpc/mistakes.ts';
+import { warnOfMisspelledService, warnOfWrongTypes, warnOnce } from '../../rpc/mistakes.ts';
 import { isWorkerFault } from '../../rpc/retry/failure.ts';
 import type { MembershipEvent } from '../swim/effects.ts';
 import { isActive, type NodeInfo, type Tags } from '../swim/node-info.ts';
@@ -327,7 +327,7 @@ export class WorkerRegistry {
    * @internal
    */
   recordRefusal(nodeId: string, affinity: Affinity): void {
-    this.#strategy.affinities?.noteRefusal(nodeId, affinity);
+    this.#strategy.affinities?.recordRefusal(nodeId, affinity);
   }
 
   /** Returns the pool of workers that match a filter. Equal filters share a pool. @internal */
@@ -392,7 +392,7 @@ export class WorkerRegistry {
    * @internal
    */
   noWorkerError(pool: CandidatePool = this.poolOf(), nodeId?: string): RpcError {
-    const listingError = this.source.listing?.obstacle();
+    const listingError = this.source.listing?.lastError();
     if (listingError) return new RpcError(listingError.code, listingError.message, { notTaken: true });
     const workerFilter = this.#workerFilter;
     if (nodeId === undefined)
@@ -418,7 +418,7 @@ export class WorkerRegistry {
     const { service = '', matching } = pool.updated();
     const logger = this.source.runtime?.logger;
     if (!logger || matching.some(({ services }) => services?.includes(service))) return;
-    warnOfMisnamed(logger, { usedIn, service }, announcedServices(this.source.nodes()));
+    warnOfMisspelledService(logger, { usedIn, service }, announcedServices(this.source.nodes()));
     // Ignore the caller's filter here, because a filter that matches no worker may be intentional.
     // Skip this warning for `onOwnersChange`, because the workers may get their tags later.
     const elsewhere = usedIn === 'onOwnersChange' ? undefined : this.findElsewhere(this.poolOf().withService(service));

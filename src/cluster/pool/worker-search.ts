@@ -17,7 +17,7 @@ export interface SearchingCall {
   readonly signal: AnySignal | undefined;
   readonly policy: RetryPolicy;
   readonly prefer?: ClusterCall['prefer'];
-  readonly waitPolicy?: ClusterCall['patience'];
+  readonly waitPolicy?: ClusterCall['waitPolicy'];
   readonly startedAt: number;
   readonly deadlineAt: number;
   readonly maxAttempts: number;
@@ -89,7 +89,7 @@ export class WorkerSearch {
   }
 
   #unavailable(now: number, missing: NodeIds = this.#route.stats.missing(now)): readonly NodeIds[] {
-    return this.#route.unavailable(missing, this.#call.policy.unfit);
+    return this.#route.unavailable(missing, this.#call.policy.incompatibleWorkers);
   }
 
   /**
@@ -116,7 +116,7 @@ export class WorkerSearch {
       // are chosen last.
       deprioritized: capacity.workersWithoutReservation
         ? [capacity.workersWithoutReservation]
-        : listSets(this.#disconnectedWorkers, policy.avoided),
+        : listSets(this.#disconnectedWorkers, policy.failedWorkers),
       preferred,
       failing: preferred.length === 0 ? NO_SETS : stats.failing(now, policy.rules.isRelayed),
     };
@@ -165,7 +165,7 @@ export class WorkerSearch {
    */
   alternatives({ kind, error }: Failure, now: number): RetryFacts['alternatives'] {
     const route = this.#route;
-    const { unfit: incompatible, isTooNew } = this.#call.policy;
+    const { incompatibleWorkers: incompatible, isTooNew } = this.#call.policy;
     if (isTooNew && (kind === 'missing' || kind === 'incompatible' || kind === 'unreachable'))
       return route.hasPossibleDecoder(incompatible) ? 'otherWorker' : 'noWorker';
     if (kind === 'full' || (kind === 'missing' && route.stats.mayBecomeAvailable)) return 'otherWorker';
@@ -190,7 +190,7 @@ export class WorkerSearch {
   queueKey(): QueueKey {
     const { capacity, address, context } = this.#route;
     const first = this.baseQueueKey();
-    const { avoided: everFailed, unfit: incompatible } = this.#call.policy;
+    const { failedWorkers: everFailed, incompatibleWorkers: incompatible } = this.#call.policy;
     if (address !== undefined || (everFailed === undefined && incompatible === undefined)) return first;
     const now = context.runtime.clock.now();
     const failed = this.#failedWorkers(now);
@@ -220,11 +220,11 @@ export class WorkerSearch {
    */
   #failedWorkers(now: number): ReadonlySet<string> | ReadonlyMap<string, true> {
     const { policy, deadlineAt, maxAttempts } = this.#call;
-    if (policy.avoided === undefined || policy.rules.isRelayed) return policy.avoided ?? NO_WORKERS;
+    if (policy.failedWorkers === undefined || policy.rules.isRelayed) return policy.failedWorkers ?? NO_WORKERS;
     const maxWaitMs = policy.hasSpareAttempt(maxAttempts, now)
       ? Math.min(this.#route.context.waitForWorkerMs, deadlineAt - now)
       : Math.min(LAST_ATTEMPT_WAIT_MS, 9 * (deadlineAt - now));
-    return now - this.#failedAt < maxWaitMs ? policy.avoided : NO_WORKERS;
+    return now - this.#failedAt < maxWaitMs ? policy.failedWorkers : NO_WORKERS;
   }
 }
 

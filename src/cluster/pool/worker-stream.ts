@@ -1,5 +1,5 @@
 import { AsyncResource } from 'node:async_hooks';
-import { passedOn } from '../../base/errors/failed-call.ts';
+import { propagatedError } from '../../base/errors/failed-call.ts';
 import { callOutcome, RpcError } from '../../base/errors/rpc-error.ts';
 import type { LogFields } from '../../base/interfaces/environment.ts';
 import { LazySignal, onAbort } from '../../base/util/abort.ts';
@@ -202,7 +202,7 @@ export class WorkerStream<T> extends PullIterator<T> {
     this.#hasCallerSeenEnd = true;
     this.#end();
     this.#abort();
-    throw passedOn(error, this.#call.method.name);
+    throw propagatedError(error, this.#call.method.name);
   }
 
   #abort(): void {

@@ -219,7 +219,7 @@ export class WorkerWait {
       this.#stuckSince = undefined;
       return Number.POSITIVE_INFINITY;
     }
-    const { isTooNew, unfit: incompatible } = this.#call.policy;
+    const { isTooNew, incompatibleWorkers: incompatible } = this.#call.policy;
     if (isTooNew && !this.#route.hasPossibleDecoder(incompatible)) return 0;
     this.#stuckSince ??= now;
     // Keep this order of operations. Otherwise floating-point rounding could leave a remainder that
@@ -234,7 +234,7 @@ export class WorkerWait {
    * appear.
    */
   get hasBusyWorker(): boolean {
-    return this.#route.hasBusyWorker(this.#call.policy.unfit);
+    return this.#route.hasBusyWorker(this.#call.policy.incompatibleWorkers);
   }
 
   #recordWaiting(priority: number): () => void {

@@ -70,7 +70,7 @@ export class ExpulsionLimit {
   /**
    * Splits the decisions that a peer has reported into those to accept and the rejected expulsions.
    */
-  weigh(reported: readonly Expulsion[], context: ReportContext): FilteredExpulsions {
+  filter(reported: readonly Expulsion[], context: ReportContext): FilteredExpulsions {
     const { from, known } = context;
     // Forget the confirmations of expelled nodes. Otherwise any member that turns malicious later
     // would already have the second confirmation that it needs.

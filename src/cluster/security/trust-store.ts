@@ -214,7 +214,7 @@ export class TrustStore {
     const reported = this.#plausibleDecisions(theirs, from);
     const revoked = this.#limit.revokeFromExpelledPeer(reported, from);
     if (revoked.length > 0) this.#setExpulsions(this.#without(revoked));
-    const { accepted, rejected } = this.#limit.weigh(reported, { from, known: this.#expulsions, isWaitingForSeed });
+    const { accepted, rejected } = this.#limit.filter(reported, { from, known: this.#expulsions, isWaitingForSeed });
     const notYetExpelled = accepted.filter(({ nodeId }) => !this.isExpelled(nodeId));
     this.#merge(accepted);
     // Adopt the keys only after the expulsions. New keys are passed on at once, and must not reach

@@ -337,7 +337,7 @@ export class Route<TRequest, TResponse> {
   #eventId(count: number, item: TResponse): string {
     const id = `${count}.${this.#json.toBytes(item).toString('base64url')}`;
     if (id.length > LONG_ID_BYTES) {
-      this.#parts.log.note(
+      this.#parts.log.record(
         'warn',
         'an event id may be too long for a header, so an EventSource cannot resume after it: send smaller items',
         {
@@ -467,7 +467,7 @@ export class Route<TRequest, TResponse> {
     const { name: method } = this.#parts.method;
     const { code, message } = RpcError.from(thrown);
     const worker = failedWorkerOf(thrown);
-    this.#parts.log.note('warn', 'a call over HTTP failed', {
+    this.#parts.log.record('warn', 'a call over HTTP failed', {
       key: `${method} ${code} ${worker}`,
       // An error that is not an `RpcError` was thrown by `chooseOptions`, so its stack trace is
       // logged to show where.

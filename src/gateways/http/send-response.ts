@@ -25,7 +25,7 @@ export function unreadResponses(
   log: ThrottledLog,
 ): BufferedResponses<ServerResponse> {
   return new BufferedResponses(maxBufferedBytes, clock, (response) => {
-    log.note(
+    log.record(
       'warn',
       'too many large responses are unread, so the oldest was dropped: raise maxBufferedBytes if its client was only slow',
       {

@@ -131,8 +131,8 @@ export class AdminPort {
       case '/livez':
         return reply(response, 200, 'alive');
       case '/readyz': {
-        const { obstacles } = this.#server;
-        return reply(response, obstacles.length === 0 ? 200 : 503, obstacles.join('\n') || 'ready');
+        const { notReadyReasons } = this.#server;
+        return reply(response, notReadyReasons.length === 0 ? 200 : 503, notReadyReasons.join('\n') || 'ready');
       }
       case '/metrics':
         response.writeHead(200, { ...HEADERS, 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
@@ -141,7 +141,7 @@ export class AdminPort {
       case '/sd':
         return void this.#respondToDiscovery(request, response);
       default:
-        return void this.#page.answer(request, response);
+        return void this.#page.respond(request, response);
     }
   }
 
@@ -151,12 +151,12 @@ export class AdminPort {
    * cluster therefore responds with 503 instead of an incomplete list.
    */
   async #respondToDiscovery(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    if (this.#server.lifecycleObstacles.length === 0) await this.#targets.refresh();
-    const { lifecycleObstacles } = this.#server;
-    if (lifecycleObstacles.length > 0) {
+    if (this.#server.lifecycleNotReadyReasons.length === 0) await this.#targets.refresh();
+    const { lifecycleNotReadyReasons } = this.#server;
+    if (lifecycleNotReadyReasons.length > 0) {
       // Closing the connection lets the next request reach another node behind the same host name.
       response.setHeader('connection', 'close');
-      return reply(response, 503, lifecycleObstacles.join('\n'));
+      return reply(response, 503, lifecycleNotReadyReasons.join('\n'));
     }
     response.writeHead(200, { ...HEADERS, 'content-type': 'application/json' });
     response.end(JSON.stringify(this.#targets.list(request.headers.host)));

@@ -39,8 +39,8 @@ export interface MonitoredServer extends ServerReadings {
   readonly address: string | undefined;
   readonly cluster: ClusterMembership | undefined;
   readonly refusals: ReadonlyMap<string, number>;
-  readonly obstacles: readonly string[];
-  readonly lifecycleObstacles: readonly string[];
+  readonly notReadyReasons: readonly string[];
+  readonly lifecycleNotReadyReasons: readonly string[];
 }
 
 /** The objects from which the values of the metrics are read. */

@@ -1,6 +1,6 @@
 import { AsyncResource } from 'node:async_hooks';
 import { invalidArgument } from '../../base/errors/expect.ts';
-import { passedOn } from '../../base/errors/failed-call.ts';
+import { propagatedError } from '../../base/errors/failed-call.ts';
 import { changedError, RpcError } from '../../base/errors/rpc-error.ts';
 import type { Clock, Random } from '../../base/interfaces/environment.ts';
 import { type AnySignal, LazySignal } from '../../base/util/abort.ts';
@@ -157,7 +157,7 @@ class ResumedStream<TRequest, TResponse> extends PullIterator<TResponse> {
       if (this.#isEnded) return DONE;
       this.#end();
       this.#cancelSignal.abort();
-      throw passedOn(error, this.#call.method.name);
+      throw propagatedError(error, this.#call.method.name);
     } finally {
       if (--this.#pendingReads === 0) this.#lastRead = undefined;
     }

@@ -86,14 +86,14 @@ export class AdaptiveLimit {
   }
 
   /** Records that the calls in flight have reached the limit during this phase. */
-  noteReached(): void {
+  recordLimitReached(): void {
     this.#wasLimitReached = true;
   }
 
   /**
    * Records the duration of a call that has ended, or that its caller abandoned after a long time.
    */
-  noteEnd(startedAt: number, now: number, isAbandoned = false): void {
+  recordDuration(startedAt: number, now: number, isAbandoned = false): void {
     if (startedAt < this.#phaseStartedAt) return;
     const ms = Math.max(now - startedAt, MIN_DURATION_MS);
     const logMs = Math.log(ms);

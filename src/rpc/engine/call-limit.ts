@@ -85,7 +85,7 @@ export class CallLimit {
       this.#reservationFactor = Math.max(1, limitFactor);
       return false;
     }
-    this.#max.noteReached();
+    this.#max.recordLimitReached();
     this.#watchForStuck();
     return true;
   }
@@ -145,7 +145,7 @@ export class CallLimit {
       this.#stuckTimer?.cancel();
       this.#stuckTimer = undefined;
       this.#max.recordSlotFreed(startedAt);
-      if (endedAt !== undefined) this.#max.noteEnd(startedAt, endedAt, isAbandoned);
+      if (endedAt !== undefined) this.#max.recordDuration(startedAt, endedAt, isAbandoned);
     }
     if (this.hasWaiting) this.#reserveFreeSlots();
   }

@@ -1,8 +1,8 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 import type { Lane, LaneHandler, MemoryLender } from '../../base/interfaces/transport.ts';
-import { unshared } from '../../base/util/byte-reader.ts';
+import { copyIfSmallView } from '../../base/util/byte-reader.ts';
 import { LinkedList, Queue } from '../../base/util/lists.ts';
-import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../../base/util/spare-buffer.ts';
+import { MIN_POOLED_BYTES, releaseToBufferPool, takePooledBuffer } from '../../base/util/spare-buffer.ts';
 import type { Traffic } from '../meters/call-meter.ts';
 import { type Frame, FrameBuffer, FrameType } from '../wire/frame.ts';
 import { FrameDecoder } from '../wire/frame-decoder.ts';
@@ -320,7 +320,7 @@ export class FrameLane implements LaneHandler {
     // A client that does not read decides how long these frames stay queued. So a server copies
     // them, because a view would keep a buffer alive that is several times the size that is
     // counted.
-    this.#write(this.isBlocked && this.#owner.isServer ? unshared(frames) : frames);
+    this.#write(this.isBlocked && this.#owner.isServer ? copyIfSmallView(frames) : frames);
   }
 
   #write(frames: Buffer, lender?: MemoryLender): void {
@@ -370,11 +370,11 @@ class LentBuffer implements MemoryLender {
   readonly bytes: Buffer;
 
   constructor(length: number) {
-    this.bytes = takeSpare(Math.max(length, MIN_SPARE_BYTES)).subarray(0, length);
+    this.bytes = takePooledBuffer(Math.max(length, MIN_POOLED_BYTES)).subarray(0, length);
   }
 
   onWritten(): void {
-    leaveSpare(this.bytes);
+    releaseToBufferPool(this.bytes);
   }
 }
 

@@ -1,6 +1,6 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { type LinkedList, Queue } from '../../base/util/lists.ts';
-import { leaveSpare } from '../../base/util/spare-buffer.ts';
+import { releaseToBufferPool } from '../../base/util/spare-buffer.ts';
 import {
   FRAME_HEADER_BYTES,
   FrameFlag,
@@ -417,6 +417,6 @@ export class Fragments {
       target.writeUInt32LE(this.#callId, at + 4);
       at += FRAME_HEADER_BYTES + payload.copy(target, at + FRAME_HEADER_BYTES, from, from + size);
     }
-    if (this.isEmpty) leaveSpare(payload);
+    if (this.isEmpty) releaseToBufferPool(payload);
   }
 }

@@ -1,6 +1,6 @@
 import { peerError, RpcError } from '../../base/errors/rpc-error.ts';
 import type { CloseInfo, Connection } from '../../base/interfaces/transport.ts';
-import { unshared } from '../../base/util/byte-reader.ts';
+import { copyIfSmallView } from '../../base/util/byte-reader.ts';
 import { YieldCounter } from '../../base/util/scheduler.ts';
 import type { Traffic } from '../meters/call-meter.ts';
 import { type Frame, FrameFlag, FrameType } from '../wire/frame.ts';
@@ -327,7 +327,7 @@ export class ServerCalls implements ConnectionCalls, CallOwner, StallingCalls {
     const hasSlot = this.abandoned === 0 || this.#freeSlots >= 0;
     if (call.isAlwaysTaken || (hasSlot && (call.inbound || this.#backpressure.hasCapacity())))
       this.#run(call, bytes, start, end);
-    else this.#queueRequest(call, unshared(bytes.subarray(start, end)));
+    else this.#queueRequest(call, copyIfSmallView(bytes.subarray(start, end)));
   }
 
   #queueRequest(call: ServerCall, request: Buffer): void {

@@ -1,5 +1,5 @@
 import { MalformedBytesError } from '../../base/util/byte-reader.ts';
-import { BLOCK_BYTES, leaveBlock, takeBlock } from '../../base/util/spare-buffer.ts';
+import { BLOCK_BYTES, releaseBlock, takeBlock } from '../../base/util/spare-buffer.ts';
 import { type Frame, FrameFlag } from '../wire/frame.ts';
 
 /**
@@ -181,7 +181,7 @@ export class MessageAssembler {
   #reset(): void {
     this.isPartial = false;
     if (this.#fragments.length > 0) this.#fragments = [];
-    this.#blocks?.forEach(leaveBlock);
+    this.#blocks?.forEach(releaseBlock);
     this.#blocks = undefined;
     this.#receivedBytes = 0;
     this.#heldBytes = 0;

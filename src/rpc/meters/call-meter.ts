@@ -132,7 +132,7 @@ export class MethodMeter {
     const code = error === undefined ? 0 : ERROR_CODES[error.code];
     const durations = this.#durations[code] ?? new Durations();
     this.#durations[code] = durations;
-    durations.note(durationMs);
+    durations.record(durationMs);
   }
 
   /** Returns a histogram of call durations for each status with which calls have ended. */
@@ -212,7 +212,7 @@ export class Durations {
   readonly #counts = new Float64Array(BOUNDS_MS.length + 1);
   readonly #sumsMs = new Float64Array(BOUNDS_MS.length + 1);
 
-  note(ms: number): void {
+  record(ms: number): void {
     const bucketIndex = bucketIndexOf(ms);
     this.#counts[bucketIndex] = (this.#counts[bucketIndex] as number) + 1;
     this.#sumsMs[bucketIndex] = (this.#sumsMs[bucketIndex] as number) + ms;

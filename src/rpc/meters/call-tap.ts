@@ -46,7 +46,7 @@ export class CallTap {
     return this.#timer !== undefined;
   }
 
-  note(call: TappedCall): void {
+  record(call: TappedCall): void {
     if (this.isOn && this.#calls.push(call) > 2 * KEPT_CALLS) this.#dropOldest(KEPT_CALLS);
   }
 

@@ -12,16 +12,16 @@ export class ModelUsage {
   /** The tokens used, by the name of the API key. The name is empty if the gateway has no keys. */
   readonly tokens: Map<string, TokenCounts> = new Map();
 
-  noteRequest(status: number): void {
+  recordRequest(status: number): void {
     this.requests.set(status, (this.requests.get(status) ?? 0) + 1);
   }
 
-  noteRun(server: string, outcome: RunOutcome): void {
+  recordRun(server: string, outcome: RunOutcome): void {
     const outcomes = entryOf(this.runs, server, () => new Map<RunOutcome, number>());
     outcomes.set(outcome, (outcomes.get(outcome) ?? 0) + 1);
   }
 
-  noteTokens(keyName: string, { input, output }: TokenCounts): void {
+  recordTokens(keyName: string, { input, output }: TokenCounts): void {
     const sums = entryOf(this.tokens, keyName, () => ({ input: 0, output: 0 }));
     sums.input += input;
     sums.output += output;

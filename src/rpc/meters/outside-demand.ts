@@ -61,7 +61,7 @@ export class OutsideDemand {
 /** Returns the combined demand of two reports for the same service. */
 export function addDemand(a: Demand, b: Demand): Demand {
   const longestWaitMs = Math.max(a.longestWaitMs, b.longestWaitMs);
-  const avoided = [...new Set([...(a.avoided ?? []), ...(b.avoided ?? [])])].slice(0, MAX_AVOIDED);
+  const avoided = [...new Set([...(a.avoided ?? []), ...(b.avoided ?? [])])].slice(0, MAX_EJECTED_WORKERS);
   return {
     name: a.name,
     waiting: a.waiting + b.waiting,
@@ -80,7 +80,7 @@ function hasCalls({ waiting, running }: Demand): boolean {
 }
 
 /** The maximum number of ejected workers that one {@link Demand} lists. */
-export const MAX_AVOIDED = 100;
+export const MAX_EJECTED_WORKERS = 100;
 const REPORT_EXPIRY_MS = 5_000;
 /**
  * Limits the number of services, because callers choose the service names, and each name adds a

@@ -34,7 +34,7 @@ export class ServiceMeters {
    * may serve their keys. The functions are called only when statistics are read. {@link demand}
    * does not include these calls, because their callers already count them as running.
    */
-  readonly keyWaits: Map<string, () => WaitingFigures> = new Map();
+  readonly keyWaits: Map<string, () => WaitingStats> = new Map();
   /**
    * The model servers that this node calls directly, without a sidecar, by name. Their slots are
    * included in the node's metrics, but not in the report that the node gives about itself.
@@ -80,7 +80,7 @@ export class ServiceMeters {
 }
 
 /** The number of waiting calls, and how long the oldest of them has waited. */
-export type WaitingFigures = Pick<Demand, 'waiting' | 'longestWaitMs'>;
+export type WaitingStats = Pick<Demand, 'waiting' | 'longestWaitMs'>;
 
 /**
  * The number of calls of a service (or other row) that are running at this node, and the limit on
@@ -158,7 +158,7 @@ export class ServiceMeter {
     this.#waiting.add(wait);
     return () => {
       this.#waiting.delete(wait);
-      this.waits.note(this.#clock.now() - enteredAt);
+      this.waits.record(this.#clock.now() - enteredAt);
     };
   }
 }
@@ -178,10 +178,10 @@ export class FirstItems {
   }
 
   /** Records that the first item has just arrived for a stream that began at `startedAt`. */
-  note(startedAt: number): void {
+  record(startedAt: number): void {
     const at = this.#clock.now();
     this.#recentSamples[this.all.count % MAX_RECENT] = { at, ms: at - startedAt };
-    this.all.note(at - startedAt);
+    this.all.record(at - startedAt);
   }
 
   /**

@@ -8,7 +8,7 @@ import type { ErrorCode } from '../../base/errors/codes.ts';
 import { changedError, INNER_TIMEOUT_KEY, isFromShutdown, type RpcError } from '../../base/errors/rpc-error.ts';
 import type { Random } from '../../base/interfaces/environment.ts';
 import { keepRecent } from '../../base/util/lists.ts';
-import { askedPauseMs, type BackoffSettings, backoffMs } from '../../base/util/wait.ts';
+import { type BackoffSettings, backoffMs, cappedRetryAfterMs } from '../../base/util/wait.ts';
 import type { Failure } from './failure.ts';
 import type { RetryBudget } from './retry-budget.ts';
 
@@ -156,7 +156,7 @@ export class RetryPolicy {
   /**
    * The node ids of the workers that have failed this call, and that later attempts should avoid.
    */
-  get avoided(): ReadonlyMap<string, true> | undefined {
+  get failedWorkers(): ReadonlyMap<string, true> | undefined {
     return this.#failedWorkers ?? this.#failedBefore;
   }
 
@@ -164,7 +164,7 @@ export class RetryPolicy {
    * The node ids of the workers that have the method but cannot serve this request, for example
    * because their definition is older. The call is never sent to these workers again.
    */
-  get unfit(): ReadonlySet<string> | undefined {
+  get incompatibleWorkers(): ReadonlySet<string> | undefined {
     return this.#incompatibleWorkers;
   }
 
@@ -307,7 +307,7 @@ export class RetryPolicy {
   resumeDelayMs(call: BrokenCall, random: Random): number {
     const { error, now, startedAt } = call;
     if (this.#isOver || !isResumable(error)) throw error;
-    const requestedPauseMs = askedPauseMs(error) ?? 0;
+    const requestedPauseMs = cappedRetryAfterMs(error) ?? 0;
     // Space out repeated resumptions even if they make progress. Otherwise a stream that delivers
     // one item and then fails every time would be resumed in a tight loop.
     const spacingMs = this.#failuresWithoutProgress === 0 ? 0 : startedAt + RESUME_SPACING_MS - now;
@@ -382,7 +382,7 @@ export class RetryPolicy {
     if (facts.alternatives === 'otherWorker') return 0;
     if (error.retryAfterMs !== undefined && !this.rules.isRelayed)
       return this.#backOff({ error, hasCrashed: false }, facts);
-    if (!facts.isStuck()) return askedPauseMs(error) ?? backoffMs(1, BACKOFF, facts.random);
+    if (!facts.isStuck()) return cappedRetryAfterMs(error) ?? backoffMs(1, BACKOFF, facts.random);
     this.giveUp();
     throw error;
   }
@@ -403,7 +403,7 @@ export class RetryPolicy {
     if (++this.#countedAttempts >= maxAttempts)
       throw withGiveUpReason(error, maxAttempts === 1 ? '1 attempt' : `${maxAttempts} attempts`);
     if (!hasCrashed && !budget.tryRetry(now)) throw withGiveUpReason(error, 'too many calls are being retried');
-    return Math.max(backoffMs(this.#countedAttempts, BACKOFF, random), askedPauseMs(error) ?? 0);
+    return Math.max(backoffMs(this.#countedAttempts, BACKOFF, random), cappedRetryAfterMs(error) ?? 0);
   }
 
   #addFailedWorker(nodeId: string): void {

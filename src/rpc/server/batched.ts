@@ -199,7 +199,7 @@ function logStuck(batch: Batch): void {
   const { method = '', call } = (batch[0]?.context ?? {}) as Partial<HandlerContext>;
   const fields = { method, calls: batch.length, silentMs: STUCK_MS };
   if (call === undefined) resolveRuntime({}).logger.error(STUCK_MESSAGE, fields);
-  else call.log.note('error', STUCK_MESSAGE, { key: method, fields: () => fields });
+  else call.log.record('error', STUCK_MESSAGE, { key: method, fields: () => fields });
 }
 
 const STUCK_MS = 10_000;

@@ -142,7 +142,7 @@ export class HandlerContext implements CallContext {
     // Only the listener on `other` has to be removed, because that signal may live much longer than
     // this call. The call's own signal is garbage-collected with the call.
     followSignal(combined, this.lazySignal);
-    this.whenOver(followSignal(combined, other));
+    this.whenEnded(followSignal(combined, other));
     return combined;
   }
 
@@ -180,7 +180,7 @@ export class HandlerContext implements CallContext {
   }
 
   /** Runs the task when the call ends, or immediately if the call has already ended. */
-  whenOver(task: () => void): void {
+  whenEnded(task: () => void): void {
     if (this.#call.isEnded) return task();
     this.#cleanUps ??= [];
     this.#cleanUps.push(task);

@@ -80,7 +80,7 @@ export function logFailure(
 ): void {
   const { code, message } = RpcError.from(thrown);
   const worker = failedWorkerOf(thrown);
-  log.note('error', 'a handler failed', {
+  log.record('error', 'a handler failed', {
     // Numbers are masked in the key, so that messages that differ only in an id count as the same
     // failure.
     key: `${method} ${code} ${worker} ${message.slice(0, 200).replace(/\d+/g, '0')}`,

@@ -51,7 +51,7 @@ export class LoopWatch {
     context.call.onItem = () => {
       if (method.checksLeft-- > 0) this.#check(method);
     };
-    context.whenOver(() => {
+    context.whenEnded(() => {
       this.#check(method);
       method.running--;
     });
@@ -98,7 +98,7 @@ export class LoopWatch {
     );
     const names = others.map(({ name }) => name).join(', ') || undefined;
     const method = last?.name ?? names ?? '';
-    (last ?? others[0])?.log.note('warn', BLOCKED_MESSAGE, {
+    (last ?? others[0])?.log.record('warn', BLOCKED_MESSAGE, {
       key: method,
       fields: () => ({ method, blockedMs, ...(last && names ? { alsoRunning: names } : {}) }),
     });

@@ -51,7 +51,7 @@ export class ServerConnections {
     const host = parseAddress(connection.peer.address)?.host ?? connection.peer.address;
     const limit = this.#limitReached(host, settings);
     if (limit !== undefined) {
-      this.#parts.log.note('warn', 'a connection was refused', {
+      this.#parts.log.record('warn', 'a connection was refused', {
         key: limit,
         fields: () => ({ address: connection.peer.address, reason: limit }),
       });
@@ -68,7 +68,7 @@ export class ServerConnections {
       {
         onOpen: () => undefined,
         onHeldUp: (limit) =>
-          this.#parts.log.note('warn', BACKPRESSURE_WARNINGS[limit], {
+          this.#parts.log.record('warn', BACKPRESSURE_WARNINGS[limit], {
             key: '',
             fields: () => ({ address, cancelled: admission.abandoned }),
           }),
@@ -104,7 +104,10 @@ export class ServerConnections {
   #logEnd(because: string, connection: Connection, reason: string): void {
     const { address } = connection.peer;
     const key = parseAddress(address)?.host ?? address;
-    this.#parts.log.note('warn', `a connection ended because ${because}`, { key, fields: () => ({ address, reason }) });
+    this.#parts.log.record('warn', `a connection ended because ${because}`, {
+      key,
+      fields: () => ({ address, reason }),
+    });
   }
 
   /**

@@ -1,6 +1,6 @@
 import { getEventListeners } from 'node:events';
 import type { Readable } from 'node:stream';
-import { passedOn } from '../../base/errors/failed-call.ts';
+import { propagatedError } from '../../base/errors/failed-call.ts';
 import { type AnySignal, LazySignal, type LazySignalHooks } from '../../base/util/abort.ts';
 import type { AnyMethod } from '../wire/method.ts';
 
@@ -211,7 +211,7 @@ export class DeferredStream<T> implements AsyncIterableIterator<T> {
         this.#callerSawEnd = true;
         this.#end();
         this.#cancelSignal.abort();
-        throw passedOn(error, this.#method.name);
+        throw propagatedError(error, this.#method.name);
       }
     } finally {
       this.#cancelSignal.release();

@@ -1,6 +1,6 @@
 import { wordAt } from '../../base/util/byte-reader.ts';
 import { Queue } from '../../base/util/lists.ts';
-import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../../base/util/spare-buffer.ts';
+import { MIN_POOLED_BYTES, releaseToBufferPool, takePooledBuffer } from '../../base/util/spare-buffer.ts';
 import {
   FRAME_HEADER_BYTES,
   type Frame,
@@ -119,7 +119,7 @@ export class FrameDecoder {
       else if (input.bytes.length === 0) return this.#failDetached();
       this.#unread = undefined;
       const violation = this.#decodeChunk(input.bytes, input.isPooled);
-      if (input.isPooled) leaveSpare(input.bytes);
+      if (input.isPooled) releaseToBufferPool(input.bytes);
       if (violation !== undefined) return violation;
     }
     return undefined;
@@ -365,8 +365,8 @@ interface WaitingInput {
  */
 function toWaitingInput(bytes: Buffer, isBorrowed: boolean): WaitingInput {
   if (!isBorrowed) return { bytes, isPooled: false };
-  if (bytes.length < MIN_SPARE_BYTES) return { bytes: Buffer.from(bytes), isPooled: false };
-  const pooled = takeSpare(bytes.length);
+  if (bytes.length < MIN_POOLED_BYTES) return { bytes: Buffer.from(bytes), isPooled: false };
+  const pooled = takePooledBuffer(bytes.length);
   return { bytes: pooled.subarray(0, bytes.copy(pooled)), isPooled: true };
 }
 

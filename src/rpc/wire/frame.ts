@@ -1,5 +1,5 @@
 import { ByteWriter } from '../../base/util/byte-writer.ts';
-import { leaveSpare, MIN_SPARE_BYTES, takeSpare } from '../../base/util/spare-buffer.ts';
+import { MIN_POOLED_BYTES, releaseToBufferPool, takePooledBuffer } from '../../base/util/spare-buffer.ts';
 
 /**
  * The frame types of RpcNet's length-prefixed framing. Everything on a lane (a QUIC stream or TLS
@@ -216,9 +216,9 @@ export class FrameBuffer {
       return bytes;
     }
     const copy =
-      bytes.length < MIN_SPARE_BYTES
+      bytes.length < MIN_POOLED_BYTES
         ? Buffer.allocUnsafeSlow(bytes.length)
-        : takeSpare(bytes.length).subarray(0, bytes.length);
+        : takePooledBuffer(bytes.length).subarray(0, bytes.length);
     copy.set(bytes);
     return copy;
   }
@@ -228,7 +228,7 @@ export class FrameBuffer {
    * it after a large message was written and then removed by rewinding the writer.
    */
   shrink(): void {
-    if (this.#canShrink) leaveSpare(this.#moveToSlab());
+    if (this.#canShrink) releaseToBufferPool(this.#moveToSlab());
   }
 
   get #canShrink(): boolean {
@@ -255,7 +255,7 @@ export class FrameBuffer {
    * method only while {@link isGrown} is true and no bytes are pending.
    */
   release(): void {
-    leaveSpare(this.writer.buffer);
+    releaseToBufferPool(this.writer.buffer);
     this.#returnToSlab();
   }
 
@@ -289,7 +289,7 @@ export class FrameBuffer {
     if (view.length >= large.length >> 4) return view;
     const copy = Buffer.allocUnsafeSlow(view.length);
     view.copy(copy);
-    leaveSpare(large);
+    releaseToBufferPool(large);
     return copy;
   }
 

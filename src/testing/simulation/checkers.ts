@@ -271,7 +271,7 @@ export class SimulationWatch {
       this.#checker.forget(node.networkName, effect.nodeId);
       observer?.bounds.forget(effect.nodeId);
       observer?.events.forget(effect.nodeId);
-    } else if (effect.kind === 'emit') observer?.events.hear(node.networkName, effect.event);
+    } else if (effect.kind === 'emit') observer?.events.check(node.networkName, effect.event);
   }
 
   /**
@@ -414,7 +414,7 @@ export class EventOrder {
   readonly #lastEventKinds = new Map<string, OrderedEventKind>();
 
   /** @throws InvariantError if this event may not follow the previous event about the same node. */
-  hear(observer: string, event: MembershipEvent): void {
+  check(observer: string, event: MembershipEvent): void {
     if (!('node' in event) || !isOrderedEvent(event.kind)) return;
     const { nodeId } = event.node;
     const before = this.#lastEventKinds.get(nodeId);

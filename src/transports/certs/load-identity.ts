@@ -5,7 +5,7 @@ import { expectNames, invalidArgument, invalidSecret } from '../../base/errors/e
 import { isError, RpcError } from '../../base/errors/rpc-error.ts';
 import { mayBeSecret } from '../../base/errors/secrets.ts';
 import type { AllowUndefined } from '../../base/util/allow-undefined.ts';
-import { namesAnyNode, soleNodeIdIn } from '../../base/util/node-names.ts';
+import { isNodeCertificate, soleNodeIdIn } from '../../base/util/node-names.ts';
 import { toPeerCertificate } from './peer-certificate.ts';
 import { checkKeyPair, parseCertificates, subjectOf } from './pem.ts';
 import { pemText } from './pem-text.ts';
@@ -149,7 +149,7 @@ async function findClient(folder: string): Promise<string | undefined> {
   for (const name of files.flatMap((file) => /^(.+)_key\.pem$/u.exec(file)?.[1] ?? [])) {
     if (name === AUTHORITY_FILE_PREFIX || !files.includes(`${name}_cert.pem`)) continue;
     const path = join(folder, `${name}_cert.pem`);
-    if (!namesAnyNode(toPeerCertificate(parseCertificates(await readPemFile(path, 'identity'), path)[0])))
+    if (!isNodeCertificate(toPeerCertificate(parseCertificates(await readPemFile(path, 'identity'), path)[0])))
       clients.push(name);
   }
   if (clients.length > 1)

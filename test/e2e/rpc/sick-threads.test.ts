@@ -88,8 +88,8 @@ describe('a thread that is stuck', { concurrency: true }, () => {
     const { run, leave, book, server, lines } = await serve(t);
     await leave('block');
     const waiting = run('waits');
-    await until(() => server.obstacles.length > 0);
-    assert.deepEqual([server.obstacles, server.health.status('Sick')], [['Sick is stuck'], 'NOT_SERVING']);
+    await until(() => server.notReadyReasons.length > 0);
+    assert.deepEqual([server.notReadyReasons, server.health.status('Sick')], [['Sick is stuck'], 'NOT_SERVING']);
     assert.match(
       lines.join(),
       /^error a thread is stuck in a handler whose caller has left.*"method":"Sick.run","silentMs":\d{5}\}$/,
@@ -97,7 +97,7 @@ describe('a thread that is stuck', { concurrency: true }, () => {
     book.open();
     assert.equal(await waiting, 'waits');
     assert.deepEqual(
-      [server.obstacles, server.health.status('Sick'), book.lines()],
+      [server.notReadyReasons, server.health.status('Sick'), book.lines()],
       [[], 'SERVING', ['block', 'waits']],
     );
   });
@@ -108,13 +108,13 @@ describe('a thread that is stuck', { concurrency: true }, () => {
     await until(() => run('probe', { timeoutMs: 200 }).then(Boolean, () => false));
     const texts = Array.from({ length: 200 }, (_, index) => `call-${index}`);
     assert.deepEqual(await Promise.all(texts.map((text) => run(text))), texts);
-    assert.deepEqual(server.obstacles, []);
+    assert.deepEqual(server.notReadyReasons, []);
     book.open();
     await server.close();
     assert.equal(book.lines().filter((line) => line.startsWith('call-')).length, 200);
   });
 
-  for (const [capacity, obstacles] of [
+  for (const [capacity, notReadyReasons] of [
     [1, ['Sick is stuck']],
     [2, []],
   ] as const) {
@@ -122,7 +122,7 @@ describe('a thread that is stuck', { concurrency: true }, () => {
       const { leave, server, lines } = await serve(t, { capacity });
       await leave('hang');
       await until(() => lines.some((line) => line.includes('a thread is stuck')));
-      assert.deepEqual(server.obstacles, obstacles);
+      assert.deepEqual(server.notReadyReasons, notReadyReasons);
     });
   }
 
@@ -131,7 +131,7 @@ describe('a thread that is stuck', { concurrency: true }, () => {
     await leave('hang', BATCH);
     assert.equal(toText(await channel.unary(BATCH, Buffer.from('later'))), 'later');
     assert.match(lines.join(), /a batch is stuck .*"method":"Sick.batch"/);
-    assert.deepEqual(server.obstacles, []);
+    assert.deepEqual(server.notReadyReasons, []);
   });
 
   it('is replaced after replaceStuckAfterMs, and the plain and idempotent calls behind it run once', async (t) => {
@@ -159,7 +159,7 @@ describe('a thread that is stuck', { concurrency: true }, () => {
     const waiting = assert.rejects(run('hang on', { timeoutMs: 2_000 }), { code: 'DEADLINE_EXCEEDED' });
     await leave('hang');
     await waiting;
-    assert.deepEqual([lines, server.obstacles], [[], []]);
+    assert.deepEqual([lines, server.notReadyReasons], [[], []]);
   });
 
   it('does not hold up the close, while the exit listeners of an idle thread get the rest of the grace time', async (t) => {

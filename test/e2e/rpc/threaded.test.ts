@@ -158,7 +158,7 @@ describe('a threaded service', () => {
     const waiting = Promise.all([calls.host('https://example.com'), collect(calls.double([4]))]);
     await assert.rejects(calls.host('https://example.com', { timeoutMs: 50 }), { code: 'DEADLINE_EXCEEDED' });
     assert.deepEqual([server.health.status('Model'), server.health.status()], ['NOT_SERVING', 'SERVING']);
-    assert.deepEqual(server.obstacles, ['Model is loading']);
+    assert.deepEqual(server.notReadyReasons, ['Model is loading']);
     open('loadGate');
     assert.deepEqual(await waiting, ['example.com!', [8]]);
     assert.equal(server.health.status('Model'), 'SERVING');

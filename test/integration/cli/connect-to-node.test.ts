@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { NodesInTurn } from '../../../src/cli/commands/ui.ts';
+import { FailoverSource } from '../../../src/cli/commands/ui.ts';
 import { connectAsOperator } from '../../../src/cli/operator.ts';
 import { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
@@ -28,7 +28,7 @@ describe('the address of a node that another node tells', () => {
     const views = [{ seenBy: 'first', nodes }];
     const close = t.mock.fn();
     const client = { unary: async () => views.pop() ?? assert.fail('gone'), close } as unknown as Client;
-    const source = new NodesInTurn({
+    const source = new FailoverSource({
       client,
       identity: { ca: authority.cert },
       options: {},

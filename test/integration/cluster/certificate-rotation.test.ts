@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
 import { RpcError } from '../../../src/base/errors/rpc-error.ts';
-import { type Keyed, syncMethod } from '../../../src/cluster/links/internal-calls.ts';
+import { syncMethod, type WithKeys } from '../../../src/cluster/links/internal-calls.ts';
 import { ClusterClient } from '../../../src/cluster/pool/cluster-client.ts';
 import { WorkerRegistry } from '../../../src/cluster/pool/worker-registry.ts';
 import type { SyncRequest } from '../../../src/cluster/swim/exchange.ts';
@@ -95,7 +95,7 @@ function recordSyncs({ server }: TestNode): string[] {
   server.registerMethod({
     kind: 'unary',
     method: syncMethod,
-    handle: (_: Keyed<SyncRequest>, context: CallContext) => {
+    handle: (_: WithKeys<SyncRequest>, context: CallContext) => {
       shown.push(context.peer.certificate?.commonName ?? 'nobody');
       throw new RpcError('UNAVAILABLE', 'only asked for the name');
     },

@@ -363,7 +363,7 @@ describe('a member that has prepared for its expulsion', () => {
     const namesake = await network.node('staging', { nodeId: 'n0', clusterName: 'staging' });
     await tell(network, ...namesake.cluster.nodes());
     await network.advance(5_000);
-    assert.equal(at(nodes, 0).cluster.joinObstacle, undefined);
+    assert.equal(at(nodes, 0).cluster.notJoinedReason, undefined);
   });
 
   it('cannot make up a worker at a port that clients refuse to call', async () => {
@@ -491,6 +491,6 @@ const EXPULSION = {
   reason: '',
   fingerprints: [],
   shared: [],
-  isVouchedFor: true,
+  isConfirmed: true,
 };
 const PLANTED = { ...NOTHING_TO_SHARE, keys: { ...createKeyring(coverOf([EXPULSION])), generation: 99 } };

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import {
   joinMethod,
-  type Keyed,
   pingMethod,
   securityMethod,
   syncMethod,
+  type WithKeys,
 } from '../../../src/cluster/links/internal-calls.ts';
 import { expelledError } from '../../../src/cluster/security/expulsions.ts';
 import { createKeyring } from '../../../src/cluster/security/keyring.ts';
@@ -146,7 +146,7 @@ describe('a node that is expelled', () => {
     server.registerMethod({
       kind: 'unary',
       method: joinMethod,
-      handle: (request: Keyed<JoinRequest>) => {
+      handle: (request: WithKeys<JoinRequest>) => {
         shown.push(request.security.keys);
         const keys = { ...createKeyring(''), generation: 99 };
         const message = {
@@ -376,7 +376,7 @@ async function expelAs(
       reason: 'a lie',
       fingerprints: [],
       shared: [],
-      isVouchedFor: true,
+      isConfirmed: true,
     };
   });
   const request = { message: 'default', security: { ...NOTHING_TO_SHARE, expulsions } };

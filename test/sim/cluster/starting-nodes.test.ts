@@ -115,10 +115,10 @@ describe('a first node that is restarted without seeds', () => {
 describe('a node whose seeds are down', () => {
   it('follows the expulsion of a member that has used up the limit with true ones', () => {
     const limit = new ExpulsionLimit({ nodeId: 'a', clock: { now: () => 0 }, isMember: () => true });
-    const all = lies('x1', 'x2', 'bad', 'n1').expulsions.map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
+    const all = lies('x1', 'x2', 'bad', 'n1').expulsions.map((expulsion) => ({ ...expulsion, isConfirmed: false }));
     const known: Expulsion[] = [];
     const hear = (from: string, told = all): void =>
-      void known.push(...limit.weigh(told, { from, known, isWaitingForSeed: true }).followed);
+      void known.push(...limit.filter(told, { from, known, isWaitingForSeed: true }).accepted);
     hear('bad', all.slice(0, 2));
     for (const from of ['new1', 'new2', 'n1']) hear(from, []);
     // Only one fits above the limit.
@@ -129,11 +129,11 @@ describe('a node whose seeds are down', () => {
   it('follows an expulsion of its first minutes later, although the node that decided it is gone', () => {
     let now = 0;
     const limit = new ExpulsionLimit({ nodeId: 'a', clock: { now: () => now }, isMember: () => false });
-    const told = lies('bad').expulsions.map((expulsion) => ({ ...expulsion, isVouchedFor: false }));
+    const told = lies('bad').expulsions.map((expulsion) => ({ ...expulsion, isConfirmed: false }));
     const situation = { from: 'b', known: [], isWaitingForSeed: true };
-    assert.deepEqual(limit.weigh(told, situation).followed, []);
+    assert.deepEqual(limit.filter(told, situation).accepted, []);
     now += 600_000;
-    assert.deepEqual(limit.weigh(told, situation).followed, told);
+    assert.deepEqual(limit.filter(told, situation).accepted, told);
   });
 });
 
@@ -196,7 +196,7 @@ function joinAsBad(network: TestCluster, nodeId: string, security: KeysAndExpuls
 
 /** A key that would replace that of the cluster, and expulsions of these nodes. */
 function lies(...names: string[]): KeysAndExpulsions {
-  const lie = { version: 9, isExpelled: true, reason: '', fingerprints: [], shared: [], isVouchedFor: true };
+  const lie = { version: 9, isExpelled: true, reason: '', fingerprints: [], shared: [], isConfirmed: true };
   return {
     keys: { ...createKeyring(''), generation: 99 },
     keyAgeMs: 0,

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { Handoff } from '../../../src/cluster/handoff/handoff.ts';
-import { KeyPeers } from '../../../src/cluster/handoff/key-peers.ts';
-import { Releases } from '../../../src/cluster/handoff/releases.ts';
+import { PeerTable } from '../../../src/cluster/handoff/key-peers.ts';
+import { ListenerProgress } from '../../../src/cluster/handoff/releases.ts';
 import { seedsFor } from '../seeds.ts';
 import { measureChanges } from './scale.ts';
 import { absentWorker, dyingCallers, faults, planned } from './scenarios.ts';
@@ -35,23 +35,23 @@ describe('the ledger of rooms', () => {
   /** For each rule: a scenario, and the method whose replacement switches it off. That gets the original first. */
   const rules = {
     check: [planned, Handoff, 'check', (check, hash) => check(hash).replace('refuse', 'run')],
-    ask: [planned, KeyPeers, 'ask', () => {}],
-    'ask after an absence': [longFaults, Handoff, 'handleAbsence', () => {}],
+    query: [planned, PeerTable, 'query', () => {}],
+    'query after an absence': [longFaults, Handoff, 'handleAbsence', () => {}],
     release: [
       planned,
-      Releases,
-      'begin',
-      function (begin, share) {
-        this.finished = share;
-        return begin(share);
+      ListenerProgress,
+      'tryStart',
+      function (tryStart, assignment) {
+        this.finished = assignment;
+        return tryStart(assignment);
       },
     ],
-    confess: [longFaults, KeyPeers, 'noteServed', () => {}],
+    'report takeovers': [longFaults, PeerTable, 'recordServed', () => {}],
     fence: [
       longFaults,
       Handoff,
       'handleView',
-      (handleView, view, now) => handleView({ ...view, reach: 'majority' }, now),
+      (handleView, view, now) => handleView({ ...view, quorum: 'majority' }, now),
     ],
   };
   for (const [rule, [scenario, { prototype }, name, replacement]] of Object.entries(rules))

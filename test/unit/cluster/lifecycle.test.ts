@@ -242,7 +242,7 @@ describe('a node that has given way to a newer process with its name', () => {
     network.heal();
     await network.advance(10_000);
     assert.match(network.logs.join(), /a newer node has the same name/);
-    assert.deepEqual(old.server.obstacles, ['not joined: it has left the cluster']);
+    assert.deepEqual(old.server.notReadyReasons, ['not joined: it has left the cluster']);
     assert.equal(await network.run(waiting), 'ALREADY_EXISTS');
     await network.run(old.server.close(), 1_000);
   });

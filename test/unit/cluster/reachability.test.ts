@@ -41,14 +41,14 @@ describe('a node that others cannot reach', () => {
     const [worker, caller] = [await network.add(), await network.add()];
     worker.server.registerRaw('W.who', (bytes) => bytes);
     await network.advance(15_000);
-    assert.match(worker.server.obstacles.join(), /^no other node has reached this one at n1:1000 \(n0: .*ssh -R/);
-    assert.deepEqual(caller.server.obstacles, []);
+    assert.match(worker.server.notReadyReasons.join(), /^no other node has reached this one at n1:1000 \(n0: .*ssh -R/);
+    assert.deepEqual(caller.server.notReadyReasons, []);
     network.blocksConnection = () => false;
     await network.advance(7_000);
-    assert.deepEqual(worker.server.obstacles, []);
+    assert.deepEqual(worker.server.notReadyReasons, []);
     network.partition(['n1'], ['n0', 'n2']);
     await network.advance(30_000);
-    assert.deepEqual(worker.server.obstacles, []);
+    assert.deepEqual(worker.server.notReadyReasons, []);
   });
 
   it('logs it also if it began the cluster', async () => {

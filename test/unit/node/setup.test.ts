@@ -31,7 +31,7 @@ describe('the option setup', () => {
     const direct = Cache.client(new Client('b:1', { runtime: network.host('web') }));
     assert.match((await mesh.failure(direct.run(1, { timeoutMs: 500 }))).message, /not ready/);
     assert.deepEqual(
-      [node.server.obstacles, node.server.health.status('Cache')],
+      [node.server.notReadyReasons, node.server.health.status('Cache')],
       [['the server is waiting for setup()'], 'NOT_SERVING'],
     );
     assert.equal(distinct(mesh.runs), 'a');
@@ -40,7 +40,7 @@ describe('the option setup', () => {
     assert.equal(await network.run(joining), node);
     await network.advance(2_000);
     assert.deepEqual(
-      [await atOwners(nodes.seed), node.server.obstacles, await network.run(direct.run(1))],
+      [await atOwners(nodes.seed), node.server.notReadyReasons, await network.run(direct.run(1))],
       ['a,b', [], 'b'],
     );
   });

@@ -4,7 +4,7 @@ import { RpcError } from '../../../src/base/errors/rpc-error.ts';
 import type { Server } from '../../../src/node/server.ts';
 import type { Client } from '../../../src/rpc/client/client.ts';
 import type { ClientOptions } from '../../../src/rpc/client/client-options.ts';
-import { roomMethod } from '../../../src/rpc/health.ts';
+import { slotReservationMethod } from '../../../src/rpc/health.ts';
 import type { ServerOptions } from '../../../src/rpc/server/server-options.ts';
 import { type MethodKind, rawMethod } from '../../../src/rpc/wire/method.ts';
 import { FakeRpc } from '../../support/fake-transport.ts';
@@ -45,7 +45,7 @@ describe('a message above maxMessageBytes', () => {
 describe('calls above maxServerCalls', () => {
   it('cannot be caused by a stranger who asks for room and never calls', async () => {
     const { rpc, client } = await started({ maxServerCalls: 1 });
-    await assert.rejects(rpc.until(client.stream(roomMethod, '').next()), { code: 'PERMISSION_DENIED' });
+    await assert.rejects(rpc.until(client.stream(slotReservationMethod, '').next()), { code: 'PERMISSION_DENIED' });
     assert.equal(await rpc.until(call(client, 'unary', 1)), 1);
   });
 

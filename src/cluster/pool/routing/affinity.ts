@@ -77,7 +77,7 @@ export class AffinityChoice {
    * Records that the chosen worker refused the call, so that the call's prompt no longer counts as
    * cached at that worker.
    */
-  noteRefusal(nodeId: string, affinity: Affinity): void {
+  recordRefusal(nodeId: string, affinity: Affinity): void {
     if (typeof affinity === 'string') return;
     const prompt = this.#promptOf(affinity);
     const before = this.#lengthsBefore.get(prompt);

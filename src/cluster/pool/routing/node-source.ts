@@ -82,7 +82,7 @@ export interface Listing {
    * Returns the reason why the list of nodes is missing or out of date, or undefined if it is
    * current.
    */
-  obstacle(): RpcError | undefined;
+  lastError(): RpcError | undefined;
 }
 
 /** The load that a node has reported. */

@@ -257,7 +257,7 @@ export class Catalog {
   async #fetchList(id: string, worker: Worker): Promise<void> {
     const { registry } = this.#workers;
     try {
-      const bytes = await this.#workers.ask(worker, listMethod, {
+      const bytes = await this.#workers.callInternal(worker, listMethod, {
         request: new Uint8Array(0),
         timeoutMs: FETCH_TIMEOUT_MS,
       });

@@ -83,11 +83,12 @@ export class DirectServer implements WorkerClient {
       if (!takesSlot) return;
       this.#inFlight--;
       if (typeof this.#limit !== 'object' || error !== undefined) return;
-      this.#limit.noteEnd(startedAt, clock.now());
+      this.#limit.recordDuration(startedAt, clock.now());
       if (this.#limit.max !== this.#capacity) this.#publish();
     };
     const call: UpstreamCall = this.#server.relay(request as RelayedRequest, { isVerbatim: true, onEnd });
-    if (takesSlot && ++this.#inFlight >= this.#capacity && typeof this.#limit === 'object') this.#limit.noteReached();
+    if (takesSlot && ++this.#inFlight >= this.#capacity && typeof this.#limit === 'object')
+      this.#limit.recordLimitReached();
     if (handle) handle.call = { cancel: (error) => call.cancel(error), ...NO_CONNECTION };
     return call as AsyncIterableIterator<unknown> as AsyncIterableIterator<T>;
   }
@@ -98,7 +99,7 @@ export class DirectServer implements WorkerClient {
     return (await this.#server.list(request as Uint8Array)) as T;
   }
 
-  async lacks(name: string): Promise<boolean> {
+  async lacksMethod(name: string): Promise<boolean> {
     return name !== relayMethod.name && name !== slotlessMethod.name;
   }
 
@@ -116,7 +117,7 @@ export class DirectServer implements WorkerClient {
     const node: NodeInfo = { ...ALIVE, nodeId: this.name, address: this.name, tags };
     const isNew = !server.serviceMeters.directServers.has(this.name);
     server.serviceMeters.directServers.set(this.name, { tags, slots: () => this.#slots() });
-    cluster.inspector.noteEvent(
+    cluster.inspector.recordEvent(
       isNew
         ? { kind: 'nodeJoined', node, version: 0 }
         : { kind: 'nodeTagsUpdated', node, previousTags: tags, version: 0 },

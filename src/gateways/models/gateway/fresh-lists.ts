@@ -52,7 +52,7 @@ export class FreshLists {
       if (nodeId === worker.nodeId && tags[LIST_TAG] !== previousListTag) tagChanged.resolve();
     });
     try {
-      const list = this.#workers.ask(worker, listMethod, { request: FRESH_LIST, timeoutMs: LIST_TIMEOUT_MS });
+      const list = this.#workers.callInternal(worker, listMethod, { request: FRESH_LIST, timeoutMs: LIST_TIMEOUT_MS });
       if ((await waitFor(list, { clock, ms: LIST_TIMEOUT_MS })) !== 'done') return;
       if (listTagOf(await list) !== previousListTag)
         await waitFor(tagChanged.promise, { clock, ms: GOSSIP_TIMEOUT_MS });

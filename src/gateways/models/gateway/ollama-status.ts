@@ -76,7 +76,10 @@ export class OllamaStatus {
  * @throws RpcError
  */
 export async function askOllama(workers: ClusterClient, worker: Worker, path: string): Promise<unknown> {
-  const bytes = await workers.ask(worker, ollamaStatusMethod, { request: Buffer.from(path), timeoutMs: TIMEOUT_MS });
+  const bytes = await workers.callInternal(worker, ollamaStatusMethod, {
+    request: Buffer.from(path),
+    timeoutMs: TIMEOUT_MS,
+  });
   return parseJson(Buffer.from(bytes).toString());
 }
 

@@ -278,7 +278,7 @@ export class PoolRequest {
    * that failed this time are returned.
    */
   #failedServers(): readonly string[] {
-    const latest = [...(this.#policy.avoided?.keys() ?? [])];
+    const latest = [...(this.#policy.failedWorkers?.keys() ?? [])];
     return latest.some((nodeId) => this.#previouslyFailedServers.includes(nodeId))
       ? latest
       : [...this.#previouslyFailedServers, ...latest];
@@ -391,7 +391,7 @@ export class PoolRequest {
       options: Object.assign({}, options, { timeoutMs, metadata: VERBATIM }),
       policy: this.#policy,
       prefer: () => this.#preferred(),
-      patience: () => this.#refusals.waitPolicy,
+      waitPolicy: () => this.#refusals.waitPolicy,
       onWait: () => this.#refusals.recordWait(),
       open: (target) => this.#exchange(target, request, previous),
     });

@@ -2,7 +2,7 @@
 // because another server may have the model loaded, accept the API key, or have a longer context.
 // This file decides whether to try other servers, and which refusal the client sees.
 import { isMainServer, MODEL_SERVICE } from '../../../cluster/admin/model-tags.ts';
-import type { Patience } from '../../../cluster/pool/client-context.ts';
+import type { WaitPolicy } from '../../../cluster/pool/client-context.ts';
 import type { CandidatePool } from '../../../cluster/pool/routing/candidates.ts';
 import { isServing, type Worker } from '../../../cluster/pool/routing/worker.ts';
 import type { RetryPolicy } from '../../../rpc/retry/retry-policy.ts';
@@ -10,7 +10,7 @@ import type { UpstreamResponse } from '../responses/server-failure.ts';
 
 /** What {@link Refusals} needs to know about its request and the pool. */
 export interface RefusedRequest {
-  readonly policy: Pick<RetryPolicy, 'unfit' | 'exclude'>;
+  readonly policy: Pick<RetryPolicy, 'incompatibleWorkers' | 'exclude'>;
   /** Whether the request continues a response that a server has stored (`previous_response_id`). */
   readonly hasStoredHistory: boolean;
   /** Returns the servers of the request's model or path. */
@@ -76,8 +76,8 @@ export class Refusals {
   }
 
   /** What the request waits for if no server has a free slot. */
-  get waitPolicy(): Patience {
-    if (this.#request.policy.unfit === undefined || this.#awaitsMain) return 'worker';
+  get waitPolicy(): WaitPolicy {
+    if (this.#request.policy.incompatibleWorkers === undefined || this.#awaitsMain) return 'worker';
     if (this.#refusalCount < MAX_WAITS || this.#refusalCountAtLastWait < MAX_WAITS - 1) return 'slot';
     return this.#readyServers.some(
       ({ nodeId, tags }) => this.#request.acceptingServers.has(nodeId) || !isMainServer(tags),
@@ -122,7 +122,7 @@ export class Refusals {
     // If no ready server is left, all servers are excluded to end the request. Otherwise the pool
     // would go on to try the servers that are not responding.
     if (this.#triesAnotherAfter(refusal)) return;
-    for (const { nodeId } of servers().matching) if (!policy.unfit?.has(nodeId)) policy.exclude(nodeId);
+    for (const { nodeId } of servers().matching) if (!policy.incompatibleWorkers?.has(nodeId)) policy.exclude(nodeId);
   }
 
   /**
@@ -200,7 +200,9 @@ export class Refusals {
   /** The ready servers that have not been excluded for this request. */
   get #readyServers(): readonly Worker[] {
     const { servers, policy } = this.#request;
-    return servers().healthy.filter(({ nodeId, tags }) => isServing(tags, MODEL_SERVICE) && !policy.unfit?.has(nodeId));
+    return servers().healthy.filter(
+      ({ nodeId, tags }) => isServing(tags, MODEL_SERVICE) && !policy.incompatibleWorkers?.has(nodeId),
+    );
   }
 }
 

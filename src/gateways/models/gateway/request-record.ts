@@ -90,14 +90,15 @@ export class RequestRecord {
       reason,
     };
     if (this.#isVerbose) this.#log.logger.warn(FAILOVER_MESSAGE, fields);
-    else this.#log.throttled.note('warn', FAILOVER_MESSAGE, { key: `${from.server} ${reason}`, fields: () => fields });
+    else
+      this.#log.throttled.record('warn', FAILOVER_MESSAGE, { key: `${from.server} ${reason}`, fields: () => fields });
   }
 
   /** Records that an attempt on a server has ended, with success, a failure or a refusal. */
   ran(server: ServerNames, error: RpcError | undefined): void {
     const outcome = outcomeOf(error);
     if (refusalOf(error) !== undefined) this.#refusals++;
-    if (outcome !== undefined) this.#meter?.usage?.noteRun(server.server, outcome);
+    if (outcome !== undefined) this.#meter?.usage?.recordRun(server.server, outcome);
     if (error === undefined || outcome === 'ok') return;
     this.#waitingSince = this.#log.clock.now();
     if (outcome !== undefined)
@@ -123,7 +124,7 @@ export class RequestRecord {
     if (tokens === this.#countedTokens || this.#meter === undefined) return;
     if (this.#countedTokens === 0) {
       this.#firstTokenMs = this.#log.clock.now() - this.#startedAt;
-      this.#meter.clientFirstItems.note(this.#startedAt);
+      this.#meter.clientFirstItems.record(this.#startedAt);
     }
     this.#meter.items += tokens - this.#countedTokens;
     this.#countedTokens = tokens;
@@ -140,7 +141,7 @@ export class RequestRecord {
     const server = this.#failure?.server ?? this.#server;
     this.#error = error.message;
     const fields = (): LogFields => ({ id, model, ...server, status, code: error.code, error: this.#error });
-    this.#log.throttled.note('warn', 'a request failed', { key: `${model} ${status}`, fields });
+    this.#log.throttled.record('warn', 'a request failed', { key: `${model} ${status}`, fields });
   }
 
   /**
@@ -152,9 +153,10 @@ export class RequestRecord {
     const { input, output } = this.tokens;
     if (this.#failure === undefined) this.#endWait();
     if (this.#meter?.usage) {
-      this.#meter.usage.noteRequest(finalStatus);
+      this.#meter.usage.recordRequest(finalStatus);
       if (this.#countedTokens === 0) this.#meter.items += output ?? 0;
-      if (input || output) this.#meter.usage.noteTokens(this.keyName ?? '', { input: input ?? 0, output: output ?? 0 });
+      if (input || output)
+        this.#meter.usage.recordTokens(this.keyName ?? '', { input: input ?? 0, output: output ?? 0 });
     }
     if (!this.#isVerbose) return;
     this.#log.logger.info('request', {

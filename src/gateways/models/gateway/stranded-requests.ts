@@ -13,7 +13,7 @@ import { SILENT_MS } from '../upstream/server-watch.ts';
 export interface RunningRequest {
   readonly nodeId: string;
   readonly filter: TagFilterInput;
-  readonly policy: Pick<RetryPolicy, 'unfit'>;
+  readonly policy: Pick<RetryPolicy, 'incompatibleWorkers'>;
   /**
    * Fails the current attempt with the error, if the attempt is waiting for the server to send
    * something.
@@ -81,7 +81,7 @@ export class SilentServerFailover {
   #hasReadyServer({ filter, policy }: RunningRequest): boolean {
     return this.#registry
       .poolOf(filter)
-      .healthy.some(({ nodeId, tags }) => isServing(tags, MODEL_SERVICE) && !policy.unfit?.has(nodeId));
+      .healthy.some(({ nodeId, tags }) => isServing(tags, MODEL_SERVICE) && !policy.incompatibleWorkers?.has(nodeId));
   }
 }
 

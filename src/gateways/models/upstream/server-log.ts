@@ -75,7 +75,7 @@ export class ServerLog {
 
 /** Warns that a server rejects the API key, at most once a minute for each server. */
 export function warnOfRefusedKey(log: ThrottledLog, names: ServerNames, status: number): void {
-  log.note('warn', `a server refuses the key: ${KEY_ADVICE}`, {
+  log.record('warn', `a server refuses the key: ${KEY_ADVICE}`, {
     key: names.server,
     fields: () => ({ ...names, status }),
   });

@@ -6,7 +6,7 @@ import { ClusterClient, type ClusterClientOptions } from '../../../../src/cluste
 import { WorkerRegistry } from '../../../../src/cluster/pool/worker-registry.ts';
 import { Server } from '../../../../src/node/server.ts';
 import type { CallOptions } from '../../../../src/rpc/channel.ts';
-import { roomMethod } from '../../../../src/rpc/health.ts';
+import { slotReservationMethod } from '../../../../src/rpc/health.ts';
 import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster, type TestNode } from '../../../support/test-cluster.ts';
 
@@ -279,7 +279,7 @@ describe('a worker that asks for a pause of a day', () => {
     });
     server.registerMethod({
       kind: 'serverStreaming',
-      method: roomMethod,
+      method: slotReservationMethod,
       handle: () => assert.fail('no answer about room'),
     });
     await network.advance(2_000);

@@ -3,7 +3,7 @@ import { describe, it, mock } from 'node:test';
 import { ClusterClient, type ClusterOptions, joinCluster } from '../../../../src/cluster.ts';
 import type { Interceptor } from '../../../../src/index.ts';
 import { Client } from '../../../../src/rpc/client/client.ts';
-import { roomMethod } from '../../../../src/rpc/health.ts';
+import { slotReservationMethod } from '../../../../src/rpc/health.ts';
 import { rawMethod } from '../../../../src/rpc/wire/method.ts';
 import { TestCluster } from '../../../support/test-cluster.ts';
 
@@ -28,7 +28,7 @@ describe('room that a full worker keeps for a node', () => {
     for (let stream = 0; stream < 20; stream++) asker.stream(FEED, Buffer.alloc(0));
     await network.advance(1_000);
     const onResponseMetadata = mock.fn();
-    asker.stream(roomMethod, 'Model', { metadata, onResponseMetadata });
+    asker.stream(slotReservationMethod, 'Model', { metadata, onResponseMetadata });
     await network.advance(500);
     assert.equal(onResponseMetadata.mock.callCount(), 1);
     await assert.rejects(network.run(run(1)), { code: 'RESOURCE_EXHAUSTED' });
@@ -161,6 +161,6 @@ async function started(options: { readonly maxServerCalls?: number } = {}, clust
     worker,
     asker,
     run: (ms: number) => caller.callRaw('Model.run', Buffer.from(String(ms))),
-    ask: () => asker.stream(roomMethod, 'Model', { metadata }).next(),
+    ask: () => asker.stream(slotReservationMethod, 'Model', { metadata }).next(),
   };
 }

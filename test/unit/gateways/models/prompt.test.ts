@@ -114,7 +114,7 @@ describe('the prompt of a request', () => {
     });
     const [servers, first] = [withLoads(0, 1), affinityOf()];
     assert.equal(choice.choose(servers, first, 2), 0);
-    choice.noteRefusal(servers[0]?.nodeId as string, first);
+    choice.recordRefusal(servers[0]?.nodeId as string, first);
     choice.choose(servers.slice(1), first, 2);
     assert.equal(choice.choose(servers, affinityOf('Yes', 'Why?'), 2), 1);
   });

@@ -94,17 +94,17 @@ describe('a server', () => {
   it('is ready while it listens, is well and has joined', async () => {
     const network = new TestNetwork();
     const server = new Server({ cert: 'cert', key: 'key', ca: 'ca', runtime: network.host('a') });
-    assert.deepEqual(server.obstacles, ['not listening']);
+    assert.deepEqual(server.notReadyReasons, ['not listening']);
     await network.run(server.listen('a:1'));
-    assert.deepEqual(server.obstacles, []);
+    assert.deepEqual(server.notReadyReasons, []);
     const starting = server.enableCluster({ nodeId: 'a', seeds: ['nowhere:1'], waitForJoin: false });
-    assert.deepEqual(server.obstacles, ['not joined: the node is starting']);
+    assert.deepEqual(server.notReadyReasons, ['not joined: the node is starting']);
     await network.run(starting);
     await network.advance(3_000);
     server.health.set('', 'NOT_SERVING');
-    assert.match(server.obstacles.join('\n'), /^not joined: nowhere:1: .+\nhealth of "" is NOT_SERVING$/);
+    assert.match(server.notReadyReasons.join('\n'), /^not joined: nowhere:1: .+\nhealth of "" is NOT_SERVING$/);
     const closing = server.close();
-    assert.deepEqual(server.obstacles, ['closing']);
+    assert.deepEqual(server.notReadyReasons, ['closing']);
     await network.run(closing);
   });
 });

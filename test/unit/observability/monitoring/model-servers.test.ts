@@ -200,9 +200,9 @@ describe('the usage of a model', () => {
     const { server, cluster } = await network.node('gateway');
     const usage = new ModelUsage();
     server.serviceMeters.of('model:m').usage = usage;
-    for (const status of [200, 400, 429, 502]) usage.noteRequest(status);
-    for (const outcome of ['ok', '500', 'aborted'] as const) usage.noteRun('gpu:8000', outcome);
-    for (const keyName of ['', 'team "a"']) usage.noteTokens(keyName, { input: 7, output: 2 });
+    for (const status of [200, 400, 429, 502]) usage.recordRequest(status);
+    for (const outcome of ['ok', '500', 'aborted'] as const) usage.recordRun('gpu:8000', outcome);
+    for (const keyName of ['', 'team "a"']) usage.recordTokens(keyName, { input: 7, output: 2 });
     assert.deepEqual(metricsText(server).match(/(?<=^rpcnet_model_).*/gmu), [
       'requests_total{rpc_service="model:m",http_response_status_code="200"} 1',
       'requests_total{rpc_service="model:m",http_response_status_code="400"} 1',

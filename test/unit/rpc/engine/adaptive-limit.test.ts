@@ -8,11 +8,11 @@ describe('AdaptiveLimit', () => {
     const limit = new AdaptiveLimit();
     let now = 0;
     const call = (count: number, ms: number): void => {
-      for (let i = 0; i < count; i++, now += ms) limit.noteEnd(now, now + ms);
+      for (let i = 0; i < count; i++, now += ms) limit.recordDuration(now, now + ms);
     };
     call(150, 0.2);
     for (let round = 0; round < 14; round++) {
-      limit.noteReached();
+      limit.recordLimitReached();
       call(12, 500);
       call(188, 0.2);
     }
@@ -67,8 +67,8 @@ describe('AdaptiveLimit', () => {
   it('falls to 8 while all calls time out, and no further', () => {
     const limit = new AdaptiveLimit();
     for (let i = 0; i < 5_000; i++) {
-      limit.noteReached();
-      limit.noteEnd(i * 30_000, (i + 1) * 30_000, true);
+      limit.recordLimitReached();
+      limit.recordDuration(i * 30_000, (i + 1) * 30_000, true);
     }
     assert.ok([4, 8].includes(limit.max), `${limit.max}`);
   });
@@ -78,8 +78,8 @@ describe('AdaptiveLimit', () => {
     let most = 0;
     for (let i = 0; i < 20_000; i++) {
       const ms = i % 4 === 0 ? 2_000 * limit.max : 2;
-      limit.noteReached();
-      limit.noteEnd(i * 30_000, i * 30_000 + Math.min(ms, 30_000), ms > 30_000);
+      limit.recordLimitReached();
+      limit.recordDuration(i * 30_000, i * 30_000 + Math.min(ms, 30_000), ms > 30_000);
       most = Math.max(most, limit.max);
     }
     assert.ok(most < 20, `${most}, and calls time out above 15`);
@@ -88,15 +88,15 @@ describe('AdaptiveLimit', () => {
   it('is not cut because half of the calls hang', () => {
     const limit = new AdaptiveLimit();
     for (let i = 0; i < 5_000; i++) {
-      limit.noteReached();
-      limit.noteEnd(i * 2_000, i * 2_000 + (i % 2 === 0 ? 100 : 2_000), i % 2 === 1);
+      limit.recordLimitReached();
+      limit.recordDuration(i * 2_000, i * 2_000 + (i % 2 === 0 ? 100 : 2_000), i % 2 === 1);
     }
     assert.ok(limit.max > 16, `${limit.max}`);
   });
 
   it('stays as it is while it is not reached', () => {
     const limit = new AdaptiveLimit();
-    for (let i = 0; i < 10_000; i++) limit.noteEnd(i, i + (i % 7));
+    for (let i = 0; i < 10_000; i++) limit.recordDuration(i, i + (i % 7));
     assert.ok([8, 16].includes(limit.max), `${limit.max}`);
   });
 });
@@ -135,7 +135,7 @@ class Service {
       this.#inFlight++;
       this.#waiting.push(this.#clock.now());
     }
-    this.limit.noteReached();
+    this.limit.recordLimitReached();
     while (this.#working < this.places && this.#waiting.length > 0) this.#work(this.#waiting.shift() as number);
   }
 
@@ -146,7 +146,7 @@ class Service {
       this.#working--;
       this.#inFlight--;
       this.#ended++;
-      this.limit.noteEnd(startedAt, this.#clock.now());
+      this.limit.recordDuration(startedAt, this.#clock.now());
       this.#admit();
     });
   }

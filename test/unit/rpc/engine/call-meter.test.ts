@@ -17,7 +17,7 @@ describe('a histogram of durations', () => {
     fc.assert(
       fc.property(fc.array(duration), (samples) => {
         const durations = new Durations();
-        for (const ms of samples) durations.note(ms);
+        for (const ms of samples) durations.record(ms);
         for (const bound of EXACT_MS)
           assert.equal(durations.countUpTo(bound), samples.filter((ms) => ms <= bound).length, `${bound}`);
         assert.equal(durations.countUpTo(Number.POSITIVE_INFINITY), samples.length);

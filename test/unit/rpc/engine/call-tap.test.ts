@@ -9,7 +9,7 @@ const CALL: TappedCall = { atMs: 0, method: 'Shop.buy', from: 'app:1', code: 'OK
 function tapWith(calls: readonly TappedCall[]): { readonly tap: CallTap; readonly clock: FakeClock } {
   const [tap, clock] = [new CallTap(), new FakeClock()];
   tap.read(ALL, clock);
-  for (const call of calls) tap.note(call);
+  for (const call of calls) tap.record(call);
   return { tap, clock };
 }
 
@@ -36,7 +36,7 @@ describe('a tap', () => {
   it('keeps nothing once its readers are gone', () => {
     const { tap, clock } = tapWith([CALL]);
     clock.advance(30_000);
-    tap.note(CALL);
+    tap.record(CALL);
     assert.equal(tap.isOn, false);
     assert.deepEqual(tap.read(ALL, clock), { calls: [], skipped: 1, next: 1 });
   });

@@ -160,7 +160,7 @@ describe('the retry policy', () => {
     it(`${avoids ? 'keeps' : 'does not keep'} ${name} from its worker after: ${failures}`, () => {
       const policy = new RetryPolicy(rules);
       play(policy, failures);
-      assert.equal(policy.avoided?.has('w') ?? false, avoids);
+      assert.equal(policy.failedWorkers?.has('w') ?? false, avoids);
     });
 
   it('allows no hedge at the last attempt, or after a crash', () => {

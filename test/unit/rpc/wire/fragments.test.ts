@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { takeSpare } from '../../../../src/base/util/spare-buffer.ts';
+import { takePooledBuffer } from '../../../../src/base/util/spare-buffer.ts';
 import { Fragments } from '../../../../src/rpc/engine/outbound.ts';
 import { FRAME_HEADER_BYTES, FrameBuffer, FrameFlag, MAX_FRAME_PAYLOAD_BYTES } from '../../../../src/rpc/wire/frame.ts';
 import { FrameDecoder } from '../../../../src/rpc/wire/frame-decoder.ts';
@@ -38,10 +38,10 @@ describe('the fragments of a message', () => {
     const message = Buffer.alloc(100_000);
     const fragments = new Fragments(message, 1);
     while (!fragments.isEmpty) {
-      assert.notEqual(takeSpare(100_000).buffer, message.buffer);
+      assert.notEqual(takePooledBuffer(100_000).buffer, message.buffer);
       nextFrame(fragments);
     }
-    assert.equal(takeSpare(100_000).buffer, message.buffer);
+    assert.equal(takePooledBuffer(100_000).buffer, message.buffer);
   });
 });
 
