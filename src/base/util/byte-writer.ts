@@ -1,4 +1,4 @@
-import { MIN_POOLED_BYTES, takePooledBuffer } from './spare-buffer.ts';
+import { MIN_POOLED_BYTES, takePooledBuffer } from './buffer-pool.ts';
 
 /**
  * A growable byte buffer. Frames, gossip messages and generated codecs all write into one.

@@ -1,8 +1,8 @@
 /** The inputs and outputs of the state machine that moves keys between workers. */
 import type { Tags } from '../swim/node-info.ts';
-import type { GossipState } from './key-peer.ts';
-import type { Claimant, KeyAssignment } from './share.ts';
-import type { NodeInstance, OwnershipStatus } from './standing.ts';
+import type { Claimant, KeyAssignment } from './key-assignment.ts';
+import type { NodeInstance, OwnershipStatus } from './ownership-status.ts';
+import type { GossipState } from './peer.ts';
 
 /** The cluster's membership, as one service of the local worker sees it. */
 export interface HandoffView {

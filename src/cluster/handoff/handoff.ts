@@ -7,11 +7,11 @@
  * regardless of which other workers exist, so it is enough that each pair of workers agrees.
  */
 import { type HandoffEffect, type HandoffView, hasLostHalf, MAX_WAIT_MS } from './effects.ts';
-import type { HandoffPeer } from './key-peer.ts';
-import { PeerTable } from './key-peers.ts';
-import { ListenerProgress } from './releases.ts';
-import { KeyAssignment, outranks } from './share.ts';
-import { type NodeInstance, type OwnershipStatus, type Phase, wantsKeys } from './standing.ts';
+import { KeyAssignment, outranks } from './key-assignment.ts';
+import { ListenerProgress } from './listener-progress.ts';
+import { type NodeInstance, type OwnershipStatus, type Phase, wantsKeys } from './ownership-status.ts';
+import type { HandoffPeer } from './peer.ts';
+import { PeerTable } from './peer-table.ts';
 
 interface HandoffOptions {
   /** How long gossip takes to introduce two workers that start at the same time. */

@@ -1,6 +1,6 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
 import { hashText } from '../../base/util/hash-text.ts';
-import type { Claimant, KeyAssignment } from '../handoff/share.ts';
+import type { Claimant, KeyAssignment } from '../handoff/key-assignment.ts';
 import type { KeySubscription } from '../pool/pool-host.ts';
 
 /**

@@ -1,6 +1,6 @@
 import type { MethodDescriptor } from '../../rpc/wire/method.ts';
 import { type JsonLimits, jsonCodec, jsonProperty, jsonText } from '../../rpc/wire/values/json.ts';
-import { type OwnershipStatus, parseOwnershipStatus } from '../handoff/standing.ts';
+import { type OwnershipStatus, parseOwnershipStatus } from '../handoff/ownership-status.ts';
 
 export interface KeysRequest {
   readonly service: string;

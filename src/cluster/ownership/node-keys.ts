@@ -9,8 +9,8 @@ import { hashText } from '../../base/util/hash-text.ts';
 import type { KeyedCall } from '../../rpc/server/keyed-call.ts';
 import { ThrottledLog } from '../../rpc/throttled-log.ts';
 import type { HandoffView } from '../handoff/effects.ts';
-import type { GossipState } from '../handoff/key-peer.ts';
-import type { OwnershipStatus } from '../handoff/standing.ts';
+import type { OwnershipStatus } from '../handoff/ownership-status.ts';
+import type { GossipState } from '../handoff/peer.ts';
 import type { HostServer } from '../host-server.ts';
 import type { NodeParts } from '../node-parts.ts';
 import type { ClusterSettings } from '../options.ts';
@@ -19,9 +19,9 @@ import { isMatch } from '../pool/routing/candidates.ts';
 import { parseTagFilter, type TagFilter } from '../pool/routing/tag-filter.ts';
 import { isServing } from '../pool/routing/worker.ts';
 import type { NodeInfo, Tags } from '../swim/node-info.ts';
+import { ConnectivityMonitor } from './connectivity-monitor.ts';
 import { KeyListeners } from './key-listeners.ts';
 import { type KeysRequest, keysMethod } from './keys-method.ts';
-import { ConnectivityMonitor } from './presence.ts';
 import { ServiceKeys } from './service-keys.ts';
 
 interface NodeKeysParts extends Pick<NodeParts, 'swim' | 'link' | 'hub'> {

@@ -3,7 +3,7 @@ import { LinkedList } from '../../base/util/lists.ts';
 import { isPromiseLike } from '../../rpc/server/handler-call.ts';
 import { KEY_MOVED, type KeyedCall } from '../../rpc/server/keyed-call.ts';
 import { MAX_WAIT_MS } from '../handoff/effects.ts';
-import type { KeyAssignment } from '../handoff/share.ts';
+import type { KeyAssignment } from '../handoff/key-assignment.ts';
 
 interface RunningCallsParts {
   readonly clock: Clock;

@@ -9,8 +9,8 @@ import type { ThrottledLog } from '../../rpc/throttled-log.ts';
 import { refusedBecause } from '../../rpc/wire/payloads.ts';
 import { type HandoffEffect, type HandoffView, MAX_WAIT_MS } from '../handoff/effects.ts';
 import { Handoff } from '../handoff/handoff.ts';
-import type { KeyAssignment } from '../handoff/share.ts';
-import type { NodeInstance, OwnershipStatus } from '../handoff/standing.ts';
+import type { KeyAssignment } from '../handoff/key-assignment.ts';
+import type { NodeInstance, OwnershipStatus } from '../handoff/ownership-status.ts';
 import type { KeyListeners } from './key-listeners.ts';
 import { RunningCalls } from './running-calls.ts';
 

@@ -1,6 +1,6 @@
 import { docCommentBefore } from '../doc-comments.ts';
 import { type EnumModel, partsOf, type TypeModel } from '../model.ts';
-import type { PropertySummary, Source, SourceSummarizer, SourceSummary } from './outlines.ts';
+import type { PropertySummary, Source, SourceSummarizer, SourceSummary } from './source-summary.ts';
 import { type PropertyNode, presentPart, type TypeNode } from './type-graph.ts';
 
 /**

@@ -14,7 +14,7 @@ import { forApplication } from '../streams/shared-memory.ts';
 import { type Metadata, NO_METADATA } from '../wire/metadata.ts';
 import type { AnyMethod, MethodLayout } from '../wire/method.ts';
 import { PRIORITY_KEY } from '../wire/payloads.ts';
-import { detectVersionSkew, mayBeVersionSkew } from './unread-request.ts';
+import { detectVersionSkew, mayBeVersionSkew } from './version-skew.ts';
 
 /** The client that owns a call, and that finds a connection for it. */
 export interface CallHolder {

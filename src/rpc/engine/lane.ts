@@ -1,8 +1,8 @@
 import type { Clock } from '../../base/interfaces/environment.ts';
 import type { Lane, LaneHandler, MemoryLender } from '../../base/interfaces/transport.ts';
+import { MIN_POOLED_BYTES, releaseToBufferPool, takePooledBuffer } from '../../base/util/buffer-pool.ts';
 import { copyIfSmallView } from '../../base/util/byte-reader.ts';
 import { LinkedList, Queue } from '../../base/util/lists.ts';
-import { MIN_POOLED_BYTES, releaseToBufferPool, takePooledBuffer } from '../../base/util/spare-buffer.ts';
 import type { Traffic } from '../meters/call-meter.ts';
 import { type Frame, FrameBuffer, FrameType } from '../wire/frame.ts';
 import { FrameDecoder } from '../wire/frame-decoder.ts';

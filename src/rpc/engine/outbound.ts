@@ -1,6 +1,6 @@
 import { RpcError } from '../../base/errors/rpc-error.ts';
+import { releaseToBufferPool } from '../../base/util/buffer-pool.ts';
 import { type LinkedList, Queue } from '../../base/util/lists.ts';
-import { releaseToBufferPool } from '../../base/util/spare-buffer.ts';
 import {
   FRAME_HEADER_BYTES,
   FrameFlag,

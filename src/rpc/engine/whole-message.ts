@@ -1,5 +1,5 @@
+import { BLOCK_BYTES, releaseBlock, takeBlock } from '../../base/util/buffer-pool.ts';
 import { MalformedBytesError } from '../../base/util/byte-reader.ts';
-import { BLOCK_BYTES, releaseBlock, takeBlock } from '../../base/util/spare-buffer.ts';
 import { type Frame, FrameFlag } from '../wire/frame.ts';
 
 /**

@@ -20,7 +20,7 @@ import { DONE, iteratorOf, streamsResponses } from '../streams/iteration.ts';
 import type { Metadata } from '../wire/metadata.ts';
 import type { AnyMethod } from '../wire/method.ts';
 import { CRASHED_KEY } from '../wire/payloads.ts';
-import { type StartFlag, StartFlags } from './start-marks.ts';
+import { type StartFlag, StartFlags } from './start-flags.ts';
 import { StuckWatch } from './stuck-watch.ts';
 import {
   type ControlToServer,

@@ -13,7 +13,7 @@ import { HandlerCall } from '../server/handler-call.ts';
 import type { CallContext, MethodRegistration } from '../service.ts';
 import { DONE, responsesOf, streamsResponses } from '../streams/iteration.ts';
 import { ThrottledLog } from '../throttled-log.ts';
-import { type StartFlag, StartFlags } from './start-marks.ts';
+import { type StartFlag, StartFlags } from './start-flags.ts';
 import {
   type ControlToServer,
   type ControlToThread,

@@ -1,6 +1,6 @@
+import { MIN_POOLED_BYTES, releaseToBufferPool, takePooledBuffer } from '../../base/util/buffer-pool.ts';
 import { wordAt } from '../../base/util/byte-reader.ts';
 import { Queue } from '../../base/util/lists.ts';
-import { MIN_POOLED_BYTES, releaseToBufferPool, takePooledBuffer } from '../../base/util/spare-buffer.ts';
 import {
   FRAME_HEADER_BYTES,
   type Frame,

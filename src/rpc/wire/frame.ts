@@ -1,5 +1,5 @@
+import { MIN_POOLED_BYTES, releaseToBufferPool, takePooledBuffer } from '../../base/util/buffer-pool.ts';
 import { ByteWriter } from '../../base/util/byte-writer.ts';
-import { MIN_POOLED_BYTES, releaseToBufferPool, takePooledBuffer } from '../../base/util/spare-buffer.ts';
 
 /**
  * The frame types of RpcNet's length-prefixed framing. Everything on a lane (a QUIC stream or TLS

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { Handoff } from '../../../src/cluster/handoff/handoff.ts';
-import { PeerTable } from '../../../src/cluster/handoff/key-peers.ts';
-import { ListenerProgress } from '../../../src/cluster/handoff/releases.ts';
+import { ListenerProgress } from '../../../src/cluster/handoff/listener-progress.ts';
+import { PeerTable } from '../../../src/cluster/handoff/peer-table.ts';
 import { seedsFor } from '../seeds.ts';
 import { measureChanges } from './scale.ts';
 import { absentWorker, dyingCallers, faults, planned } from './scenarios.ts';

@@ -1,7 +1,7 @@
 // Random changes and faults in a cluster of rooms. Each returns what its ledger has found.
 
 import { hashText } from '../../../src/base/util/hash-text.ts';
-import { outranks } from '../../../src/cluster/handoff/share.ts';
+import { outranks } from '../../../src/cluster/handoff/key-assignment.ts';
 import { seededRandom } from '../../../src/testing.ts';
 import { Rooms, RoomsCluster } from '../../support/rooms.ts';
 

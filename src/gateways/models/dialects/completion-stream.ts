@@ -11,6 +11,7 @@ import {
   type UpstreamResponse,
 } from '../responses/server-failure.ts';
 import type { CompletionRequest } from './completion-request.ts';
+import { EventTemplate } from './event-template.ts';
 import {
   clientsPromptTokens,
   isOnlyReasoning,
@@ -20,8 +21,7 @@ import {
   type ResumePoint,
   type SentContent,
   withAbandonedReasoning,
-} from './completion-seam.ts';
-import { EventTemplate } from './event-template.ts';
+} from './resume-point.ts';
 
 export interface CompletionOptions {
   /** Whether another server may continue the text. */

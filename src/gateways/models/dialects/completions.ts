@@ -1,5 +1,5 @@
 import { toErrorBody } from '../relay/openai-error.ts';
-import { MAX_PARSED_BYTES } from '../responses/json-outline.ts';
+import { MAX_PARSED_BYTES } from '../responses/json-summary.ts';
 import { WholeResponse } from '../responses/response-reader.ts';
 import { CompletionRequest } from './completion-request.ts';
 import { CompletionStream } from './completion-stream.ts';

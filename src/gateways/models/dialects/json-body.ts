@@ -6,7 +6,7 @@ import { RpcError } from '../../../base/errors/rpc-error.ts';
 import { MAX_DEPTH } from '../../../rpc/wire/values/containers.ts';
 import { HttpError } from '../../http/http-error.ts';
 import { parseBody } from '../../http/request-bodies.ts';
-import { closingQuote } from '../responses/json-outline.ts';
+import { closingQuote } from '../responses/json-summary.ts';
 
 /** The bytes of a JSON object, with the byte offsets of its top-level members. */
 export class JsonBody {

@@ -27,13 +27,13 @@ import { type OpenAiError, RequestError, toOpenAiError } from '../relay/openai-e
 import { matchesPath } from '../relay/path-patterns.ts';
 import { type HeaderList, headerOf } from '../relay/relay-method.ts';
 import { BodyMemory, type IncomingBody } from './body-memory.ts';
-import { FailedPrompts } from './broken-prompts.ts';
 import type { Catalog, ModelPool, PathPool } from './catalog.ts';
+import { FailedPrompts } from './failed-prompts.ts';
 import { ModelDirectory } from './model-directory.ts';
 import { PoolRequest, type PoolSettings, type RoutedRequest } from './pool-request.ts';
 import { CLIENT_LEFT, type RequestRecord } from './request-record.ts';
 import { chooseServers, type InferenceRequest, type ServerChoice } from './server-choice.ts';
-import { SilentServerFailover } from './stranded-requests.ts';
+import { SilentServerFailover } from './silent-server-failover.ts';
 
 export interface RouterSettings {
   readonly resume: boolean;

@@ -37,14 +37,14 @@ import {
   serverRefused,
   type UpstreamResponse,
 } from '../responses/server-failure.ts';
-import type { FailedPrompts } from './broken-prompts.ts';
 import { Exchange, type ExchangeStart } from './exchange.ts';
+import type { FailedPrompts } from './failed-prompts.ts';
 import { OllamaGuard, type OllamaModel } from './ollama-guard.ts';
 import { askOllama } from './ollama-status.ts';
 import { contextNeeded } from './prompt-length.ts';
 import { Refusals, type RefusedRequest } from './refusals.ts';
 import { CLIENT_LEFT, type RequestRecord } from './request-record.ts';
-import type { SilentServerFailover } from './stranded-requests.ts';
+import type { SilentServerFailover } from './silent-server-failover.ts';
 
 /**
  * A client's request after routing: the request itself, the servers that may receive it, and how to

@@ -2,7 +2,7 @@
 // tokenizer, so it takes the length from the text of the refusal, or else estimates it from the
 // size of the body.
 import { JsonBody } from '../dialects/json-body.ts';
-import { closingQuote } from '../responses/json-outline.ts';
+import { closingQuote } from '../responses/json-summary.ts';
 import type { UpstreamResponse } from '../responses/server-failure.ts';
 
 /**

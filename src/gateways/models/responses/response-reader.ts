@@ -2,7 +2,7 @@ import type { RpcError } from '../../../base/errors/rpc-error.ts';
 import type { TokenCounts } from '../../../rpc/meters/model-usage.ts';
 import { isObject, type JsonObject, type OpenAiError, parseJson } from '../relay/openai-error.ts';
 import type { ResponseHead } from '../relay/relay-method.ts';
-import { JsonSummary } from './json-outline.ts';
+import { JsonSummary } from './json-summary.ts';
 import {
   abortIn,
   failureInEvent,

@@ -3,7 +3,7 @@ import { describe, it } from 'node:test';
 import { type } from 'arktype';
 import * as v from 'valibot';
 import { z } from 'zod';
-import { parseOwnershipStatus } from '../../../../src/cluster/handoff/standing.ts';
+import { parseOwnershipStatus } from '../../../../src/cluster/handoff/ownership-status.ts';
 import { keysMethod } from '../../../../src/cluster/ownership/keys-method.ts';
 import { NODE_ID_KEY } from '../../../../src/cluster/security/peer-guard.ts';
 import { HttpGateway } from '../../../../src/http.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import fc from 'fast-check';
 import { isObject } from '../../../../src/gateways/models/relay/openai-error.ts';
-import { JsonSummary } from '../../../../src/gateways/models/responses/json-outline.ts';
+import { JsonSummary } from '../../../../src/gateways/models/responses/json-summary.ts';
 import { type WholeOptions, WholeResponse } from '../../../../src/gateways/models/responses/response-reader.ts';
 import { outcomeOf, responseOf } from '../../../../src/gateways/models/responses/server-failure.ts';
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { takePooledBuffer } from '../../../../src/base/util/spare-buffer.ts';
+import { takePooledBuffer } from '../../../../src/base/util/buffer-pool.ts';
 import { Fragments } from '../../../../src/rpc/engine/outbound.ts';
 import { FRAME_HEADER_BYTES, FrameBuffer, FrameFlag, MAX_FRAME_PAYLOAD_BYTES } from '../../../../src/rpc/wire/frame.ts';
 import { FrameDecoder } from '../../../../src/rpc/wire/frame-decoder.ts';

@@ -1,4 +1,4 @@
-import type { KeyAssignment } from './share.ts';
+import type { KeyAssignment } from './key-assignment.ts';
 
 /**
  * Tracks which key assignment the application's `onOwnersChange` listeners have processed.

@@ -1,8 +1,8 @@
 import { mix } from '../pool/routing/rendezvous.ts';
 import type { HandoffEffect, HandoffView } from './effects.ts';
-import { HandoffPeer, type Query } from './key-peer.ts';
-import { type Claimant, outranks } from './share.ts';
-import type { NodeInstance } from './standing.ts';
+import { type Claimant, outranks } from './key-assignment.ts';
+import type { NodeInstance } from './ownership-status.ts';
+import { HandoffPeer, type Query } from './peer.ts';
 
 /** The other workers of a service, with the queries to them and the takeovers of their keys. */
 export class PeerTable {

@@ -1,6 +1,6 @@
 import { mix } from '../pool/routing/rendezvous.ts';
 import type { Tags } from '../swim/node-info.ts';
-import type { NodeInstance } from './standing.ts';
+import type { NodeInstance } from './ownership-status.ts';
 
 /** A worker that competes for keys. */
 export interface Claimant extends NodeInstance {

@@ -1,9 +1,9 @@
 import { hashText } from '../../base/util/hash-text.ts';
 import type { Tags } from '../swim/node-info.ts';
 import { MAX_WAIT_MS } from './effects.ts';
-import { SendSchedule } from './outbox.ts';
-import type { Claimant } from './share.ts';
-import { type NodeInstance, type OwnershipStatus, wantsKeys } from './standing.ts';
+import type { Claimant } from './key-assignment.ts';
+import { type NodeInstance, type OwnershipStatus, wantsKeys } from './ownership-status.ts';
+import { SendSchedule } from './send-schedule.ts';
 
 /**
  * What gossip reports about a node. A node that is `ready` or `unready` has the service and matches

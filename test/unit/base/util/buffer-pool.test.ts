@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { releaseToBufferPool, takePooledBuffer } from '../../../../src/base/util/spare-buffer.ts';
+import { releaseToBufferPool, takePooledBuffer } from '../../../../src/base/util/buffer-pool.ts';
 
 const MB = 1_048_576;
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { FailedPrompts } from '../../../../src/gateways/models/gateway/broken-prompts.ts';
+import { FailedPrompts } from '../../../../src/gateways/models/gateway/failed-prompts.ts';
 
 describe('a failed prompt', () => {
   it('steers one retry, which may be longer, within two minutes', () => {

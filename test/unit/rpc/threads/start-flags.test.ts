@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { type StartFlag, StartFlags } from '../../../../src/rpc/threads/start-marks.ts';
+import { type StartFlag, StartFlags } from '../../../../src/rpc/threads/start-flags.ts';
 
 describe('the start flag of a call', () => {
   it('lets the call either begin or be withdrawn, for any number of calls', () => {

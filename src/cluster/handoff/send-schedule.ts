@@ -1,4 +1,4 @@
-import { type OwnershipStatus, wantsKeys } from './standing.ts';
+import { type OwnershipStatus, wantsKeys } from './ownership-status.ts';
 
 /**
  * Decides when to send the local ownership status to one peer: when the status has changed in a way
